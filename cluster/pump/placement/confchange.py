@@ -18,6 +18,7 @@ from cluster.errors import (
     StaleConfiguration,
     StaleRoute,
     Transferring,
+    Unavailable,
 )
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId
 from cluster.placement.move import Action, ConfigurationStatus, Member, Step, next_step
@@ -68,6 +69,7 @@ class ConfigurationChanges:
     def __init__(self, context: PumpContext) -> None:
         self._node = context.node
         self._peers = context.peers
+        self._connected = context.connected
         self._replicas = context.replicas
         self._router = context.router
         self._liveness = context.liveness
@@ -120,7 +122,8 @@ class ConfigurationChanges:
         """Begin to transfer the leadership of a shard to the voter at `to`. The transfer ends by itself after an election
         timeout. It leaves nothing half done, so the placement controller may change the shard right after it.
 
-        Raises NotLeader, StaleRoute, InvalidRequest, or Transferring when a transfer to another voter is in progress.
+        Raises NotLeader, StaleRoute, InvalidRequest, Unavailable if `to` is out of reach, or Transferring when a transfer to
+        another voter is in progress.
         """
         self._transfer(self._leading(shard), to, now_ms)
 
@@ -197,7 +200,7 @@ class ConfigurationChanges:
                 if not hands_over:
                     return Step(Action.WAIT, step.why)
                 self._transfer(replica, step.to, now_ms)
-        except (ChangePending, LearnerBehind, Transferring) as wait:
+        except (ChangePending, LearnerBehind, Transferring, Unavailable) as wait:
             return Step(Action.WAIT, wait.message)
         return step
 
@@ -243,6 +246,8 @@ class ConfigurationChanges:
         successor = replica.members.replica_on(to)
         if successor is None:
             raise InvalidRequest(f"{to} holds no replica of shard {replica.id}")
+        if to != self._node and to not in self._connected:  # else the shard takes no writes until the attempt is given up
+            raise Unavailable(f"{to} is out of reach of {self._node}, which leads shard {replica.id}")
         self._handle(replica, Transfer(successor), now_ms)
 
     def _handle(self, replica: ShardReplica, event: Event, now_ms: float) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from cluster.errors import InvalidRequest, LearnerBehind, NotLeader, StaleConfiguration, StaleRoute
+from cluster.errors import InvalidRequest, LearnerBehind, NotLeader, StaleConfiguration, StaleRoute, Unavailable
 from cluster.ids import LogIndex, NodeId, ReplicaId
 from cluster.placement.move import Action, Step
 from cluster.pump.lanes import Lane
@@ -342,3 +342,14 @@ def test_an_uncommitted_configuration_is_rolled_back_by_a_new_leader_with_its_pl
     assert SHARD not in world.nodes[NodeId("n4")].pump.replicas
     move(world, others[0], "n4")
     world.run_until(lambda: settled(world, 3))
+
+
+def test_leadership_is_not_given_to_a_node_that_is_out_of_reach() -> None:
+    """The shard would take no writes until the attempt is given up."""
+    world = started()
+    leader, name = leader_of(world), NodeId(followers(world)[0])
+    world.nodes[name].crash()
+    world.run_until(lambda: name not in leader.pump.connected)
+    with pytest.raises(Unavailable, match=f"{name} is out of reach"):
+        leader.pump.changes.transfer(SHARD, name, world.now_ms)
+    assert leader.pump.replicas[SHARD].raft.transferring_to is None
