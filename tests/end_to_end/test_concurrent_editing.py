@@ -113,13 +113,13 @@ async def test_an_editor_shows_edits_at_once_and_writes_them_to_the_document(liv
 
 
 async def test_two_people_edit_the_text_of_a_row(live: LiveCluster) -> None:
-    await live.deploy("notes", NOTES)
+    await live.deploy("pinboard", NOTES)
     async with live.client() as client, live.client() as other:
-        card = (await client.send("notes", "one", "add_card")).value
+        card = (await client.send("pinboard", "one", "add_card")).value
 
         def editing(who: Client) -> TextEditor:
             path = ["cards", "rows", card, "body"]
-            return who.document("notes", "one").edit_text(path, channel="edit_card", parameters={"card": card})
+            return who.document("pinboard", "one").edit_text(path, channel="edit_card", parameters={"card": card})
 
         async with editing(client) as ann, editing(other) as ben:
             for count in range(1, 101):
@@ -127,7 +127,7 @@ async def test_two_people_edit_the_text_of_a_row(live: LiveCluster) -> None:
                 ben.insert(0, "b")
                 if count % 10 == 0:
                     await ann.settled()
-        body = (await client.read("notes", "one")).value["cards"]["rows"][card]["body"]
+        body = (await client.read("pinboard", "one")).value["cards"]["rows"][card]["body"]
         assert body == "b" * 100 + "a" * 100
 
 
