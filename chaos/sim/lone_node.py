@@ -53,7 +53,14 @@ class LoneNode:
         self._takes = bool(lost)
         self.pump = open_pump(around)
         wall_ms = world.true_wall_ms
-        self.driver = PumpDriver(self.pump, engine, now_ms=lambda: self.now_ms, wall_ms=lambda: wall_ms + int(self.now_ms))
+        self.driver: PumpDriver = PumpDriver(
+            self.pump,
+            engine,
+            now_ms=lambda: self.now_ms,
+            wall_ms=lambda: wall_ms + int(self.now_ms),
+            start_sync=lambda: self.driver.finish_sync(),
+        )
+        """A turn ends after apply, as one with peers does: the replayed state is seen before links or alarms change it."""
 
     def run_until(self, what: str, holds: Callable[[], bool]) -> None:
         """Take turns until this is so. Raises Violation if it does not happen. what: a sentence for that."""
