@@ -102,9 +102,13 @@ class Clocks:
         return {node: offset_ms - self._offset_ms for node, offset_ms in self._offsets_ms.items()}
 
     def own_ahead_ms(self, nodes: int) -> float | None:
-        """How far this node's clock is ahead of the median of all; None if the clocks of most of so many nodes are unknown."""
-        median_ms = voters_median_ms([self._offset_ms, *self._offsets_ms.values()], nodes)
-        return None if median_ms is None else self._offset_ms - median_ms
+        """How far this node's clock is ahead of those on which most of so many nodes agree; None if no such clocks are known.
+        Of two clocks that differ, either may be the wrong one.
+        """
+        known_ms = [self._offset_ms, *self._offsets_ms.values()]
+        median_ms = median(known_ms)
+        agreeing = sum(abs(each_ms - median_ms) <= CLOCK_OFF_MS_MAX for each_ms in known_ms)
+        return self._offset_ms - median_ms if 2 * agreeing > nodes else None
 
     def _compare(self) -> None:
         self.off = any(abs(offset_ms - self._offset_ms) > CLOCK_OFF_MS_MAX for offset_ms in self._offsets_ms.values())

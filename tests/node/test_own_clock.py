@@ -38,10 +38,13 @@ def test_a_wrong_clock_is_logged_once_and_once_more_when_it_is_right(
     assert caplog.messages[1:] == ["the clock of this machine is right again"]
 
 
-@pytest.mark.parametrize(("own_ms", "peers_ms"), [(0, (3_600_000, 0)), (3_600_000, (0,)), (900, (0, 0))])
+@pytest.mark.parametrize(
+    ("own_ms", "peers_ms", "nodes"),
+    [(0, (3_600_000, 0), 3), (3_600_000, (0,), 5), (0, (3_600_000,), 3), (3_600_000, (0,), 3), (900, (0, 0), 3)],
+)
 def test_a_clock_that_is_right_or_cannot_be_judged_is_not_logged(
-    own_ms: int, peers_ms: tuple[int, ...], caplog: pytest.LogCaptureFixture
+    own_ms: int, peers_ms: tuple[int, ...], nodes: int, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """With one of four other clocks nobody can say whose is wrong."""
-    OwnClock(compared(own_ms, *peers_ms)).look(nodes=5 if len(peers_ms) == 1 else 3)
+    """With one other clock nobody can say whose is wrong."""
+    OwnClock(compared(own_ms, *peers_ms)).look(nodes)
     assert not caplog.messages
