@@ -1,0 +1,110 @@
+"""Real nodes whose wall clocks are wrong."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from pathlib import Path
+
+import pytest
+
+from chaos.live.processes import LiveCluster, until
+from cluster.cli import launcher
+from cluster.cli.local import LocalNode
+from cluster.cli.local_commands import example
+from cluster.cli.output import Exit
+from cluster.client import Client
+from cluster.durable_files import replace_file
+from tests.cli.terminal import Finished, called
+
+HOUR_S = 3600
+SETTABLE_CLOCK = """
+import time
+
+true_ns = time.time_ns
+
+def time_ns():
+    try:
+        with open("ahead_s") as file:  # a node runs in its own folder
+            return true_ns() + int(file.read()) * 10**9
+    except FileNotFoundError:
+        return true_ns()
+
+time.time_ns = time_ns
+time.time = lambda: time_ns() / 1e9
+"""
+
+
+@pytest.fixture(autouse=True)
+def _settable_clocks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "sitecustomize.py").write_text(SETTABLE_CLOCK)
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=os.pathsep)
+    monkeypatch.setattr(launcher, "SUPPORTED", False)  # copies of the launcher would have its clock
+
+
+def set_clock(live: LiveCluster, node: LocalNode, ahead_s: int) -> None:
+    replace_file(live.local.directory(node) / "ahead_s", str(ahead_s).encode())
+
+
+async def moot(live: LiveCluster, *arguments: str) -> Finished:
+    return await asyncio.to_thread(called, *arguments, "--json", "--data", str(live.local.folder), cwd=live.local.folder)
+
+
+async def finding(live: LiveCluster, words: str) -> dict[str, str] | None:
+    found = (await moot(live, "status")).json["findings"]
+    return next((each for each in found if words in each["text"]), None)
+
+
+async def times_of(client: Client) -> list[int]:
+    history = await client.admin("ReadHistory", document={"space": "counter", "key": "a"}, limit=1000)
+    return [command.time_ms for command in history.commands]
+
+
+async def test_wrong_clocks_are_named_lead_nothing_and_are_got_over(folder: Path) -> None:
+    async with LiveCluster(folder, 3, shards=3, secure=True) as live:
+        first, _, wrong = live.nodes
+        await live.deploy("counter", example("counter"))
+
+        async def leaders() -> set[str]:
+            return {shard.leader for shard in (await live.ask(first, "ListShards")).shards}
+
+        async def right_ones_lead() -> bool:
+            return await leaders() <= {"n1", "n2"}
+
+        # One machine starts an hour ahead, so the others drop its gossip.
+        await live.stop(wrong)
+        set_clock(live, wrong, HOUR_S)
+        live.start_all()
+        named = await until(lambda: finding(live, "n3: its clock is 60 min ahead"), "status names the clock")
+        assert named["next"].startswith("set it")
+
+        async def logged() -> bool:
+            return "60 min ahead of" in live.local.log_path(wrong).read_text()
+
+        await until(logged, "the machine itself names its clock")
+        await until(right_ones_lead, "n3 leads nothing")
+        assert not any("the clock of this machine" in live.local.log_path(node).read_text() for node in live.nodes[:2])
+        set_clock(live, wrong, 0)
+        await live.healthy()
+
+        # All clocks are ahead for a moment, and documents keep that time.
+        async with live.client(first) as client:
+            await client.create("counter", "a")
+            for node in live.nodes:
+                set_clock(live, node, 60)
+
+            async def stamped_ahead() -> bool:
+                await client.send("counter", "a", "add")
+                times = await times_of(client)
+                return times[-1] - times[0] > 50_000
+
+            await until(stamped_ahead, "a command has the later time")
+            for node in live.nodes:
+                set_clock(live, node, 0)
+            await until(lambda: finding(live, "the time of documents is"), "status says that documents are ahead")
+            usual = (await live.ask(first, "GetStatus")).documents_right_in_ms
+            assert (await moot(live, "shards", "time", "--speed", "50")).code == Exit.DONE
+            assert 0 < (await live.ask(first, "GetStatus")).documents_right_in_ms < usual / 4
+            await client.send("counter", "a", "add")
+            times = await times_of(client)
+    assert times == sorted(times)
