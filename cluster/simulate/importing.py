@@ -2,10 +2,11 @@
 
 The modules of a bundle run under names of their own, with checks and budgets inserted. An ordinary import would run the
 author's file a second time without them, and the test would get other classes than the documents have. This finder answers
-imports of a project's document with the modules of the bundle, so each class exists once.
+imports of a project's document with the modules of the bundle, so each class exists once. What a package has beside them, such
+as its functions with @worker, is ordinary Python, and is imported from its file.
 
-Invariant: it answers only for the module names of one bundle. Code that cannot be deployed cannot be imported: the import
-raises InvalidBundle with every finding.
+Invariant: it answers only for the modules and packages of one bundle. Code that cannot be deployed cannot be imported: the
+import raises InvalidBundle with every finding.
 """
 
 from __future__ import annotations
@@ -13,8 +14,9 @@ from __future__ import annotations
 import contextlib
 import sys
 from collections.abc import Sequence
+from importlib import import_module
 from importlib.abc import Loader, MetaPathFinder
-from importlib.machinery import ModuleSpec
+from importlib.machinery import ModuleSpec, PathFinder
 from pathlib import Path
 from types import ModuleType
 from typing import Final
@@ -60,12 +62,24 @@ def inside(cls: type) -> str:
     return cls.__module__.partition(".")[2]
 
 
+class _Alias(Loader):
+    """Gives a module under a second name. `from shop import workers` looks below the name that `shop` has in its bundle."""
+
+    def __init__(self, module: ModuleType) -> None:
+        self._module = module
+
+    def exec_module(self, module: ModuleType) -> None:
+        """Put the module in the place of this empty one."""
+        sys.modules[module.__name__] = self._module
+
+
 class BundleFinder(MetaPathFinder, Loader):
     """A finder for sys.meta_path that answers for the modules of one project's document. path: see `load`."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
         file = document_path(path.resolve())
+        self._folder = file.parent
         self._tops = {file.stem if file.is_file() else file.name}
         with contextlib.suppress(InvalidBundle, TooLarge, OSError):  # told when the document is imported
             self._tops |= {name.partition(".")[0] for name, _, _ in from_path(file).modules()}
@@ -75,11 +89,14 @@ class BundleFinder(MetaPathFinder, Loader):
         self, fullname: str, path: Sequence[str] | None = None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
         """See importlib. Raises InvalidBundle if the document cannot be deployed."""
-        if fullname.partition(".")[0] not in self._tops:
+        top, _, below = fullname.partition(".")
+        if top == self._namespace and self._not_deployed(below) is not None:
+            return ModuleSpec(fullname, _Alias(import_module(below)))
+        if top not in self._tops:
             return None
         found = self._module(fullname)
         if found is None:
-            return None
+            return self._not_deployed(fullname)
         return ModuleSpec(fullname, self, origin=found.__file__, is_package=hasattr(found, "__path__"))
 
     def create_module(self, spec: ModuleSpec) -> ModuleType | None:
@@ -88,6 +105,10 @@ class BundleFinder(MetaPathFinder, Loader):
 
     def exec_module(self, module: ModuleType) -> None:
         """Nothing to do: the module has already run."""
+
+    def _not_deployed(self, name: str) -> ModuleSpec | None:
+        """A module that the bundle lacks, by its file. Python would not find it: the packages of a bundle name no folder."""
+        return PathFinder.find_spec(name, [str(self._folder.joinpath(*name.split(".")[:-1]))])
 
     def _module(self, name: str) -> ModuleType | None:
         if not self._namespace:

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import sys
+from collections.abc import Iterator
+from importlib import import_module
 from pathlib import Path
 from typing import Any
 
@@ -9,6 +12,7 @@ import pytest
 
 from cluster.errors import InvalidBundle
 from cluster.simulate.importing import BundleFinder, load
+from tests.workers import parcels
 
 GAME = """
 from cluster import Command, Document, anyone, on
@@ -74,3 +78,43 @@ def test_each_class_of_a_package_can_be_simulated_and_its_refusals_caught(tmp_pa
     assert ann.word(number=1) == "bee"
     with pytest.raises(game.NoWord):
         ann.word(number=2)
+
+
+WORKERS = """
+import socket  # no document may
+from cluster.workers import worker
+from {package} import Order, Receipt
+
+@worker("payments@acme")
+def charge(order: Order) -> Receipt:
+    return Receipt(f"paid {{order.cents}}")
+"""
+
+
+@pytest.fixture
+def kiosk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """A package with a document, as the tests of its project import it."""
+    package = tmp_path / "kiosk"
+    (package / "outside").mkdir(parents=True)
+    (package / "__init__.py").write_text(Path(parcels.__file__).read_text())
+    (package / "workers.py").write_text(WORKERS.format(package="."))
+    (package / "outside" / "__init__.py").write_text("")
+    (package / "outside" / "bank.py").write_text(WORKERS.format(package="kiosk"))
+    monkeypatch.setattr(sys, "meta_path", [BundleFinder(package), *sys.meta_path])
+    yield
+    for name in [name for name in sys.modules if name.partition(".")[0] == "kiosk"]:
+        del sys.modules[name]
+
+
+@pytest.mark.usefixtures("kiosk")
+def test_functions_of_a_package_are_imported_from_their_files_and_get_the_classes_that_run() -> None:
+    for package, module in (("kiosk", "workers"), ("kiosk.outside", "bank")):
+        named = getattr(__import__(package, fromlist=[module]), module)  # from kiosk import workers
+        assert named is import_module(f"{package}.{module}")
+        assert named.Order is import_module("kiosk").Order
+        shop = import_module("kiosk").Shop.simulate()
+        shop.workers(named.charge)
+        shop.visitor("ann@acme").buy(cents=5)
+        assert shop.state["log"] == ["paid 5"]
+        with pytest.raises(ModuleNotFoundError):
+            import_module(f"{package}.nothing")
