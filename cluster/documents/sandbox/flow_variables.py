@@ -245,6 +245,8 @@ def _refuse_unstorable(
                 held[id(node)] = _EXCEPTION
             case ast.FunctionDef():
                 held[id(node)] = "a function"
+            case ast.alias():
+                held[id(node)] = "imported in the flow: import it at the top of the module"
     found: dict[str, set[str]] = {}
     for name, at in bindings:
         found.setdefault(name, set()).add(held.get(id(at), ""))

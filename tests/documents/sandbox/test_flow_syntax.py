@@ -140,6 +140,16 @@ LATER = "answer = await ..."
             3,
             "f cannot wait, because it is a function; make it again behind the await",
         ),
+        (
+            "import math\nawait ctx.sleep(1)\nmath.floor(1)",
+            2,
+            "math cannot wait, because it is imported in the flow; import it at the top of the module",
+        ),
+        (
+            "from moot import Cancelled\ntry:\n    await ctx.sleep(1)\nexcept Cancelled:\n    pass",
+            3,
+            "Cancelled cannot wait, because it is imported in the flow; import it at the top of the module",
+        ),
         ("f = (x for x in self.jobs)\nawait ctx.sleep(1)\nlist(f)", 2, "f cannot wait, because it is a generator; keep a list"),
         (
             "try:\n    pass\nexcept KeyError as error:\n    await ctx.sleep(1)\n    print(error)",
