@@ -455,15 +455,16 @@ class HandlerRefused(AnsweredError):
 class HandlerFailed(AnsweredError):
     """A bug in the document's code.
 
-    error_id: finds the traceback among the errors of the space. kept: there if a flow has kept the answer that failed. It goes
-    on with it later.
+    error_id: finds the traceback among the errors of the space.
+    kept: there if a flow has kept the answer that failed. It goes on with it later.
     """
 
 
 class BudgetExceeded(AnsweredError):
     """The handler used up its budget of steps, call depth or sizes.
 
-    limit: which of them. kept: as in HandlerFailed.
+    limit: which of them.
+    kept: as in HandlerFailed.
     """
 
     WAYS_OUT: ClassVar[dict[str, str]] = {

@@ -37,7 +37,8 @@ _HEAD: Final = "# How to reach a cluster of Moot. Keep this file secret: whoever
 class ContextInvalid(ConfigurationInvalid):
     """What a client was given to reach a cluster, or to prove who it is, cannot work.
 
-    field: what is wrong. source: the file.
+    field: what is wrong.
+    source: the file.
     """
 
 

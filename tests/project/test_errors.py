@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import re
+import re
 from pathlib import Path
 
 import pytest
@@ -61,6 +62,14 @@ def test_every_detail_that_an_error_carries_is_described_in_its_class() -> None:
     for cls in ours():
         described = {name for names in errors_page.described(cls)[1] for name in names.split(", ")}
         assert attached[cls.__name__] - {"retry_after_ms", "applied"} <= described, cls.__name__
+
+
+def test_each_detail_has_one_line_of_its_own() -> None:
+    """A second one in the line would not be listed, and the rest of a broken line would end up in the error's message."""
+    for cls in ours():
+        message, details = errors_page.described(cls)
+        assert not re.search(r"\. [a-z]+ ", message), cls.__name__
+        assert not any(re.search(r"\. \w+: ", text) for text in details.values()), cls.__name__
 
 
 def test_reasons_are_unique_and_in_wire_spelling() -> None:
