@@ -30,7 +30,7 @@ from cluster.cli.output import (
 )
 from cluster.cli.overview import overview
 from cluster.cli.ports import preferred
-from cluster.cli.project_workers import project_workers
+from cluster.cli.project_workers import has_workers, project_workers
 from cluster.cli.reach import DEFAULT_FOLDER, Folder, reached, run, wait_healthy
 from cluster.cli.target_cluster import principal_of, way_of_local
 from cluster.client import Client
@@ -110,6 +110,8 @@ def up(
             err.print(f"starting {', '.join(started)} ..." if started else "all nodes run already", style="dim")
         if detach:
             _tell_ready(local, started, run(_ready(local, timeout)), as_json)
+            if not as_json and has_workers(Path()):
+                say("workers  do not run with --detach", hint="moot worker . --reload")
             return Exit.DONE
         try:
             deployed = run(_ready(local, timeout))

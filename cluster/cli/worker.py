@@ -7,7 +7,7 @@ import contextlib
 import os
 import signal
 import sys
-from collections.abc import AsyncIterator, Awaitable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Annotated, Any, Final
@@ -21,7 +21,7 @@ from cluster.cli.worker_processes import LOOK_S, Supervisor
 from cluster.client import Client
 from cluster.client.credentials import claims_of
 from cluster.client.working import Working
-from cluster.errors import ClusterError, InvalidName
+from cluster.errors import ClusterError, InvalidName, UnknownSpace
 from cluster.ids import check_space
 from cluster.workers.attempts import traceback_of
 from cluster.workers.functions import Function
@@ -147,6 +147,7 @@ async def _work(order: _Order) -> None:
                 working.serve(client, space, functions)
         if order.first:
             _tell(project, spaces, order.as_json)
+            stack.callback(asyncio.ensure_future(_tell_missing(client, spaces, told)).cancel)
         while not stop.is_set() and order.parent in (0, os.getppid()):
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(stop.wait(), LOOK_S)
@@ -184,6 +185,17 @@ def _tell(project: Project, spaces: tuple[str, ...], as_json: bool) -> None:
         else:
             say(f"{function.name} answers {function.takes.name} for {function.principal} in {', '.join(spaces)}")
     sys.stdout.flush()
+
+
+async def _tell_missing(client: Client, spaces: tuple[str, ...], told: Callable[[str], None]) -> None:
+    """Name the spaces that are not deployed. Functions wait for them, and would do so for ever if the code has another name."""
+    for space in spaces:
+        try:
+            await client.admin("GetSpace", space=space)
+        except UnknownSpace:
+            told(f'{space} is not deployed yet. If its code has another name, say --space NAME, or space="NAME" in the class')
+        except ClusterError:
+            return  # a worker needs no role that may look
 
 
 @contextlib.asynccontextmanager

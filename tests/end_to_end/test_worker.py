@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import json
 import os
 import signal
 import subprocess
@@ -12,7 +14,9 @@ from pathlib import Path
 from typing import Any
 
 from chaos.live.processes import LiveCluster, until
-from cluster.cli.local import environment_of_children
+from cluster.cli.local import LocalCluster, environment_of_children
+from cluster.client import connect
+from tests.cli.terminal import called, environment
 from tests.workers import parcels
 
 ROOT = Path(__file__).parents[2]
@@ -49,11 +53,11 @@ def project(folder: Path) -> Path:
 
 @contextmanager
 def working(live: LiveCluster, shop: Path, *options: str) -> Iterator[subprocess.Popen[str]]:
-    environment = environment_of_children()
-    environment["PYTHONPATH"] += os.pathsep + str(ROOT / "deploy" / "checkout")
+    variables = environment_of_children()
+    variables["PYTHONPATH"] += os.pathsep + str(ROOT / "deploy" / "checkout")
     addresses = [option for address in live.addresses for option in ("--address", address)]
     command = [sys.executable, "-m", "cluster", "worker", str(shop), *addresses, *options]
-    process = subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    process = subprocess.Popen(command, env=variables, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
     try:
         assert process.stdout is not None
         assert process.stdout.readline() == "shop.workers.charge answers Order for payments@acme in shop\n"
@@ -99,3 +103,34 @@ async def test_functions_answer_while_the_leader_is_killed_and_end_what_they_hav
         await ann.send("shop", "a", "buy", {"cents": 4})
         with working(live, shop):
             assert (await log(7))[6] == "4"
+
+
+def test_moot_up_runs_the_functions_of_its_project_and_says_what_keeps_them_from_answering(tmp_path: Path) -> None:
+    project(tmp_path)
+    (tmp_path / "pyproject.toml").write_text('[tool.moot]\ndocument = "shop"\n')
+    local = LocalCluster.create(tmp_path / ".moot", 1, shards=1)
+
+    async def bought() -> Any:
+        async with connect(context=local.context_path, principal="ann@acme") as ann:
+            await ann.create("shop", "a")
+            await ann.send("shop", "a", "buy", {"cents": 5})
+
+            async def log() -> Any:
+                return (await ann.read("shop", "a")).value["log"]
+
+            return await until(log, "the answer")
+
+    command = [sys.executable, "-m", "cluster", "up", "--json"]
+    with subprocess.Popen(command, cwd=tmp_path, env=environment(), stdout=subprocess.PIPE, text=True) as running:
+        try:
+            assert running.stdout is not None
+            lines = map(json.loads, running.stdout)
+            assert next(lines)["healthy"]
+            assert next(lines) == {"worker": "shop.workers.charge answers Order for payments@acme in shop"}
+            assert next(lines)["worker"].startswith("shop is not deployed yet")
+            assert called("space", "deploy", "shop", ".", cwd=tmp_path).code == 0
+            assert asyncio.run(bought()) == ["5"]
+            assert "workers  do not run with --detach" in called("up", "--detach", cwd=tmp_path).out
+        finally:
+            running.terminate()
+    assert running.returncode == 0
