@@ -14,6 +14,7 @@ rows are read far more often than written.
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Collection
 from typing import Any, ClassVar, Final, dataclass_transform
 
@@ -390,7 +391,7 @@ def record_type_of(cls: type[Record]) -> RecordType:
 def _declarations(cls: type[Record]) -> dict[str, Declaration]:
     """What the body of one class declares, without class variables. Raises TypeError for a name that cannot be a field."""
     found: dict[str, Declaration] = {}
-    for name, annotation in vars(cls).get("__annotations__", {}).items():
+    for name, annotation in inspect.get_annotations(cls).items():
         text = annotation if isinstance(annotation, str) else repr(annotation)
         if text.startswith(("ClassVar", "typing.ClassVar")):
             continue
