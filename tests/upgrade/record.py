@@ -8,6 +8,7 @@
 | `samples.json` | for each format, values and their bytes |
 | `store.json` | everything in the store of a node after some commands on a document, and what the document is then |
 | `history.json` | the history of that document, as `moot doc log --export` writes it |
+| `flows.json` | from 0.3 on: the store of a node with a document whose flows wait |
 | `proto.txt` | the fields and methods of the public protocol |
 | `IDENTITY`, `CLUSTER`, `cluster.json` | files beside the store, and of `moot up` |
 
@@ -16,6 +17,7 @@ The same release always records the same bytes.
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import importlib
 import json
@@ -27,11 +29,13 @@ from typing import Any, Final
 
 import cluster
 from cluster.config import InitialNode
+from cluster.errors import HandlerFailed
 from cluster.ids import DocumentId, NodeId
 from cluster.session.operations import Kind, Operation
 from tests.upgrade.formats import ENUMERATIONS, Format, at, formats
 from tests.upgrade.schema import Descriptions, Hidden, nothing_hidden, shown
 from tests.upgrade.showcase import Showcase
+from tests.upgrade.voyage import Voyage
 
 SAMPLES: Final = Path(__file__).parent / "samples"
 OWNER: Final = "ann@acme"
@@ -132,6 +136,17 @@ def _show_together(node: Any) -> None:
     node.close_stream(stream)
 
 
+def waiting_flows() -> Any:
+    """A simulated node with flows that wait. Some have a part of their results, and one has kept an answer that failed."""
+    simulation = Voyage.simulate(by=OWNER, seed=5)
+    (depth,) = [ask for ask in simulation.visitor("pilot@acme").asks() if ask.request == "depth"]
+    with contextlib.suppress(HandlerFailed):
+        depth.answer(12)
+    simulation.advance(timedelta(seconds=10))
+    simulation.restart()
+    return simulation
+
+
 def stored(engine: Any) -> list[list[str]]:
     """Everything in an engine."""
     end = b"\xff" * 64
@@ -179,6 +194,7 @@ def record(folder: Path) -> None:
     }
     (folder / "store.json").write_text(_readable(document))
     (folder / "history.json").write_text(json.dumps(simulation.history(), indent=1) + "\n")
+    (folder / "flows.json").write_text(_readable({"stored": stored(waiting_flows().node._engine)}))
     (folder / "proto.txt").write_text("\n".join(public_protocol()) + "\n")
     write_files(folder)
 

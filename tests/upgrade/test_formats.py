@@ -46,8 +46,10 @@ from tests.upgrade.record import (
 )
 from tests.upgrade.schema import Descriptions, shown
 from tests.upgrade.showcase import Showcase
+from tests.upgrade.voyage import Voyage
 
 RELEASES = sorted(path.name for path in SAMPLES.iterdir())
+WITHOUT_FLOWS = ("0.1.0", "0.2.0")
 FORMATS = formats()
 PAGE = Path(__file__).parents[2] / "docs" / "internals" / "formats.md"
 
@@ -158,9 +160,16 @@ def test_samples_are_read_and_written_as_by_a_release(each: Format, release: str
         check(each, recorded[each.name], Descriptions(RENAMED.get(release, {}), functools.partial(is_added, release)))
 
 
-def test_the_next_release_can_be_recorded(tmp_path: Path) -> None:
-    record(tmp_path / "next")
-    recorded = json.loads((tmp_path / "next" / "samples.json").read_text())
+@pytest.fixture(scope="module")
+def next_release(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The samples that today's code would leave if it were released."""
+    folder = tmp_path_factory.mktemp("samples") / "next"
+    record(folder)
+    return folder
+
+
+def test_the_next_release_can_be_recorded(next_release: Path) -> None:
+    recorded = json.loads((next_release / "samples.json").read_text())
     for each in FORMATS:
         check(each, recorded[each.name], Descriptions({}))
 
@@ -168,9 +177,8 @@ def test_the_next_release_can_be_recorded(tmp_path: Path) -> None:
 # -- what is stored ----------------------------------------------------------------------------------------------------------
 
 
-def opened(stored: Sequence[Sequence[str]]) -> Any:
-    """A simulated node that starts with the store of another one."""
-    simulation = Showcase.simulate(by=OWNER, key=DOCUMENT.key, seed=6)
+def opened(simulation: Any, stored: Sequence[Sequence[str]]) -> Any:
+    """The simulation, after its node has started with the store of another one."""
     engine, batch = MemoryEngine(), Batch()
     for family, key, value in stored:
         batch.put(Family(family), bytes.fromhex(key), bytes.fromhex(value))
@@ -184,7 +192,7 @@ def opened(stored: Sequence[Sequence[str]]) -> Any:
 @every_release
 def test_a_node_goes_on_with_the_store_of_a_release(release: str) -> None:
     recorded = json.loads((SAMPLES / release / "store.json").read_text())
-    simulation = opened(recorded["stored"])
+    simulation = opened(Showcase.simulate(by=OWNER, key=DOCUMENT.key, seed=6), recorded["stored"])
     visitor = simulation.visitor(OWNER)
     assert visitor.view() == recorded["view"]
     assert simulation.node.document(DOCUMENT).record().hex() == recorded["record"]
@@ -193,6 +201,27 @@ def test_a_node_goes_on_with_the_store_of_a_release(release: str) -> None:
     simulation.visitor("expert@acme").asks()[0].answer("it holds tea")
     assert visitor.view()["answers"] == [*recorded["view"]["answers"], "it holds tea"]
     assert simulation.replay().chain == "verified"
+
+
+@pytest.mark.parametrize("release", [*(each for each in RELEASES if each not in WITHOUT_FLOWS), "next"])
+def test_flows_go_on_where_a_release_has_left_them(release: str, next_release: Path) -> None:
+    recorded = json.loads(((next_release if release == "next" else SAMPLES / release) / "flows.json").read_text())
+    simulation = opened(Voyage.simulate(by="other@acme", seed=6), recorded["stored"])
+    (course,) = simulation.visitor("pilot@acme").asks()
+    course.answer("north")
+    simulation.visitor("bob@acme").go_on()
+    simulation.advance(timedelta(hours=3))
+    assert simulation.state["log"] == {
+        "carry": "True True True False",
+        "call": "2",
+        "gather": "[1, 3600]",
+        "race": f"1 north {OWNER}",
+        "fail": "12",
+        "anchor": "cancelled",
+    }
+    assert simulation.flows() == []
+    verdict = simulation.replay()
+    assert (verdict.differences, verdict.chain) == ([], "verified")
 
 
 @every_release
