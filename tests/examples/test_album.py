@@ -102,7 +102,7 @@ def test_pictures_survive_a_restart_and_replay() -> None:
     album.restart()
     assert alice.blob(name).data == TEA.data
     assert alice.blob(shown["hash"]).data == b"hello"
-    album.replay()
+    assert album.replay().equal
 
 
 def test_a_picture_that_is_too_large_changes_nothing() -> None:

@@ -66,7 +66,7 @@ def test_cursors_change_neither_history_nor_position() -> None:
     assert len(screen.view["cursors"]) == 1
     assert "cursors" not in alice.view(), "a read is of the state"
     assert [row["kind"] for row in page.history()["commands"]] == ["create", "send"]
-    page.replay()
+    assert page.replay().equal
 
 
 def test_fast_changes_of_a_cursor_are_combined() -> None:

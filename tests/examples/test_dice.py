@@ -57,4 +57,4 @@ def test_sixes_are_state_and_rolls_are_not() -> None:
     sixes = sum(heard.value["face"] == SIDES for heard in screen.events)
     assert sixes > 0
     assert alice.view() == {"sixes": {"alice@acme": sixes}}
-    table.replay()
+    assert table.replay().equal

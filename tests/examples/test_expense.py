@@ -26,7 +26,7 @@ def test_who_is_asked_decides_and_nobody_is_reminded_then(restarts: bool, day: i
     ask.answer(says)
     expense.advance(30 * DAY)
     assert expense.state == {"status": status, "reminders": {3: 1, 9: 4}[day]}
-    expense.replay()
+    assert expense.replay().equal
 
 
 def test_nobody_decides() -> None:

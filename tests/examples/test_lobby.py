@@ -67,4 +67,4 @@ def test_each_connect_and_disconnect_is_logged_once_although_the_node_restarts()
         ("connect", "bob@acme"),
     ]
     assert lobby.errors == []
-    lobby.replay()
+    assert lobby.replay().equal

@@ -48,7 +48,7 @@ def test_a_game_can_be_played_to_its_end(restarts: bool) -> None:
             assert set(screen.view["hands"]) == {player.who}
         assert sum(game.state["tricks"].values()) == number
     assert game.state["winner"] in NAMES
-    game.replay()
+    assert game.replay().equal
 
 
 def test_who_does_not_answer_plays_the_lowest_card() -> None:
@@ -60,7 +60,7 @@ def test_who_does_not_answer_plays_the_lowest_card() -> None:
         game.restart()
     assert game.state["winner"] is not None
     assert [len(hand(player)) for player in players] == [1, 1, 1]
-    game.replay()
+    assert game.replay().equal
 
 
 class Table(Chaos[Tricks]):

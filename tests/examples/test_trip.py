@@ -60,7 +60,7 @@ def test_a_payment_is_tried_again_and_the_seat_is_taken(restarts: bool) -> None:
     ann.wait(timedelta(days=1))
     assert (ann.status, ann.train.state["travellers"]) == ("seat 1", [ANN])
     assert ann.trip.visitor(ANN).call_off() is False
-    ann.trip.replay()
+    assert ann.trip.replay().equal
 
 
 @pytest.mark.parametrize("restarts", [False, True])
@@ -71,7 +71,7 @@ def test_the_money_comes_back_if_no_seat_is_left(restarts: bool) -> None:
     ann.wait(10 * MINUTE)
     assert ann.refund() == "r17"
     assert ann.status == "refunded"
-    ann.trip.replay()
+    assert ann.trip.replay().equal
 
 
 @pytest.mark.parametrize("restarts", [False, True])
@@ -85,7 +85,7 @@ def test_a_traveller_may_call_it_off_and_gets_the_money_back(restarts: bool) -> 
     assert ann.refund() == "r17"
     ann.wait(timedelta(days=2))
     assert (ann.status, ann.train.state["travellers"], ann.payments.asks()) == ("refunded", [], [])
-    ann.trip.replay()
+    assert ann.trip.replay().equal
 
 
 def test_a_declined_card_ends_it() -> None:

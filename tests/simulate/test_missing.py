@@ -64,7 +64,7 @@ def test_a_read_creates_by_whoever_reads(notebook: ModuleType) -> None:
     assert book.visitor("alice@acme").view() == {"owner": "alice@acme", "pages": 1}
     assert book.visitor("bob@acme").view()["owner"] == "alice@acme"
     assert kinds(book) == [("create", "alice@acme", "OK")]
-    book.replay()
+    assert book.replay().equal
 
 
 def test_a_watch_creates_and_goes_on(notebook: ModuleType) -> None:
@@ -82,7 +82,7 @@ def test_a_message_creates_and_runs_in_one_go(notebook: ModuleType) -> None:
     assert kinds(book) == [("create", "bob@acme", "OK"), ("send", "bob@acme", "OK")]
     book.restart()
     assert book.visitor("bob@acme").view() == {"owner": "bob@acme", "pages": 4}
-    book.replay()
+    assert book.replay().equal
 
 
 def test_a_visitor_whom_the_gate_refuses_creates_nothing(notebook: ModuleType) -> None:
@@ -95,7 +95,7 @@ def test_a_visitor_whom_the_gate_refuses_creates_nothing(notebook: ModuleType) -
     with pytest.raises(UnknownDocument):
         stranger.write()
     assert book.visitor("alice@acme").view()["owner"] == "alice@acme", "the key is free"
-    book.replay()
+    assert book.replay().equal
 
 
 def test_a_refusal_of_the_constructor_is_raised_to_the_visitor(notebook: ModuleType) -> None:

@@ -65,4 +65,4 @@ def test_messages_and_answers_are_logged_in_the_canonical_spelling(station: Modu
     assert worker.view()["readings"] == [KEPT, KEPT]
     logged = [json.loads(row["payload"]) for row in document.history()["commands"]]
     assert [logged[1], logged[3]] == [{"reading": KEPT}, {"ask": ask, "value": KEPT}]
-    document.replay()
+    assert document.replay().equal

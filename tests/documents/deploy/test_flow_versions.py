@@ -143,7 +143,7 @@ def test_only_what_matters_to_flows_that_wait_is_refused(shop: Deploy, old: str,
     simulation.deploy(after, force=True)
     simulation.advance(9 * DAY)
     assert simulation.errors == []
-    simulation.replay()
+    assert simulation.replay().equal
 
 
 RECEIPT = "class Receipt(Record):\n    number: str\n{}\n\n"
@@ -179,7 +179,7 @@ def test_objects_of_the_state_are_found_again_after_their_fields_were_renamed(sh
     simulation.deploy(new, force=True)
     simulation.advance(DAY)
     assert simulation.state["tasks"] == {"tea": {"name": "tea", "labels": ["tea"]}}
-    simulation.replay()
+    assert simulation.replay().equal
 
 
 def test_a_part_that_has_failed_runs_again_as_soon_as_the_document_has_new_code(shop: Deploy) -> None:
@@ -192,7 +192,7 @@ def test_a_part_that_has_failed_runs_again_as_soon_as_the_document_has_new_code(
     simulation.deploy(shop(ASKS))
     simulation.visitor("ann@acme").use()
     assert simulation.state["said"] == ["r17"]
-    simulation.replay()
+    assert simulation.replay().equal
 
 
 @pytest.mark.parametrize(

@@ -51,7 +51,7 @@ class Stage:
     def ended(self) -> None:
         """Check that nothing is left of the flow, and that a replay comes to the same state."""
         assert self.pending() == {}
-        self.document.replay()
+        assert self.document.replay().equal
 
 
 def test_values_are_the_same_after_any_wait() -> None:
