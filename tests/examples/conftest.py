@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -16,6 +17,7 @@ from cluster.documents.runtime import Code, Invocation, Outcome, Settings
 from cluster.documents.state import apply_patch
 from cluster.ids import DocumentId, Principal
 from cluster.pytest_plugin import RunChaos
+from tests.examples.upsets import Upset, new_code, nothing, restart
 from tests.seeds import first_seed
 
 EXAMPLES = Path(cluster.examples.__file__).parent
@@ -121,3 +123,9 @@ def chaos(chaos: RunChaos, request: pytest.FixtureRequest) -> RunChaos:
     if not request.config.getoption("--moot-seed"):
         chaos.first, chaos.runs = first_seed(), 1
     return chaos
+
+
+@pytest.fixture(params=["nothing", "restart", "new code"])
+def upset(request: pytest.FixtureRequest, tmp_path: Path) -> Upset:
+    """Each thing that flows must outlive."""
+    return {"nothing": nothing, "restart": restart, "new code": partial(new_code, tmp_path)}[request.param]

@@ -7,20 +7,19 @@ from datetime import timedelta
 import pytest
 
 from cluster.examples.expense import Expense
+from tests.examples.upsets import Upset
 
 DAY = timedelta(days=1)
 MANAGER, DEPUTY = "mia@acme", "dan@acme"
 
 
-@pytest.mark.parametrize("restarts", [False, True])
 @pytest.mark.parametrize(("day", "says", "status"), [(3, True, f"approved by {MANAGER}"), (9, False, f"refused by {DEPUTY}")])
-def test_who_is_asked_decides_and_nobody_is_reminded_then(restarts: bool, day: int, says: bool, status: str) -> None:
+def test_who_is_asked_decides_and_nobody_is_reminded_then(upset: Upset, day: int, says: bool, status: str) -> None:
     expense = Expense.simulate(by=None)
     expense.visitor("ann@acme").create(purpose="tea", euros=12, manager=MANAGER, deputy=DEPUTY)
     for _ in range(day):
         expense.advance(DAY)
-        if restarts:
-            expense.restart()
+        upset(expense, Expense)
     (ask,) = expense.visitor(MANAGER if day < 7 else DEPUTY).asks()
     assert ask.request == {"purpose": "tea", "euros": 12}
     ask.answer(says)

@@ -10,17 +10,17 @@ from cluster.chaos import Actor, Chaos, answers, eventually, invariant, rule, sh
 from cluster.examples.tricks import PACK, Full, NotYours, Tricks
 from cluster.pytest_plugin import RunChaos
 from cluster.simulate import Simulation, Visitor
+from tests.examples.upsets import Upset, restart
 
 NAMES = ("ann@acme", "ben@acme", "eve@acme")
 
 
-def begun(*, restarts: bool) -> tuple[Simulation, list[Visitor]]:
+def begun(upset: Upset) -> tuple[Simulation, list[Visitor]]:
     game = Tricks.simulate(by=NAMES[0])
     players = [game.visitor(name) for name in NAMES]
     for player in players:
         player.sit()
-        if restarts:
-            game.restart()
+        upset(game, Tricks)
     return game, players
 
 
@@ -28,17 +28,15 @@ def hand(player: Visitor) -> list[int]:
     return list(player.view()["hands"][player.who]["cards"])
 
 
-@pytest.mark.parametrize("restarts", [False, True])
-def test_a_game_can_be_played_to_its_end(restarts: bool) -> None:
-    game, players = begun(restarts=restarts)
+def test_a_game_can_be_played_to_its_end(upset: Upset) -> None:
+    game, players = begun(upset)
     screens = [player.watch() for player in players]
     for number, turn in enumerate(players, 1):
         assert [player for player in players if player.asks()] == [turn]
         (ask,) = turn.asks()
         ask.answer("lowest")
         for screen, player in zip(screens, players, strict=True):
-            if restarts:
-                game.restart()
+            upset(game, Tricks)
             (ask,) = player.asks()
             assert ask.request == {"goal": "lowest"}
             with pytest.raises(NotYours):
@@ -52,7 +50,7 @@ def test_a_game_can_be_played_to_its_end(restarts: bool) -> None:
 
 
 def test_who_does_not_answer_plays_the_lowest_card() -> None:
-    game, players = begun(restarts=True)
+    game, players = begun(restart)
     with pytest.raises(Full):
         players[0].sit()
     for _ in range(9):

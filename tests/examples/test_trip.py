@@ -4,29 +4,27 @@ from __future__ import annotations
 
 from datetime import timedelta
 
-import pytest
-
 from cluster.examples.trip import PAYMENTS, Train, Trip
 from cluster.simulate import Simulation, Visitor
+from tests.examples.upsets import Upset, nothing
 
 MINUTE = timedelta(minutes=1)
 ANN = "ann@acme"
 
 
 class Traveller:
-    """A trip, and its train. restarts: the node starts again before and after everything that happens."""
+    """A trip, and its train. upset: comes before and after everything that happens."""
 
-    def __init__(self, restarts: bool, seats: int = 1) -> None:
+    def __init__(self, upset: Upset, seats: int = 1) -> None:
         self.trip = Trip.simulate(key="7", by=None)
         self.train: Simulation = self.trip.beside(Train, key="night", by="railway@acme", seats=seats)
         self.payments: Visitor = self.trip.visitor(PAYMENTS)
-        self._restarts = restarts
+        self._upset = upset
         self.trip.visitor(ANN).create(train="night", cents=500)
 
     def wait(self, time: timedelta = timedelta(0)) -> None:
         for _ in range(2):
-            if self._restarts:
-                self.trip.restart()
+            self._upset(self.trip, Trip)
             self.trip.advance(time)
             time = timedelta(0)
 
@@ -46,9 +44,8 @@ class Traveller:
         return str(self.trip.state["status"])
 
 
-@pytest.mark.parametrize("restarts", [False, True])
-def test_a_payment_is_tried_again_and_the_seat_is_taken(restarts: bool) -> None:
-    ann = Traveller(restarts)
+def test_a_payment_is_tried_again_and_the_seat_is_taken(upset: Upset) -> None:
+    ann = Traveller(upset)
     for attempt in (1, 2):
         (ask,) = ann.payments.asks()
         assert ask.request == {"cents": 500, "attempt": attempt}
@@ -63,9 +60,8 @@ def test_a_payment_is_tried_again_and_the_seat_is_taken(restarts: bool) -> None:
     assert ann.trip.replay().equal
 
 
-@pytest.mark.parametrize("restarts", [False, True])
-def test_the_money_comes_back_if_no_seat_is_left(restarts: bool) -> None:
-    ann = Traveller(restarts, seats=0)
+def test_the_money_comes_back_if_no_seat_is_left(upset: Upset) -> None:
+    ann = Traveller(upset, seats=0)
     ann.pay("r17")
     ann.wait(timedelta(days=1))
     ann.wait(10 * MINUTE)
@@ -74,9 +70,8 @@ def test_the_money_comes_back_if_no_seat_is_left(restarts: bool) -> None:
     assert ann.trip.replay().equal
 
 
-@pytest.mark.parametrize("restarts", [False, True])
-def test_a_traveller_may_call_it_off_and_gets_the_money_back(restarts: bool) -> None:
-    ann = Traveller(restarts)
+def test_a_traveller_may_call_it_off_and_gets_the_money_back(upset: Upset) -> None:
+    ann = Traveller(upset)
     ann.pay("r17")
     assert ann.trip.visitor("eve@acme").call_off() is False
     assert ann.trip.visitor(ANN).call_off() is True
@@ -89,12 +84,12 @@ def test_a_traveller_may_call_it_off_and_gets_the_money_back(restarts: bool) -> 
 
 
 def test_a_declined_card_ends_it() -> None:
-    ann = Traveller(False)
+    ann = Traveller(nothing)
     ann.pay("")
     assert ann.status == "not paid"
 
 
 def test_after_four_attempts_nobody_is_asked_any_more() -> None:
-    ann = Traveller(False)
+    ann = Traveller(nothing)
     ann.wait(timedelta(days=1))
     assert (ann.status, ann.trip.state["attempts"]) == ("not paid", 4)

@@ -104,6 +104,10 @@ class Errands(Document, space="errands"):
         else:
             self.jobs.remove(name)
 
+    @on.delete
+    def may_end(self, ctx: Command) -> bool:
+        return True
+
     # What waits
 
     async def values(self, ctx: Command, number: int) -> None:

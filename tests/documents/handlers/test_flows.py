@@ -12,7 +12,7 @@ import msgspec
 import pytest
 
 from cluster.documents.execution.instance import DocumentInstance
-from cluster.errors import BudgetExceeded, HandlerFailed, InvalidPatch
+from cluster.errors import AskClosed, BudgetExceeded, HandlerFailed, InvalidPatch
 from cluster.simulate import Simulation, Visitor
 from tests.documents.handlers.errands import Ear, Errands, Wrong
 
@@ -248,6 +248,19 @@ def test_who_withdraws_what_a_flow_waits_for_lets_it_go_on_with_cancelled() -> N
         assert stage.said == ["cancelled"]
         assert stage.ann.withdraw() == 0
         stage.ended()
+
+
+def test_flows_end_with_their_document_and_the_next_one_of_its_key_has_none_of_them() -> None:
+    stage = Stage("who")
+    (ask,) = stage.document.visitor(BOB).asks()
+    stage.ann.begin(what="tidy")
+    stage.ann.delete()
+    stage.ann.create()
+    with pytest.raises(AskClosed):
+        ask.answer("late")
+    stage.wait(101 * HOUR)
+    assert stage.said == []
+    stage.ended()
 
 
 def test_flows_and_their_variables_have_limits() -> None:
