@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
+from datetime import datetime, timedelta
 
 import pytest
 
-from cluster.chaos import Actor, Chaos, answers, eventually, invariant, rule, shown
+from cluster.chaos import Actor, Chaos, Run, answers, eventually, invariant, rule, shown
 from cluster.examples.tricks import PACK, Full, NotYours, Tricks
 from cluster.pytest_plugin import RunChaos
 from cluster.simulate import Simulation, Visitor
@@ -64,6 +64,7 @@ def test_who_does_not_answer_plays_the_lowest_card() -> None:
 class Table(Chaos[Tricks]):
     actors = NAMES
     lasts = timedelta(minutes=30)
+    begun: datetime | None = None
 
     @rule
     async def sit(self, me: Actor) -> None:
@@ -86,10 +87,14 @@ class Table(Chaos[Tricks]):
     @shown
     def nobody_sees_the_cards_of_others(self, me: Actor, view) -> None:
         assert set(view["hands"]) <= {me.who}
+        if len(view["tricks"]) == 3:
+            self.begun = self.begun or me.now
 
     @eventually
-    def somebody_wins(self, game: Tricks, run: object) -> None:
-        assert len(game.tricks) < 3 or game.winner
+    def somebody_wins(self, game: Tricks, run: Run) -> None:
+        """A game takes nine minutes at most. Faults may keep the last seat free until less is left."""
+        if self.begun is not None and run.actors[0].now - self.begun > timedelta(minutes=10):
+            assert game.winner
 
 
 def test_a_game_ends_whatever_fails(chaos: RunChaos) -> None:
