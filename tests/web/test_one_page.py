@@ -182,6 +182,12 @@ async def test_one_page_works_everywhere(tmp_path: Path, serve: Callable[[], Abs
         assert await page.run("client.principal") == place.who
         await page.run("document.querySelector('#click').click()")
         await page.until("document.querySelector('output').textContent === '1'")
+        await page.run("Object.assign(document.createElement('a'), { href: '../main/?linked' }).click()")
+        await page.until("openedAt.includes('?linked') && client.status === 'connected'")
+        assert await page.run("client.principal") == place.who, "a link leads to a page of the same visitor"
+        if await page.run("new URLSearchParams(location.search).has('as')"):
+            await page.run("void client.logout()")
+            await page.until("client.status === 'login'")
         assert page.complaints == []
 
 

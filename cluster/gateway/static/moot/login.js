@@ -23,6 +23,12 @@ export async function identify(client) {
     return known;
   }
   const { secure, providers } = await ways(client);
+  const name = !secure && nameBefore();
+  if (name) {
+    Written.keep(client);
+    location.replace(addressFor(name));
+    return new Promise(() => {}); // only the next page connects
+  }
   if (!secure || providers.length) client.awaitLogin();
   else client.end({ reason: "UNAUTHENTICATED", message: "this cluster wants to know who looks at the page: connect({ token })" });
 }
@@ -140,11 +146,26 @@ async function ways(client) {
   return response.ok ? response.json() : { secure: true, providers: [] };
 }
 
-/** Opens this page for another name. */
-function openAs(name) {
+// In a plain cluster
+
+/** The name in the address of the page that has led here, if that is of this site and this one has none. */
+function nameBefore() {
+  if (!document.referrer || new URL(location).searchParams.has("as")) return;
+  const before = new URL(document.referrer);
+  return before.origin === location.origin && before.searchParams.get("as");
+}
+
+/** The address of this page for a name, or for nobody. */
+function addressFor(name) {
   const address = new URL(location);
   if (name) address.searchParams.set("as", name);
   else address.searchParams.delete("as");
-  if (address.href === location.href) location.reload();
-  else location.assign(address);
+  return address.href;
+}
+
+/** Opens this page for another name. It comes from nowhere, or it would take over the old one. */
+function openAs(name) {
+  const href = addressFor(name);
+  if (href === location.href) location.reload();
+  else Object.assign(document.createElement("a"), { href, target: "_self", referrerPolicy: "no-referrer" }).click();
 }
