@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import shutil
 import subprocess
 from pathlib import Path
@@ -32,6 +33,21 @@ def test_the_package_is_packed_and_imported(tmp_path: Path) -> None:
     assert entries.keys() == {".", "./vite", "./document", "./test"}
     for file in (file for entry in entries.values() for file in entry.values()):
         assert (tmp_path / "node_modules" / NAME / file).is_file()
+
+
+@needs_npm
+def test_vite_passes_on_only_its_own_pages_as_those_of_moot_dev(tmp_path: Path) -> None:
+    """Whoever `moot dev` takes for its own page can act as anybody."""
+    write_package(tmp_path / "made")
+    plugin = json.loads((tmp_path / "made" / "package.json").read_text())["exports"]["./vite"]["default"]
+    program = tmp_path / "moot"
+    program.write_text("""#!/bin/sh\necho '{"url": "http://127.0.0.1:7480/?as=alice"}'\n""")
+    program.chmod(0o700)
+    others = ["http://localhost:8000", "https://other.example", "null"]
+    script = Path(__file__).with_name("vite_origins.mjs")
+    command = ["node", str(script), (tmp_path / "made" / plugin).as_uri(), "http://localhost:5173", *others]
+    told = subprocess.run(command, env={**os.environ, "MOOT": str(program)}, capture_output=True, text=True, check=True)
+    assert json.loads(told.stdout.splitlines()[-1]) == 2 * [["http://127.0.0.1:7480", *others]]
 
 
 def test_versions_are_spelled_as_npm_wants_them() -> None:

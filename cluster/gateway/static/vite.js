@@ -23,6 +23,9 @@ const BUILD = {
   experimental: { renderBuiltUrl: (file, { hostType }) => (hostType === "html" ? `static/${file}` : { relative: true }) },
 };
 
+/** Whether a request comes from a page that Vite has served. */
+const isOwn = ({ headers }) => headers.origin?.split("://")[1] === (headers.host ?? headers[":authority"]);
+
 /** source: the project or file of the document. types: the file in which its types are written. */
 export default function moot({ source = ".", types = "web/document.ts" } = {}) {
   const program = process.env.MOOT ?? [".venv/bin/moot", ".venv/Scripts/moot.exe"].find(existsSync) ?? "moot";
@@ -65,7 +68,8 @@ export default function moot({ source = ".", types = "web/document.ts" } = {}) {
       const url = await startNode();
       console.log(`the document, its log and its past: ${url}`);
       const target = new URL(url).origin;
-      const asOwnPage = (request) => request.setHeader("origin", target);
+      // Pages of other sites keep their origin, so that `moot dev` refuses them.
+      const asOwnPage = (passed, request) => isOwn(request) && passed.setHeader("origin", target);
       const configure = (proxy) => proxy.on("proxyReq", asOwnPage).on("proxyReqWs", asOwnPage);
       const toNode = { target, changeOrigin: true, ws: true, configure };
       return { server: { proxy: { "^/-/": toNode, "^/[a-z][^/]*/[^/]+/-": toNode } } };
