@@ -61,7 +61,7 @@ def engine_settings(free_bytes_min: int, disk_bytes: int, open_files_max: int) -
 
 class DiskSpace:
     """What the disk has room for. room: measures it; see `RocksEngine.room`. free_bytes_min: the setting. reclaim: makes more
-    of it; see `RocksEngine.reclaim`.
+    of it; see `RocksEngine.reclaim`. scrub: is called while there is enough; see `RocksEngine.scrub`.
 
     refusal: why commands are refused now; empty while there is room. exhausted: why nothing is logged any more, else empty.
     entries_bytes: how much is logged then nevertheless, before the next look, because shards need it. may_tidy: whether there
@@ -74,11 +74,13 @@ class DiskSpace:
         room: Callable[[float], int],
         free_bytes_min: int,
         reclaim: Callable[[float], None] = lambda now_ms: None,
+        scrub: Callable[[float], None] = lambda now_ms: None,
     ) -> None:
         self._node = node
         self._room = room
         self._free_bytes_min = free_bytes_min
         self._reclaim = reclaim
+        self._scrub = scrub
         self._looked_ms = float("-inf")
         self._written = 0
         self.refusal = ""
@@ -122,3 +124,5 @@ class DiskSpace:
             self.may_tidy = self._short_ms is not None and now_ms - self._short_ms >= TIDY_AFTER_MS
         if self.may_tidy:
             self._reclaim(now_ms)
+        elif not self.refusal:
+            self._scrub(now_ms)

@@ -175,7 +175,9 @@ class Node:
             delayed_links=None if config.chaos == "off" else self._held_links,
         )
         long_steps = LongSteps(self.transport, monotonic_ms, config.election_timeout_ms, self.pump.liveness.standstill_ms_max)
-        self._disk = DiskSpace(self.node, self._engine.room, config.disk_free_bytes_min, self._engine.reclaim)
+        self._disk = DiskSpace(
+            self.node, self._engine.room, config.disk_free_bytes_min, self._engine.reclaim, self._engine.scrub
+        )
         self.loop = NodeLoop(
             self.pump, self._engine, self.transport, self._marker, config.fsync_mode, self._disk, self._fail, long_steps
         )

@@ -10,6 +10,7 @@
     format        the version of the layout, and the identity of the data directory
     memory        an engine in memory, with crashes and faults, for simulation and tests
     rocks         the durable engine, on RocksDB
+    erased        erased files whose bytes that engine has yet to take off the disk
     reserve       room on the disk that the durable engine keeps for itself
     reserve_log   what the engine writes there while the disk is full
     overlay       the same in memory, for reads
@@ -18,5 +19,6 @@
 Invariant: a value that is damaged, misplaced or missing raises StorageDamaged. It is never returned, skipped, or taken for the
 end of the data.
 
-Only `rocks`, `reserve`, `reserve_log` and `wal_recovery` use files. Nothing here knows the contents of documents or commands.
+Only `rocks`, `erased`, `reserve`, `reserve_log` and `wal_recovery` use files. Nothing here knows the contents of documents or
+commands.
 """

@@ -74,7 +74,7 @@ class FileStore:
         """All parts are stored, and together they have this hash."""
         batch.delete(_FILES, keys.file_receipt(file.receipt))
         if self.find(hash) is not None:
-            self._erase_parts(batch, file)
+            _erase_parts(batch, file.receipt)
             return
         _put(batch, keys.file_whole(hash), _encode(file))
         self._unwritten[hash] = file
@@ -88,7 +88,7 @@ class FileStore:
 
     def give_up(self, batch: Batch, receipt: bytes) -> None:
         """Erase what was stored of a receipt that will not be completed."""
-        batch.delete_range(_FILES, keys.file_part(receipt, 0), keys.file_part(receipt, keys.PARTS_MAX))
+        _erase_parts(batch, receipt)
         batch.delete(_FILES, keys.file_receipt(receipt))
 
     def unfinished(self) -> list[bytes]:
@@ -122,7 +122,7 @@ class FileStore:
         self._unwritten[hash] = None
         if file is None:
             return 0
-        self._erase_parts(batch, file)
+        _erase_parts(batch, file.receipt)
         return file.size
 
     def after(self, hash: str) -> list[str]:
@@ -150,9 +150,10 @@ class FileStore:
                 continue
         return found
 
-    def _erase_parts(self, batch: Batch, file: StoredFile) -> None:
-        for number in range(part_count(file.size)):
-            batch.delete(_FILES, keys.file_part(file.receipt, number))
+
+def _erase_parts(batch: Batch, receipt: bytes) -> None:
+    """As a range: the durable engine takes the bytes of these off the disk soon (`RocksEngine.scrub`)."""
+    batch.delete_range(_FILES, keys.file_part(receipt, 0), keys.file_part(receipt, keys.PARTS_MAX))
 
 
 def _put(batch: Batch, key: bytes, body: bytes) -> None:

@@ -15,6 +15,7 @@ The directory has these files beside RocksDB's own:
               this would look like an unfinished last write. Each batch also says what was durable before it
               (cluster/storage/wal_recovery.py), because a power cut may take the newest content of this file.
     RESERVE   room for what is written while the disk has none (cluster/storage/reserve.py)
+    ERASED    large files that are deleted, and whose bytes may still be in other files here (cluster/storage/erased.py)
 
 Invariants: after a failed sync, or any error after which it is unknown what is durable, every call raises that error. A
 directory that is in use, too new or damaged is not changed, except that writes which were never synced may be gone.
@@ -31,6 +32,7 @@ import re
 import threading
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -53,6 +55,7 @@ from cluster.durable_files import replace_file
 from cluster.errors import ClusterError, DirectoryInUse, Overloaded, StorageDamaged, StorageError, StorageFull, SyncFailed
 from cluster.logs import log_event
 from cluster.storage.engine import Batch, Family
+from cluster.storage.erased import ErasedRanges, KeyRange
 from cluster.storage.format import FORMAT_VERSION, check_version, ensure_format
 from cluster.storage.overlay import Overlay
 from cluster.storage.reserve import Reserve
@@ -63,6 +66,8 @@ MIB = 1024 * 1024
 STALL_RETRY_AFTER_MS = 50
 RECLAIM_PAUSE_MS: Final = 5_000.0
 RECLAIM_PAUSE_MS_MAX: Final = 300_000.0
+SCRUB_PAUSE_MS: Final = 60_000.0
+"""Each time all families are flushed, so many erased files share one."""
 RECOVERY_PAUSE_MS: Final = 1_000.0
 """A disk may tell of room that this user does not get. A recovery blocks the node, so it is not tried all the time."""
 RECOVERY_SLACK_BYTES: Final = 2 * MIB
@@ -100,6 +105,7 @@ class RocksEngine:
     __slots__ = (
         "_database",
         "_durable",
+        "_erased",
         "_failure",
         "_families",
         "_handles",
@@ -116,6 +122,8 @@ class RocksEngine:
         "_recovery_due_ms",
         "_reserve",
         "_reserve_log",
+        "_scrub_due_ms",
+        "_scrubbed",
         "_settings",
         "_synced",
         "_syncing",
@@ -140,10 +148,14 @@ class RocksEngine:
         self._syncing = threading.Lock()
         """Held during a sync, and while the database is replaced."""
         self._reclaiming = threading.Lock()
-        """Held during a compaction of `reclaim`, and while the database is closed."""
+        """Held during a compaction of `reclaim` or `scrub`, and while the database is closed."""
         self._reclaimer: threading.Thread | None = None
         self._reclaim_pause_ms = RECLAIM_PAUSE_MS
         self._reclaim_due_ms = 0.0
+        self._erased = ErasedRanges(path)
+        self._scrub_due_ms = 0.0
+        self._scrubbed = 0
+        """How many of the erased ranges the last `scrub` has finished."""
         self._synced = -1
         self._write_options = WriteOptions()
         self._write_options.no_slowdown = True
@@ -277,6 +289,8 @@ class RocksEngine:
                 changes.delete(key, handles[family])
             elif key < end:
                 changes.delete_range(key, end, handles[family])
+                if family is Family.BUNDLES:
+                    self._erased.add(key, end)
         if changes.len() == 1:
             return  # RocksDB does not count a batch that changes nothing when it recovers it
         try:
@@ -426,11 +440,7 @@ class RocksEngine:
         it waits for room for all that the next one reads, also if that is deleted. So the database is opened again first; the
         pause before that doubles.
         """
-        if (
-            now_ms < self._reclaim_due_ms
-            or not self._takes_writes
-            or (self._reclaimer is not None and self._reclaimer.is_alive())
-        ):
+        if now_ms < self._reclaim_due_ms or not self._may_compact:
             return
         if self._database.property_int_value("rocksdb.background-errors"):
             self._reclaim_pause_ms = min(2 * self._reclaim_pause_ms, RECLAIM_PAUSE_MS_MAX)
@@ -438,24 +448,58 @@ class RocksEngine:
         else:
             self._reclaim_pause_ms = RECLAIM_PAUSE_MS
         self._reclaim_due_ms = now_ms + self._reclaim_pause_ms
-        self._reclaimer = threading.Thread(target=self._reclaim, name="reclaim", daemon=True)
+        self._in_background(self._reclaim)
+
+    def scrub(self, now_ms: float) -> None:
+        """Begin to take the bytes of erased files off the disk. Ask now and then while it has room."""
+        if not self._may_compact:
+            return
+        if self._scrubbed:
+            self._erased.forget(self._scrubbed)
+            self._scrubbed = 0
+        if self._erased.ranges and now_ms >= self._scrub_due_ms:
+            self._scrub_due_ms = now_ms + SCRUB_PAUSE_MS
+            self._in_background(partial(self._scrub, self._erased.ranges.copy()))
+
+    @property
+    def _may_compact(self) -> bool:
+        return self._takes_writes and not (self._reclaimer is not None and self._reclaimer.is_alive())
+
+    def _in_background(self, compact: Callable[[], None]) -> None:
+        def run() -> None:
+            try:
+                compact()
+            except Exception as error:
+                _log.warning(
+                    "%(path)s: the room of deleted data is not free yet: %(why)s",
+                    log_event("disk_not_tidied", path=self._path, why=error),
+                )
+
+        self._reclaimer = threading.Thread(target=run, name="reclaim", daemon=True)
         self._reclaimer.start()
 
     def _reclaim(self) -> None:
         """Compact the files in which something is deleted. Others are left alone, so it costs little if nothing is."""
-        try:
-            for family in Family:
-                for start, end in self._deleted(family):
-                    with self._reclaiming:
-                        if self._takes_writes:
-                            self._families[family].compact_range(start, end)
-        except Exception as error:
-            _log.warning(
-                "%(path)s: the room of deleted data is not free yet: %(why)s",
-                log_event("disk_not_tidied", path=self._path, why=error),
-            )
+        for family in Family:
+            self._compact(family, self._deleted(family))
 
-    def _deleted(self, family: Family) -> list[tuple[bytes, bytes]]:
+    def _scrub(self, ranges: list[KeyRange]) -> None:
+        """The bytes may be in a write-ahead log too, which stays until all families have what it holds in table files."""
+        for family in Family:
+            with self._reclaiming:
+                if self._takes_writes:
+                    self._families[family].flush(True)
+        self._compact(Family.BUNDLES, ranges)
+        if self._takes_writes:
+            self._scrubbed = len(ranges)
+
+    def _compact(self, family: Family, ranges: list[KeyRange]) -> None:
+        for start, end in ranges:
+            with self._reclaiming:
+                if self._takes_writes:
+                    self._families[family].compact_range(start, end)
+
+    def _deleted(self, family: Family) -> list[KeyRange]:
         """The ranges of the files in which something is deleted, after a flush, because new deletions are in memory."""
         with self._reclaiming:
             if not self._takes_writes:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import errno
+import hashlib
 import os
 import shutil
 import signal
@@ -14,16 +16,20 @@ from pathlib import Path
 import pytest
 
 from cluster.errors import Overloaded, StorageDamaged, StorageError, StorageFull
-from cluster.ids import DocumentId, LogIndex, ReplicaId, ShardId, Term
+from cluster.ids import DocumentId, LogIndex, NodeId, ReplicaId, ShardId, Term
+from cluster.node.disk_space import DiskSpace
 from cluster.raft.effects import Persist
 from cluster.raft.messages import HardState, Run
 from cluster.storage.bundles import BundleStore, bundle_hash
 from cluster.storage.engine import Batch, Engine, Family
+from cluster.storage.erased import ERASED_FILE, ErasedRanges
+from cluster.storage.files import PART_BYTES, RECEIPT_BYTES, FileStore, StoredFile, part_count
 from cluster.storage.history import HistoryStore
 from cluster.storage.log import ShardLog
 from cluster.storage.records import NOT_WAITING, RecordStore, Waiting
 from cluster.storage.reserve import RESERVE_FILE, Reserve
-from cluster.storage.rocks import RocksEngine, RocksSettings, _typed
+from cluster.storage.rocks import SCRUB_PAUSE_MS, RocksEngine, RocksSettings, _typed
+from tests.gateway.serving import eventually
 
 LAST = b"\xff" * 16
 SHARD = ShardId(5)
@@ -153,6 +159,72 @@ class TestReclaim:
         engine.close()
         engine = RocksEngine.open(tmp_path)
         assert len(list(engine.scan(Family.RECORDS, b"0", b"9"))) == 20
+        engine.close()
+
+
+class TestScrub:
+    """The bytes of an erased file leave the disk, though nothing is written any more."""
+
+    def stored(self, engine: RocksEngine, data: bytes) -> str:
+        store, batch, receipt, hash = FileStore(engine), Batch(), os.urandom(RECEIPT_BYTES), hashlib.sha256(data).hexdigest()
+        for number in range(part_count(len(data))):
+            store.put_part(batch, receipt, number, data[number * PART_BYTES :][:PART_BYTES])
+        store.complete(batch, hash, StoredFile(receipt, len(data)))
+        batch.put(Family.RECORDS, b"album", hash.encode())
+        engine.write(batch)
+        engine.sync()
+        return hash
+
+    def erase(self, engine: RocksEngine, hash: str) -> None:
+        batch = Batch()
+        FileStore(engine).erase(batch, hash)
+        engine.write(batch)
+
+    def look(self, engine: RocksEngine, now_ms: float) -> None:
+        DiskSpace(NodeId("n1"), engine.room, 0, scrub=engine.scrub).look(now_ms)
+        if engine._reclaimer is not None:
+            engine._reclaimer.join()
+
+    def is_on_disk(self, path: Path, data: bytes) -> bool:
+        for file in path.iterdir():
+            with contextlib.suppress(FileNotFoundError):  # RocksDB deletes files in the background
+                content = file.read_bytes()
+                if any(data[at : at + 32] in content for at in range(100, len(data), PART_BYTES)):
+                    return True
+        return False
+
+    @pytest.mark.parametrize("where", ["in the log", "in a table", "over a restart"])
+    async def test_an_erased_file_goes_and_others_stay(self, tmp_path: Path, where: str) -> None:
+        engine = RocksEngine.open(tmp_path)
+        photo, film = os.urandom(2 * PART_BYTES), os.urandom(3 * PART_BYTES)
+        kept, gone = self.stored(engine, photo), self.stored(engine, film)
+        if where != "in the log":
+            engine.flush([Family.BUNDLES])
+        self.erase(engine, gone)
+        if where == "over a restart":
+            engine.close()
+            with (tmp_path / ERASED_FILE).open("ab") as notes:
+                notes.write(b"\n00f\xff")  # the next one was cut off
+            engine = RocksEngine.open(tmp_path)
+        assert self.is_on_disk(tmp_path, film)
+        self.look(engine, 0.0)
+        await eventually(lambda: not self.is_on_disk(tmp_path, film))
+        file = FileStore(engine).find(kept)
+        assert file is not None
+        assert FileStore(engine).part(file, 1) == photo[PART_BYTES:]
+        self.look(engine, 1.0)
+        engine.close()
+        assert ErasedRanges(tmp_path).ranges == []
+
+    async def test_files_that_are_erased_meanwhile_wait_for_the_next_time(self, tmp_path: Path) -> None:
+        engine = RocksEngine.open(tmp_path)
+        photo, film = os.urandom(2 * PART_BYTES), os.urandom(3 * PART_BYTES)
+        for data in (photo, film):
+            self.erase(engine, self.stored(engine, data))
+            self.look(engine, 0.0)
+        assert self.is_on_disk(tmp_path, film)
+        self.look(engine, SCRUB_PAUSE_MS)
+        await eventually(lambda: not self.is_on_disk(tmp_path, film))
         engine.close()
 
 
