@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import base64
+from collections import Counter
 from pathlib import Path
+from typing import Any
 
 import msgspec
 import pytest
@@ -232,6 +234,28 @@ def test_a_page_that_nobody_changes_for_minutes_still_follows() -> None:
     put(client, "k0", 1_000)
     agree(world, *pages)
     assert [len(page.client.deltas) for page in pages] == [before + 1 for before in told]
+
+
+def test_watching_takes_a_twentieth_of_the_time_of_a_leader_however_much_is_written(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Here a look at a document takes 10 ms. With more shards than nodes, some node leads several."""
+    world, client = started(shards=4)
+    page = Page(client, limit=3, reverse=True)
+    agree(world, page)
+    spent_ms: Counter[object] = Counter()
+    look_at = totals.Totals._look_at
+
+    def slowly(self: totals.Totals, *arguments: Any) -> bytes | None:
+        world.now_ms += 10
+        spent_ms[self._directory] += 10
+        return look_at(self, *arguments)
+
+    monkeypatch.setattr(totals.Totals, "_look_at", slowly)
+    began_ms = world.now_ms
+    for number in range(100, 200):
+        client.submit_all(*(client.operation(Kind.SEND, key, "put", {"number": number}, **SCORE) for key in KEYS))
+        world.run(80)
+    assert 0 < max(spent_ms.values()) <= (world.now_ms - began_ms) / 20 + 10 * len(KEYS), "the last look has no rest behind it"
+    world.run_until(lambda: [row["value"]["number"] for row in page.look()["rows"]] == [199] * 3)
 
 
 def test_a_node_has_a_bound_for_different_questions(monkeypatch: pytest.MonkeyPatch) -> None:
