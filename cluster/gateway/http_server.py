@@ -11,7 +11,7 @@ import logging
 import random
 import socket
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from functools import partial
 from typing import Any, Final
 
@@ -274,7 +274,7 @@ class HttpProtocols:
 
 class HttpServer:
     """Serves an application behind a guard. It can be started once. live: makes the WebSockets, if there are any. has_account,
-    unfinished, allows: see `Guard`. direct: is asked before the application, see `Connection`.
+    unfinished, allows: see `Guard`. direct: is asked before the application, see `Connection`. origins: see `Site`.
     """
 
     def __init__(
@@ -289,8 +289,10 @@ class HttpServer:
         unfinished: Unfinished | None = None,
         direct: Callable[[Guard], DirectApp] = lambda guard: never,
         allows: Callable[[str], bytes] = lambda path: b"",
+        origins: Collection[str] = (),
     ) -> None:
         self._app = app
+        self._origins = origins
         self._allows = allows
         self._direct = direct
         self._live = live
@@ -310,13 +312,14 @@ class HttpServer:
         except OSError as error:
             raise Unavailable(f"cannot listen on {HOST}:{self._port} for HTTP: {error.strerror}") from error
         port: int = listening.getsockname()[1]
-        site = Site(port)
+        site = Site(port, listed=self._origins)
         guard = Guard(self._app, site, self._rules, self._allows, has_account=self._has_account, unfinished=self._unfinished)
         app: App = guard
         sessions = None
         if self._live is not None:
             sessions = self._live(site)
-            app = LoginPath(ClientFiles(app, site), site, sessions.identity, sessions.surroundings)
+            surroundings = sessions.surroundings
+            app = LoginPath(ClientFiles(app, site, lambda: surroundings().sites), site, sessions.identity, surroundings)
         self._server = _Server(settings_of(Dated(app), self._connections_max, sessions, self._direct(guard)))
         self._serving = asyncio.create_task(self._server.serve(sockets=[listening]))
         return port
@@ -333,7 +336,7 @@ class HttpServer:
 class HttpGateway:
     """Serves documents over HTTP. It can be started once. Its limits on operations are counted apart from those of gRPC.
 
-    clock_ms, surroundings: as `Gateway` has them. Other nodes do not know this port, so its pages wait for their node.
+    clock_ms, surroundings, origins: as `Gateway` has them. Other nodes do not know this port, so its pages wait for their node.
     """
 
     def __init__(
@@ -345,8 +348,10 @@ class HttpGateway:
         identity: Identity | None = None,
         clock_ms: Clock = lambda: time.time_ns() // 1_000_000,
         surroundings: Callable[[], Surroundings] = Surroundings,
+        origins: Collection[str] = (),
     ) -> None:
         self._clock_ms = clock_ms
+        self._origins = origins
         self._surroundings = surroundings
         self._sessions: WebSocketSessions | None = None
         self._limits = limits or Limits()
@@ -373,6 +378,7 @@ class HttpGateway:
             unfinished=self._unfinished,
             direct=lambda guard: DirectAnswers(guard, edge, calls).start,
             allows=lambda path: allowed(path, self._surroundings().logins),
+            origins=self._origins,
         )
         return await self._server.start()
 

@@ -264,6 +264,7 @@ class Node:
                 identity=identity,
                 clock_ms=self._cluster_ms,
                 surroundings=self._surroundings,
+                origins=self.config.http_origins,
             )
             await self._http.start()
         self._metrics: HttpServer | None = None

@@ -205,6 +205,23 @@ async def test_owners_let_the_pages_of_other_sites_use_their_space_alone() -> No
             assert (await page.refusal())["reason"] == "PERMISSION_DENIED"
 
 
+async def test_the_port_for_http_alone_lets_in_the_same_sites() -> None:
+    known = Surroundings("c1", sites={"https://shop.example": frozenset({"shop"})})
+    gateway = HttpGateway(MemoryBackend(), surroundings=lambda: known, origins=["https://app.example"], clock_ms=lambda: NOW_MS)
+    browser = Browser(await gateway.start(), MemoryBackend())
+    try:
+        for origin in ("https://app.example", "https://shop.example"):
+            for path in ("/-/moot.js", "/-/login"):
+                answer = await browser.get(path, {"origin": origin, "sec-fetch-site": "cross-site"})
+                assert (answer.status, answer.headers["access-control-allow-origin"]) == (200, origin)
+            async with session(browser.port, origin=origin):
+                pass
+        refused = await browser.get("/-/moot.js", {"origin": "https://other.example", "sec-fetch-site": "cross-site"})
+        assert refused.reason == "PERMISSION_DENIED"
+    finally:
+        await gateway.stop()
+
+
 async def test_the_port_for_http_alone_has_sessions_too() -> None:
     async with browsing() as browser:
         assert (await browser.get("/-/moot.js")).status == 200
