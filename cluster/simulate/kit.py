@@ -24,11 +24,12 @@ from cluster.simulate.document import CREATOR, Simulation, simulate
 
 class Request(Struct, frozen=True, forbid_unknown_fields=True):
     """What a test asks for. of: the number of the simulation. who: the visitor. args: of the message, constructor or views, or
-    what an HTTP request has beside its method.
+    what an HTTP request has beside its method. screen: the number that `watch` has answered.
     """
 
     do: str
     of: int = 0
+    screen: int = 0
     who: str = ""
     name: str = ""
     args: dict[str, Any] = {}
@@ -88,6 +89,10 @@ class TestKit:
                 return simulation.state
             case "replay":
                 return simulation.replay().equal
+            case "present":
+                return self._screens[request.screen].screen.present(request.value)
+            case "close":
+                return self._screens[request.screen].screen.close()
         visitor = simulation.visitor(request.who)
         match request.do:
             case "send":

@@ -36,6 +36,7 @@ export function contextOf(names, elsewhere) {
     tell({ ...when, call: nameOf(alarm, "alarm"), args: written(alarm.args, args), ...(id !== undefined && { id }) });
   return {
     get sender() { return call.request.who; },
+    get cause() { return call.request.cause; },
     get now() { return new Date(call.request.now); },
     after: (ms, alarm, args, options) => arm({ do: "after", ms: milliseconds(ms) }, alarm, args, options),
     every: (ms, alarm, args, options) => arm({ do: "every", ms: milliseconds(ms) }, alarm, args, options),

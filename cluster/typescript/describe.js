@@ -6,7 +6,8 @@ import { anyone } from "./document.js";
 /** Where the manifest has the parts of each kind. The last ones are there once. */
 const MEMBERS = {
   message: "messages", alarm: "alarms", answer: "answers", view: "views", personal: "views", event: "events", export: "exports",
-  get: "routes", route: "routes", refusal: "refusals", upgrade: "upgrades", construct: "construct", connect: "connect", disconnect: "disconnect", delete: "delete",
+  get: "routes", route: "routes", refusal: "refusals", upgrade: "upgrades", presence: "presence",
+  construct: "construct", connect: "connect", disconnect: "disconnect", delete: "delete",
 };
 const ONCE = new Set(["construct", "connect", "disconnect", "delete"]);
 
@@ -67,6 +68,7 @@ export class Description {
         return allTyped(fields);
       },
       answer: () => ({ value: value.spelt }),
+      presence: () => ({ value: value.spelt, ...guarded("to", to, "sees") }),
       upgrade: () => ({ before: Object.keys(before) }),
       export: () => ({ ...result, ...guarded("to", to, "reads") }),
       message: () => ({ ...taken, ...result, ...guarded("allow", allow, "sends") }),

@@ -182,6 +182,8 @@ export interface SendOptions<R> {
 export interface Ctx {
   /** Who sent it. */
   readonly sender: Principal;
+  /** What has called the handler: the name of the connection, the id of the alarm. Empty for messages. */
+  readonly cause: string;
   /** Its time, which is the same on all nodes and in a replay. `Date.now()` is the same. */
   readonly now: Date;
   /** Calls an alarm in so many milliseconds. */
@@ -283,6 +285,10 @@ export interface Event<F extends Fields> {
   readonly kind: "event";
   readonly fields: F;
 }
+export interface Presence<W> {
+  readonly kind: "presence";
+  readonly value: Type<unknown, W>;
+}
 export interface Part<K extends string> {
   readonly kind: K;
 }
@@ -322,6 +328,9 @@ export interface Document<S extends Fields, V = unknown, T = unknown> {
   event<F extends Fields>(of: { fields: F; to?: Policy<S> }): Event<F>;
   /** A value for other documents, which link to it. to: for whom. */
   export<R, W>(of: { returns: Type<R, W>; to?: Policy<S>; run(doc: Reading<S>): NoInfer<R> }): Part<"export">;
+  /** What each connection shows the others, such as a cursor: at most 256 bytes. Nothing stores it, and handlers cannot read it. A
+      document has at most one. to: who sees it. */
+  presence<F extends Fields>(of: { value: RecordType<F>; to?: Policy<S> }): Presence<Wire<RecordType<F>>>;
   /** Called when somebody begins to look, or comes back. */
   connect(of: { run(doc: Values<S>, ctx: Ctx): Nothing }): Part<"connect">;
   /** Called when somebody's last connection has ended. */
@@ -348,7 +357,6 @@ export interface Document<S extends Fields, V = unknown, T = unknown> {
     of: { before?: B; run(doc: Values<S>, ctx: Ctx, before: Values<B>): Nothing },
   ): Part<"upgrade">;
   readonly link: InPython<"documents in TypeScript follow no other documents yet">;
-  readonly presence: InPython<"documents in TypeScript have no Presence yet">;
   readonly aggregate: InPython<"documents in TypeScript have no aggregates yet">;
 }
 

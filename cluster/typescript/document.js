@@ -24,7 +24,7 @@ const namedIn = (path) => Object.fromEntries(Array.from(path.matchAll(/\{(\w+)\}
 export function document(of) {
   const made = { visible: {}, add: {}, ...of, kind: "document" };
   const maker = (kind, more) => (part) => declared({ args: {}, ...more, ...part, kind, document: made });
-  const kinds = ["construct", "message", "alarm", "view", "personal", "event", "export", "connect", "disconnect"];
+  const kinds = ["construct", "message", "alarm", "view", "personal", "event", "export", "presence", "connect", "disconnect"];
   for (const kind of kinds) made[kind] = maker(kind);
   made.answer = (part) => maker("answer", { args: { value: maybe(part.value) } })(part);
   const route = (kind, method) => (path, part) =>

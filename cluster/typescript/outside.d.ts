@@ -1,7 +1,9 @@
 // A document in TypeScript as it looks from outside: to pages, and to visitors in tests.
 // M is the type of its module: `import type * as auction from "./auction"`, then `typeof auction`.
 
-import type { Anyone, Blob, Construct, Document, Event, Fields, Flat, Message, Optional, TableType, ViewPart, Wire } from "./document.js";
+import type {
+  Anyone, Blob, Construct, Document, Event, Fields, Flat, Message, Optional, Presence, TableType, ViewPart, Wire,
+} from "./document.js";
 
 type DocumentOf<M> = { [K in keyof M]: M[K] extends Document<any, any, any> ? M[K] : never }[keyof M];
 /** Fields with a policy. Without `visible`, V has all of them, but none for certain. */
@@ -16,8 +18,10 @@ type Shown<S extends Fields, V> = { readonly [K in Certain<S, V>]: Wire<S[K]> } 
 export type ViewOf<M> = Flat<
   (DocumentOf<M> extends Document<infer S, infer V, any> ? Shown<S, V> : never) & {
     readonly [K in keyof M as M[K] extends ViewPart<any, any, any> ? K : never]: M[K] extends ViewPart<any, any, infer W> ? W : never;
-  }
+  } & { readonly [K in keyof M as M[K] extends Presence<any> ? K : never]: Record<string, PresenceOf<M>> }
 >;
+/** What a connection shows the others. */
+export type PresenceOf<M> = { [K in keyof M]: M[K] extends Presence<infer W> ? W : never }[keyof M];
 /** A file that is sent: see `upload` of the client for browsers. */
 type SentFile = { data: string; media_type: string } | (Blob & { upload: string });
 type Sent<T> = Wire<T> extends Blob ? SentFile : Wire<T>;

@@ -1,7 +1,7 @@
 // The types of test.js: tests of a document, in vitest or another runner.
 
 import type { Principal, Request } from "./document.js";
-import type { CreationOf, EventsOf, MessagesOf, ViewOf } from "./outside.js";
+import type { CreationOf, EventsOf, MessagesOf, PresenceOf, ViewOf } from "./outside.js";
 
 export interface Options {
   /** Who creates the document. Default: "creator@test". */
@@ -68,4 +68,7 @@ export interface Screen<M> {
   /** What it shows since the last call that was awaited. */
   readonly view: ViewOf<M>;
   readonly events: readonly Shown<EventsOf<M>>[];
+  /** Shows the others something; null ends that. Of more than 30 values in a second, the last one is shown when time has passed. */
+  present(value: PresenceOf<M> | null): Promise<void>;
+  close(): Promise<void>;
 }

@@ -66,6 +66,8 @@ export async function simulate(args = {}, { by = "", seed = 0 } = {}) {
         return {
           get view() { return screens.get(number).view; },
           get events() { return screens.get(number).events; },
+          present: (value) => on({ do: "present", screen: number, value }),
+          close: () => on({ do: "close", screen: number }),
         };
       },
       asks: () => on({ do: "asks", who }),

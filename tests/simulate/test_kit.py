@@ -55,6 +55,15 @@ def test_refusals_come_as_pages_get_them(auction: TestKit) -> None:
     assert ask(auction, "send", of=of, who=BOB, name="buy")["error"]["reason"] == "UNKNOWN_CHANNEL"
 
 
+def test_a_screen_shows_something_until_it_is_closed() -> None:
+    page = TestKit(load(example("cursors")))
+    of = ask(page, "simulate")["ok"]
+    ann, bob = (ask(page, "watch", of=of, who=who)["ok"] for who in (ANN, BOB))
+    shown = ask(page, "present", of=of, screen=ann, value={"at": 3})["screens"][str(bob)]["view"]["cursors"]
+    assert [cursor["at"] for cursor in shown.values()] == [3]
+    assert ask(page, "close", of=of, screen=ann)["screens"][str(bob)]["view"]["cursors"] == {}
+
+
 def test_http_requests_are_sent_and_answered() -> None:
     wall = TestKit(load(example("visitors")))
     of = ask(wall, "simulate")["ok"]

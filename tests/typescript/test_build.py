@@ -11,7 +11,7 @@ import pytest
 
 from cluster.documents.deploy.bundle import from_path
 from cluster.documents.http.requests import BadRequest
-from cluster.errors import HandlerFailed, InvalidBundle, PermissionDenied
+from cluster.errors import HandlerFailed, InvalidBundle, InvalidPayload, PermissionDenied
 from cluster.simulate.importing import load
 from cluster.typescript.building import SCRIPT, build
 from tests.typescript.project import DOCUMENTS, needs_node, project, with_packages
@@ -52,6 +52,13 @@ def test_every_kind_of_part_and_value_passes_through_the_node(installed: Path) -
     assert list(club.state["members"]) == ["bob@acme", "ann@acme"]
     assert bob.view()["mine"] == {"title": "Openings", "tags": ["chess"], "at": None, "votes": {"bob@acme": 1}}
     assert ann.view()["price"] == "0"
+    eve = club.visitor("eve@acme").watch()
+    eve.present({"at": 3})
+    assert (list(screen.view["cursors"].values()), eve.view["cursors"]) == ([{"at": 3}], {})
+    with pytest.raises(InvalidPayload, match="cursors"):
+        screen.present({"at": "here"})
+    eve.close()
+    assert screen.view["cursors"] == {}
     assert "price" not in club.visitor("eve@acme").view()
     with pytest.raises(Exception, match="Only members do this") as refused:
         club.visitor("eve@acme").rejoin()

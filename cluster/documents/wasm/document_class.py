@@ -20,6 +20,7 @@ from typing import Any, Final, TypeVar
 from msgspec import UNSET
 
 from cluster.documents.declaration.document import RESERVED, Before, Document, DocumentType, anyone, on, read
+from cluster.documents.declaration.presence import Presence
 from cluster.documents.handlers.context import Command, Maybe
 from cluster.documents.http.requests import Request, Response
 from cluster.documents.state import Event, FieldOptions, Record, Refused, StateType, latest, state_type
@@ -81,10 +82,12 @@ class DocumentClasses:
         self._others: dict[str, type[Document]] = {}
         """Classes to which something is sent, by names that nobody can write."""
         self.declared = Declared(guest, self._types)
+        self._refuse_newer(semantics)
         self._make_records()
         self._read_fields()
         self._make_policies(filename, line_of, semantics)
         self._finish_fields()
+        self._make_presence()
         self._make_functions()
         self._make_targets()
         if not self.findings:
@@ -115,6 +118,11 @@ class DocumentClasses:
             pass
         except (TypeError, ValueError, RecursionError, InvalidName) as error:
             self.findings.append((place, str(error)))
+
+    def _refuse_newer(self, semantics: int) -> None:
+        """Older nodes take code of their own formats, so it has nothing that they would refuse."""
+        newer = [member for member in declared.SINCE_FORMAT_3 if semantics < 3 and getattr(self._manifest, member)]
+        self.findings += [((member,), "this is newer than the format of the bundle") for member in newer]
 
     def _take_name(self, name: str, *place: str) -> None:
         """Note an attribute of the class. Raises ValueError for a name that it cannot have."""
@@ -228,6 +236,14 @@ class DocumentClasses:
                     window=None if one.latest is None else latest(one.latest),
                     add=None if one.add is None else self._policy(one.add),
                 )
+
+    def _make_presence(self) -> None:
+        generic: Any = Presence
+        for name, shown in self._manifest.presence.items():
+            with self._at("presence", name):
+                self._take_name(name, "presence", name)
+                self._annotations[name] = generic[self._type(shown.value)]
+                self._body[name] = FieldOptions(visibility="public" if shown.to is None else self._policy(shown.to))
 
     def _without_default(self) -> list[str]:
         """The fields that every upgrade hook must set, because nothing else does. A command that leaves one out fails."""

@@ -10,6 +10,8 @@ from typing import Any, Final, Literal
 from msgspec import UNSET, Struct
 
 IDS_MAX: Final = 16
+SINCE_FORMAT_3: Final = ("routes", "sends", "presence")
+"""Members that nodes of older releases do not know."""
 
 
 class Argument(Struct, frozen=True, forbid_unknown_fields=True):
@@ -97,6 +99,13 @@ class Export(Function, frozen=True, kw_only=True, forbid_unknown_fields=True):
     to: str | None = None
 
 
+class Presence(Struct, frozen=True, forbid_unknown_fields=True):
+    """What connections show each other. value: a record. to: the name of the policy for those who see it."""
+
+    value: str
+    to: str | None = None
+
+
 class Route(Construct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Answers the HTTP requests at a path. GET only reads.
 
@@ -135,6 +144,7 @@ class Manifest(Struct, frozen=True, forbid_unknown_fields=True):
     refusals: dict[str, str | Refusal] = {}
     policies: dict[str, str] = {}
     fields: dict[str, str | Field] = {}
+    presence: dict[str, Presence] = {}
     construct: Construct | None = None
     messages: dict[str, Message] = {}
     alarms: dict[str, Construct] = {}

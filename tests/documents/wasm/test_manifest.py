@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import json
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -53,6 +54,8 @@ def policy(condition: str) -> dict[str, Any]:
         (policy("row.cents > -who"), "policies.may_see: -who cannot be part of a condition"),
         ({"policies": MANIFEST["policies"] | {"anyone": "who == 'ann@acme'"}}, "policies.anyone: the name anyone is taken"),
         ({"policies": MANIFEST["policies"] | {"gate": "self.closed"}, "gate": "gate"}, "policies.gate: the name gate is taken"),
+        ({"presence": {"here": {"value": "int"}}}, "here says nothing of what connections show"),
+        ({"presence": {"title": {"value": "Bid"}}}, "presence.title: the name title is taken"),
         ({"listing": "self.closed"}, "listing: self has no field 'closed'"),
         (
             {"listing": "anyone", "policies": MANIFEST["policies"] | {"listing": "self.closed"}},
@@ -171,3 +174,9 @@ def test_a_manifest_says_who_looks_so_its_arguments_are_taken_for_nobody() -> No
     program = BundleLoader().load(bundle(views={"lines_by": view}))
     assert program.declaration.views[0].parameters[0].name == "author"
     assert chosen_viewers(program) == []
+
+
+def test_code_of_an_older_format_has_nothing_that_older_nodes_would_refuse() -> None:
+    newer = decode(bundle(presence={"here": {"value": "Bid"}}))
+    assert BundleLoader().load(newer.encode()).declaration.presence is not None
+    assert "presence: this is newer than the format" in refusal(replace(newer, format=2).encode())

@@ -158,6 +158,7 @@ export const remind = club.alarm({
 });
 
 export const Joined = club.event({ fields: { who: principal, at: datetime }, to: (doc, who) => doc.owner === who });
+export const cursors = club.presence({ value: record("Cursor", { at: int }), to: (doc, who) => doc.members.has(who) });
 export const size = club.export({ returns: int, run: (doc) => doc.members.size });
 export const arrived = club.connect({ run(doc, ctx) { doc.seen.add(ctx.sender); } });
 export const left = club.disconnect({ run(doc, ctx) { doc.seen.delete(ctx.sender); } });

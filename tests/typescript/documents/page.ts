@@ -34,3 +34,9 @@ club.send("join", { name: "Ann" }).then((members: number) => members);
 club.on("Joined", ({ who, at }) => console.log(who.toUpperCase(), Date.parse(at)));
 // @ts-expect-error: there is no such event
 club.on("Left", () => {});
+club.present({ at: 3 });
+club.subscribe((view) => Object.values(view?.cursors ?? {}).map(({ at }) => at.toFixed()));
+// @ts-expect-error: a cursor is at a number
+club.present({ at: "3" });
+// @ts-expect-error: an auction has no presence
+auction.present({ at: 3 });
