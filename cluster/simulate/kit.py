@@ -19,12 +19,14 @@ from msgspec import Struct
 from cluster.documents.declaration.document import Document
 from cluster.errors import ClusterError, InvalidRequest
 from cluster.simulate.connection import Screen
-from cluster.simulate.document import CREATOR, Simulation, simulate
+from cluster.simulate.document import CREATOR, KEY, Simulation, Visitor, simulate
+from cluster.simulate.importing import load
 
 
 class Request(Struct, frozen=True, forbid_unknown_fields=True):
     """What a test asks for. of: the number of the simulation. who: the visitor. args: of the message, constructor or views, or
-    what an HTTP request has beside its method. screen: the number that `watch` has answered.
+    what an HTTP request has beside its method. screen: the number that `watch` has answered. path: of another project
+    or file than the kit's own. key: of a new document.
     """
 
     do: str
@@ -34,6 +36,8 @@ class Request(Struct, frozen=True, forbid_unknown_fields=True):
     name: str = ""
     args: dict[str, Any] = {}
     value: Any = None
+    path: str = ""
+    key: str = KEY
     ms: int = 0
     seed: int = 0
 
@@ -56,12 +60,12 @@ class _Shown:
 
 
 class TestKit:
-    """Answers the tests of one document class."""
+    """Answers the tests of a document class, and of those beside it."""
 
     __test__ = False  # it is for tests, and none itself
 
     def __init__(self, document: type[Document]) -> None:
-        self._document = document
+        self._documents = {"": document}
         self._simulations: list[Simulation] = []
         self._screens: list[_Shown] = []
 
@@ -76,11 +80,11 @@ class TestKit:
 
     def _do(self, request: Request) -> Any:
         if request.do == "simulate":
-            made = simulate(self._document, by=request.who or CREATOR, seed=request.seed, parameters=request.args)
-            self._simulations.append(made)
-            return len(self._simulations) - 1
+            return self._create(simulate(self._class_at(request.path), by=None, key=request.key, seed=request.seed), request)
         simulation = self._simulations[request.of]
         match request.do:
+            case "beside":
+                return self._create(simulation.beside(self._class_at(request.path), by=None, key=request.key), request)
             case "advance":
                 return simulation.advance(timedelta(milliseconds=request.ms))
             case "restart":
@@ -115,6 +119,18 @@ class TestKit:
             case "delete":
                 return visitor.delete()
         raise InvalidRequest(f"the test kit does not know {request.do!r}")
+
+    def _class_at(self, path: str) -> type[Document]:
+        """Each project is built once."""
+        if path not in self._documents:
+            self._documents[path] = load(path)
+        return self._documents[path]
+
+    def _create(self, simulation: Simulation, request: Request) -> int:
+        """Create its document, and give it a number."""
+        Visitor.create(simulation.visitor(request.who or CREATOR), **request.args)
+        self._simulations.append(simulation)
+        return len(self._simulations) - 1
 
 
 def _told(error: Exception) -> dict[str, Any]:

@@ -6,6 +6,7 @@ handle.js      runs a part of the document for a request
 context.js     `ctx`, the command
 state.js       `doc`, the state, and what a handler has changed in it
 reading.js     the same for what only reads
+others.js      links, and parts of other documents
 splice.js      what has changed in a long text
 call.js        the present call: its clock, its random numbers, its log
 

@@ -35,10 +35,10 @@ async function build(folder) {
     const places = new Places(join(folder, TARGET), program, map);
     return { text, map, places, ...evaluated(text, program, places) };
   };
-  let { text, map, places, module, others } = await made([]);
-  const elsewhere = imported(module, places);
-  if (elsewhere.length > 0) ({ text, map, places, module, others } = await made(elsewhere));
-  const { manifest, parts } = described(module, others, places, {
+  let { text, map, places, module, elsewhere } = await made([]);
+  const others = imported(module, places);
+  if (others.length > 0) ({ text, map, places, module, elsewhere } = await made(others));
+  const { manifest, parts } = described(module, elsewhere, places, {
     document: stem.split(/[^A-Za-z0-9]+/).map((word) => word.charAt(0).toUpperCase() + word.slice(1)).join(""),
     module: program,
     ...(existsSync(join(folder, PAGE)) && { page: PAGE }),
@@ -70,7 +70,7 @@ async function bundler(folder) {
 }
 
 /** The files of other documents that the author's has imported, with their spaces. Only who has a whole file knows the names of its
-    messages. */
+    messages and exports. */
 function imported(module, places) {
   const documents = [...places.parts()].filter((part) => part.kind === "document" && !Object.values(module).includes(part));
   return documents.map((part) => {
@@ -99,23 +99,23 @@ async function compiled(bundle, source, others, program) {
   return { text, map: JSON.parse(map) };
 }
 
-/** Run the program as a node does, without anything around it. Returns the exports of the author's file, in their order, and those of
-    other documents. */
+/** Run the program as a node does, without anything around it. Returns the exports of the author's file, in their order, and the
+    parts of other documents. */
 function evaluated(text, program, places) {
   const mootDeclared = (part) => places.note(part, new Error().stack);
   const globals = vm.createContext({ mootDeclared, Intl: undefined, WebAssembly: undefined });
   try {
-    const { module, others } = vm.runInContext(text, globals, { filename: program, timeout: BEGIN_MS_MAX });
+    const { module, elsewhere } = vm.runInContext(text, globals, { filename: program, timeout: BEGIN_MS_MAX });
     const order = [...places.parts()], at = ([, part]) => order.indexOf(part);
-    return { module: Object.fromEntries(Object.entries(module).sort((one, other) => at(one) - at(other))), others };
+    return { module: Object.fromEntries(Object.entries(module).sort((one, other) => at(one) - at(other))), elsewhere };
   } catch (error) {
     throw new Wrong(`${places.thrown(error)}: ${error.message ?? error}`);
   }
 }
 
-function described(module, others, places, file) {
+function described(module, elsewhere, places, file) {
   const findings = [];
-  const description = new Description(module, others, file, (part, reason) => findings.push(`${places.of(part)}: ${reason}`));
+  const description = new Description(module, elsewhere, file, (part, reason) => findings.push(`${places.of(part)}: ${reason}`));
   for (const part of places.parts()) {
     if (part.document === description.document && !Object.values(module).includes(part)) {
       findings.push(`${places.of(part)}: export this ${part.kind}, because its export is its name`);

@@ -2,6 +2,7 @@
 
 import { below, call, newId } from "./call.js";
 import { policyName } from "./conditions.js";
+import { elsewhere } from "./others.js";
 import { shown } from "./values.js";
 
 function written(types, values = {}) {
@@ -25,8 +26,8 @@ function milliseconds(ms) {
   return Math.round(ms);
 }
 
-/** names: of the exported parts. elsewhere: space and name of the messages of other documents. */
-export function contextOf(names, elsewhere) {
+/** names: of the exported parts. */
+export function contextOf(names) {
   const nameOf = (part, ...kinds) => {
     if (!kinds.includes(part?.kind)) throw new TypeError(`${shown(part)} is no ${kinds.join(" or ")} of this document`);
     return names.get(part);
@@ -36,6 +37,7 @@ export function contextOf(names, elsewhere) {
     tell({ ...when, call: nameOf(alarm, "alarm"), args: written(alarm.args, args), ...(id !== undefined && { id }) });
   return {
     get sender() { return call.request.who; },
+    get key() { return globalThis.mootRead("", "key"); },
     get cause() { return call.request.cause; },
     get now() { return new Date(call.request.now); },
     after: (ms, alarm, args, options) => arm({ do: "after", ms: milliseconds(ms) }, alarm, args, options),
@@ -44,9 +46,9 @@ export function contextOf(names, elsewhere) {
     cancel: (what) => tell(typeof what === "string" ? { do: "cancel", id: what } : { do: "cancel", call: nameOf(what, "alarm", "answer") }),
     ask: (of, request, then, within) => tell({ do: "ask", of, request, then: nameOf(then, "answer"), within: milliseconds(within) }),
     send(message, to, args, { then, within, onMissing } = {}) {
-      const target = elsewhere.get(message) ?? { call: nameOf(message, "message") };
+      const { space = "", name } = (message?.kind === "message" && elsewhere.get(message)) || { name: nameOf(message, "message") };
       tell({
-        do: "send", to, ...target, args: written(message.args, args),
+        do: "send", to, ...(space && { space }), call: name, args: written(message.args, args),
         ...(then && { then: nameOf(then, "answer") }),
         ...(within !== undefined && { within: milliseconds(within) }),
         ...(onMissing === "create" && { creates: true }),

@@ -6,7 +6,7 @@ import { anyone } from "./document.js";
 /** Where the manifest has the parts of each kind. The last ones are there once. */
 const MEMBERS = {
   message: "messages", alarm: "alarms", answer: "answers", view: "views", personal: "views", event: "events", export: "exports",
-  get: "routes", route: "routes", refusal: "refusals", upgrade: "upgrades", presence: "presence",
+  get: "routes", route: "routes", refusal: "refusals", upgrade: "upgrades", presence: "presence", link: "links",
   construct: "construct", connect: "connect", disconnect: "disconnect", delete: "delete",
 };
 const ONCE = new Set(["construct", "connect", "disconnect", "delete"]);
@@ -24,11 +24,13 @@ export class Description {
   parts = new Map();
   #records = new Map();
   #refuse;
+  #names;
 
-  /** others: the files of other documents that it may send something, by space. file: what the manifest says of the file itself, such as
-      its name. refuse: told of all that is wrong: the part, and why. */
-  constructor(module, others, file, refuse) {
+  /** elsewhere: space and name of the parts of other documents. file: what the manifest says of the file itself, such as its name.
+      refuse: told of all that is wrong: the part, and why. */
+  constructor(module, elsewhere, file, refuse) {
     this.#refuse = refuse;
+    this.#names = new Map([...Object.entries(module).map(([name, part]) => [part, { name }]), ...elsewhere]);
     const documents = Object.values(module).filter((part) => part?.kind === "document");
     if (documents.length !== 1) throw new TypeError(`a document's file exports one document(), and this one ${documents.length}`);
     [this.document] = documents;
@@ -47,7 +49,7 @@ export class Description {
       this.#put("fields", name, field, this.document);
     }
     for (const [name, part] of Object.entries(module)) if (Object.hasOwn(MEMBERS, part?.kind)) this.#describe(name, part);
-    for (const [space, other] of Object.entries(others)) this.#describeTarget(space, other);
+    for (const [part, { space, name }] of elsewhere) if (part.kind === "message") this.#describeTarget(space, name, part);
     for (const [name, type] of this.#records) this.#put("records", name, allTyped(type.fields), type);
   }
 
@@ -69,6 +71,7 @@ export class Description {
       },
       answer: () => ({ value: value.spelt }),
       presence: () => ({ value: value.spelt, ...guarded("to", to, "sees") }),
+      link: () => this.#linked(part),
       upgrade: () => ({ before: Object.keys(before) }),
       export: () => ({ ...result, ...guarded("to", to, "reads") }),
       message: () => ({ ...taken, ...result, ...guarded("allow", allow, "sends") }),
@@ -85,12 +88,16 @@ export class Description {
     this.parts.set(member, part);
   }
 
-  #describeTarget(space, module) {
-    const messages = Object.entries(module).filter(([, part]) => part?.kind === "message");
-    if (messages.length === 0) return;
-    for (const [, { args }] of messages) Object.values(args).forEach((type) => this.#noteRecords(type));
-    const [[, { document }]] = messages;
-    this.#put("sends", space, Object.fromEntries(messages.map(([name, { args }]) => [name, allTyped(args)])), document);
+  #linked({ source, many, run }) {
+    const { space, name } = this.#names.get(source) ?? {}; // the build tells of an export that is not exported
+    this.#noteRecords(source.returns);
+    return { export: name, ...(space && { space, value: source.returns.spelt }), many, told: run !== undefined };
+  }
+
+  #describeTarget(space, name, message) {
+    Object.values(message.args).forEach((type) => this.#noteRecords(type));
+    if (!Object.hasOwn(this.manifest.sends ?? {}, space)) this.#put("sends", space, {}, message);
+    this.manifest.sends[space][name] = allTyped(message.args);
   }
 
   #put(member, name, value, part) {

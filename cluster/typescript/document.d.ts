@@ -182,7 +182,9 @@ export interface SendOptions<R> {
 export interface Ctx {
   /** Who sent it. */
   readonly sender: Principal;
-  /** What has called the handler: the name of the connection, the id of the alarm. Empty for messages. */
+  /** The document's own name in its space: "lobby" in chat/lobby. */
+  readonly key: string;
+  /** What has called the handler: the name of the connection, the id of the alarm, the key that a link has news of. Empty for messages. */
   readonly cause: string;
   /** Its time, which is the same on all nodes and in a replay. `Date.now()` is the same. */
   readonly now: Date;
@@ -285,6 +287,19 @@ export interface Event<F extends Fields> {
   readonly kind: "event";
   readonly fields: F;
 }
+export interface Export<R, W = R> {
+  readonly kind: "export";
+  readonly returns: Type<R, W>;
+}
+export interface Link<S extends Fields, T> {
+  readonly kind: "link";
+  /** What has last arrived, for handlers, views and exports. null while there is nothing. */
+  of(doc: Reading<S>): T;
+}
+interface News<S extends Fields> {
+  /** Called when something new has arrived, also while nobody uses the document. `ctx.cause` is the key of the other one. */
+  run?(doc: Values<S>, ctx: Ctx): Nothing;
+}
 export interface Presence<W> {
   readonly kind: "presence";
   readonly value: Type<unknown, W>;
@@ -327,7 +342,11 @@ export interface Document<S extends Fields, V = unknown, T = unknown> {
   /** to: who gets it, of those who look. */
   event<F extends Fields>(of: { fields: F; to?: Policy<S> }): Event<F>;
   /** A value for other documents, which link to it. to: for whom. */
-  export<R, W>(of: { returns: Type<R, W>; to?: Policy<S>; run(doc: Reading<S>): NoInfer<R> }): Part<"export">;
+  export<R, W>(of: { returns: Type<R, W>; to?: Policy<S>; run(doc: Reading<S>): NoInfer<R> }): Export<R, W>;
+  /** Follows what another document exports. key: says which one; null or "" for none. */
+  link<R>(source: Export<R, any>, of: { key(doc: Reading<S>): string | null } & News<S>): Link<S, R | null>;
+  /** The same for up to 256 documents. */
+  links<R>(source: Export<R, any>, of: { keys(doc: Reading<S>): Iterable<string> } & News<S>): Link<S, ReadonlyMap<string, R | null>>;
   /** What each connection shows the others, such as a cursor: at most 256 bytes. Nothing stores it, and handlers cannot read it. A
       document has at most one. to: who sees it. */
   presence<F extends Fields>(of: { value: RecordType<F>; to?: Policy<S> }): Presence<Wire<RecordType<F>>>;
@@ -356,7 +375,6 @@ export interface Document<S extends Fields, V = unknown, T = unknown> {
     since: number,
     of: { before?: B; run(doc: Values<S>, ctx: Ctx, before: Values<B>): Nothing },
   ): Part<"upgrade">;
-  readonly link: InPython<"documents in TypeScript follow no other documents yet">;
   readonly aggregate: InPython<"documents in TypeScript have no aggregates yet">;
 }
 
@@ -385,6 +403,15 @@ export declare function document<
   /** Who may list all documents of the space. */
   listing?: Anyone | ((who: Principal) => boolean);
 }): Document<S, V, T>;
+
+/** Parts of the documents in a space, where no file can be imported: they are in another language, or their file imports this one.
+    Call it outside of handlers, and do not export what it gives. */
+export declare function space(name: string): {
+  /** For `link` and `links`. */
+  export<R, W>(name: string, returns: Type<R, W>): Export<R, W>;
+  /** For `ctx.send`. */
+  message<A extends Fields = Empty, R = never, W = R>(name: string, of?: { args?: A; returns?: Type<R, W> }): Message<A, R, W>;
+};
 
 /** A class that handlers throw: nothing is changed, and the caller gets its name, text and fields. Export it: the export is its name. */
 export declare function refusal<F extends Fields = Empty>(text: string, fields?: F): RefusalClass<F>;

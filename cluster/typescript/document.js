@@ -3,8 +3,10 @@
 // A part of a document is the object that the author gives, with its kind. Its name is that of its export, so only those who have the
 // whole module know it: handle.js and describe.js.
 
+import { linkTo } from "./others.js";
 import { bool, declared, dict, maybe, str } from "./values.js";
 
+export { space } from "./others.js";
 export {
   bigint, blob, bool, date, datetime, days, decimal, dict, duration, float, hours, int, list, literal, maybe, minutes, principal,
   record, seconds, set, str, table, tally, text, uuid,
@@ -33,6 +35,8 @@ export function document(of) {
   made.get = route("get", "GET");
   for (const method of ["post", "put", "patch"]) made[method] = route("route", method.toUpperCase());
   made.delete = (...given) => (given.length > 1 ? deletes : mayDelete)(...given);
+  made.link = (source, part) => maker("link", linkTo(source, part.key, false))(part);
+  made.links = (source, part) => maker("link", linkTo(source, part.keys, true))(part);
   made.upgrade = (since, part) => maker("upgrade", { before: {}, since })(part);
   return declared(made);
 }

@@ -3,6 +3,7 @@
 import { call } from "./call.js";
 import { contextOf } from "./context.js";
 import { BadRequest, Refused } from "./document.js";
+import { elsewhere } from "./others.js";
 import { readerOf } from "./reading.js";
 import { changes, documentOf } from "./state.js";
 
@@ -14,6 +15,7 @@ const WRITE = {
   message: withArguments,
   alarm: withArguments,
   answer: (part, doc, ctx, args) => part.run(doc, ctx, args.value),
+  link: without,
   connect: without,
   disconnect: without,
   delete: without,
@@ -25,6 +27,7 @@ const READ = {
   personal: (part, doc, args) => part.run(doc, call.request.who, args),
   get: (part, doc, args) => part.run(doc, call.request.who, args, requestOf(part)),
   export: (part, doc) => part.run(doc),
+  keys: (part, doc) => part.run(doc),
 };
 
 /** The values of JSON that the host has checked. */
@@ -54,14 +57,17 @@ export function handler(module, others = {}) {
   for (const [name, part] of Object.entries(module)) {
     names.set(part, name);
     if (part?.kind in WRITE || part?.kind in READ) parts.set(asked(part, name), part);
+    if (part?.kind === "link") {
+      part.name = name;
+      parts.set(`keys ${name}`, part.meant);
+    }
   }
   const { state = {} } = Object.values(module).find((part) => part?.kind === "document") ?? {};
   const doc = documentOf(state), reader = readerOf(state);
-  const elsewhere = new Map();
   for (const [space, other] of Object.entries(others)) {
-    for (const [call, part] of Object.entries(other)) if (part?.kind === "message") elsewhere.set(part, { space, call });
+    for (const [name, part] of Object.entries(other)) if (["message", "export"].includes(part?.kind)) elsewhere.set(part, { space, name });
   }
-  const ctx = contextOf(names, elsewhere);
+  const ctx = contextOf(names);
 
   const run = (request) => {
     const part = parts.get(`${request.do} ${request.name}`), args = valuesOf(part.args, request.args), reads = part.kind in READ;
@@ -94,5 +100,5 @@ export function handler(module, others = {}) {
     answer.log = call.log;
     return JSON.stringify(answer);
   };
-  return Object.assign(handle, { module, others }); // for the build, which describes it
+  return Object.assign(handle, { module, elsewhere }); // for the build, which describes it
 }

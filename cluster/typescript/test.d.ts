@@ -8,16 +8,21 @@ export interface Options {
   by?: Principal;
   /** Of all that is random. Default: 0. */
   seed?: number;
+  /** The document's name in its space. Default: "document". */
+  key?: string;
+  /** Of its code, if that is not this project's: the folder of another one, or a file in Python. */
+  path?: string;
 }
+type Creation<M, O> = {} extends CreationOf<M> ? [args?: CreationOf<M>, options?: O] : [args: CreationOf<M>, options?: O];
 
 /** Create a document in a cluster of one, without sockets, disks or waiting. M: the type of its module. args: of its constructor. */
-export function simulate<M>(
-  ...given: {} extends CreationOf<M> ? [args?: CreationOf<M>, options?: Options] : [args: CreationOf<M>, options?: Options]
-): Promise<Simulation<M>>;
+export function simulate<M>(...given: Creation<M, Options>): Promise<Simulation<M>>;
 
 export interface Simulation<M> {
   /** Somebody with a connection. */
   visitor(who: Principal): Visitor<M>;
+  /** Creates another document in the same cluster, for links and messages. Time passes for both. */
+  beside<O = M>(...given: Creation<O, Omit<Options, "seed">>): Promise<Simulation<O>>;
   /** Lets so many milliseconds pass. Alarms ring at their times. */
   advance(ms: number): Promise<void>;
   /** Restarts the node. Nothing may be lost. */

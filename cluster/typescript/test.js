@@ -53,10 +53,13 @@ function refused({ frames = "", ...told }) {
   return error;
 }
 
-export async function simulate(args = {}, { by = "", seed = 0 } = {}) {
-  const of = await ask({ do: "simulate", who: by, args, seed });
+export const simulate = (args, options) => created({ do: "simulate" }, args, options);
+
+async function created(how, args = {}, { by, seed, key, path } = {}) {
+  const of = await ask({ ...how, who: by, args, seed, key, path });
   const on = (request) => ask({ ...request, of });
   return {
+    beside: (args, options) => created({ do: "beside", of }, args, options),
     visitor: (who) => ({
       send: (name, args = {}) => on({ do: "send", who, name, args }),
       http: (method, path, sent = {}) => on({ do: "http", who, name: method, args: { path, ...sent } }),

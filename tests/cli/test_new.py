@@ -111,6 +111,7 @@ async def test_a_new_document_in_typescript_passes_its_tests_and_has_a_live_page
     auction = tmp_path / "auction"
     for file in ("my_thing.ts", "my_thing.test.ts"):
         (auction / file).unlink()
+    (auction / "people").mkdir()
     for sample in blocks(ROOT / "docs" / "authoring" / "typescript.md", "ts"):
         (auction / sample.partition("\n")[0].removeprefix("// ")).write_text(sample)
     package = auction / "package.json"

@@ -64,6 +64,14 @@ def test_a_screen_shows_something_until_it_is_closed() -> None:
     assert ask(page, "close", of=of, screen=ann)["screens"][str(bob)]["view"]["cursors"] == {}
 
 
+def test_documents_beside_another_one_have_its_clock(auction: TestKit) -> None:
+    of = ask(auction, "simulate", path=str(example("counter")))["ok"]
+    other = ask(auction, "beside", of=of, key="vase", args={"title": "A vase"})["ok"]
+    assert "title" not in ask(auction, "state", of=of)["ok"]
+    ask(auction, "advance", of=of, ms=10 * MINUTE_MS)
+    assert ask(auction, "state", of=other)["ok"]["closed"] is True
+
+
 def test_http_requests_are_sent_and_answered() -> None:
     wall = TestKit(load(example("visitors")))
     of = ask(wall, "simulate")["ok"]

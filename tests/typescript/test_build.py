@@ -9,7 +9,9 @@ from pathlib import Path
 
 import pytest
 
+from cluster.documents.declaration.document import Document
 from cluster.documents.deploy.bundle import from_path
+from cluster.documents.handlers.links import KEYS_MAX
 from cluster.documents.http.requests import BadRequest
 from cluster.errors import HandlerFailed, InvalidBundle, InvalidPayload, PermissionDenied
 from cluster.simulate.importing import load
@@ -109,11 +111,15 @@ def test_http_requests_are_answered_as_by_python(installed: Path) -> None:
     assert simulation.replay().equal
 
 
-def test_messages_reach_other_documents(installed: Path) -> None:
-    Purse = load(project(installed, "purse"))
+@pytest.fixture(scope="module")
+def purse_class(installed: Path) -> type[Document]:
+    return load(project(installed, "purse"))
+
+
+def test_messages_reach_other_documents(installed: Path, purse_class: type[Document]) -> None:
     shop = load(project(installed, "shop")).simulate()
-    ann = shop.beside(Purse, key="ann")
-    bob = shop.beside(Purse, key="bob")
+    ann = shop.beside(purse_class, key="ann")
+    bob = shop.beside(purse_class, key="bob")
     eve = shop.visitor("eve@acme")
     for to in ("ann", "ann", "nobody"):
         eve.refund(to=to, count=30)
@@ -130,6 +136,47 @@ def test_messages_reach_other_documents(installed: Path) -> None:
     assert ann.state["heard"] == ["document:purse/bob@moot: 105"]
     assert shop.replay().equal
     assert ann.replay().equal
+
+
+PEOPLE = """from moot import Command, Document, anyone, field, on, read
+
+class Person(Document, space="people"):
+    gate = anyone
+    name: str = field.public("Ann")
+
+    @on.message
+    def rename(self, ctx: Command, name: str) -> None:
+        self.name = name
+
+    @read.export
+    def known_as(self) -> str:
+        return self.name
+"""
+
+
+def test_links_follow_imported_files_their_own_class_and_python(installed: Path, purse_class: type[Document]) -> None:
+    (installed / "people.py").write_text(PEOPLE)
+    Crew = load(project(installed, "crew"))
+    crew = Crew.simulate(key="red")
+    purse, blue = crew.beside(purse_class, key="ann"), crew.beside(Crew, key="blue")
+    crew.beside(load(installed / "people.py"), key="ann")
+    boss = crew.visitor("boss@acme")
+    screen = boss.watch()
+    assert screen.view["linked"] == {"funds": None, "other": None}
+    assert boss.charge(payer="ann") is None
+    boss.challenge(rival="blue")
+    purse.visitor("ann@acme").receive(coins={"count": 5})
+    blue.visitor("bob@acme").hire(keys=["bob"])
+    assert screen.view["linked"] == {"funds": 105, "other": 1}
+    assert (boss.charge(payer="nobody"), boss.charge(payer="ann")) == (None, 105), "a handler has the key that it has set"
+
+    boss.hire(keys=[*map(str, range(KEYS_MAX - 1)), "ann"])
+    boss.call(key="ann", name="Ann Lee")
+    assert screen.view["news"] == ["red has Ann", "red has Ann Lee"]
+    with pytest.raises(HandlerFailed) as failed:
+        boss.hire(keys=["one more"])
+    assert f"at most {KEYS_MAX} keys" in failed.value.__notes__[0]
+    assert crew.replay().equal
 
 
 OLD = """import { anyone, document, int, str } from "moot-client/document";
@@ -198,6 +245,7 @@ FINDINGS = {
         "export const a = it.message({ args: { who: str }, run() {} });",
         "it.ts:8: manifest: messages.a: an argument",
     ),
+    "link": ("anyone", "export const a = it.link(undefined, {});", "it.ts:8: a link begins with an export of a document"),
     "path": ("anyone", 'export const a = it.get("notes", { run() {} });', "it.ts:8: manifest: routes.a: the path"),
     "path_type": (
         "anyone",

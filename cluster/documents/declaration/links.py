@@ -23,7 +23,7 @@ from cluster.documents.declaration.newer_values import without_unknown
 from cluster.documents.execution.author_errors import returned_by
 from cluster.documents.execution.blobs import holds_blobs
 from cluster.documents.handlers.context import NOTHING, Maybe
-from cluster.documents.handlers.links import KEYS_MAX, LINKS_FIELD
+from cluster.documents.handlers.links import KEYS_MAX, KEYS_STEPS_MAX, LINKS_FIELD
 from cluster.documents.meter import METER, charge, charge_items, enter_call, leave_call
 from cluster.documents.state import StateType
 from cluster.errors import InvalidName
@@ -42,11 +42,15 @@ _UNFIT: Final = (TypeError, ValueError, InvalidName)
 
 @dataclass(frozen=True, slots=True)
 class Link:
-    """A link as its author writes it. `read_links` puts a `Linked` in its place. many: whether `keys` gives several."""
+    """A link as its author writes it. `read_links` puts a `Linked` in its place.
+
+    many: whether `keys` gives several. steps: what it may use for that.
+    """
 
     export: Callable[..., Any]
     keys: Callable[[Any], Any]
     many: bool
+    steps: int = KEYS_STEPS_MAX
 
     def __set__(self, document: Document, value: object) -> None:
         """Says that this is no constant. It is never called: see `Linked`."""
@@ -71,16 +75,17 @@ class Linked:
     """The attribute of a document that a link became.
 
     prefix: `space.export`, which with a key is the name of a source (see handlers/links.py). type: of the exported values.
-    handler: what is told of news.
+    handler: what is told of news. steps: see Link.
     """
 
-    __slots__ = ("_link", "handler", "name", "prefix", "type")
+    __slots__ = ("_link", "handler", "name", "prefix", "steps", "type")
 
     def __init__(self, name: str, link: Link, prefix: str, type: StateType) -> None:
         self.name = name
         self._link = link
         self.prefix = prefix
         self.type = type
+        self.steps = link.steps
         self.handler: Channel | None = None
 
     def is_of(self, link: object) -> bool:
@@ -120,6 +125,10 @@ class Linked:
 
     def __set__(self, document: Document, value: object) -> None:
         raise AttributeError(f"{self.name} is a link: it has what another document exports")
+
+    def arrived(self, document: Document, key: str) -> Maybe[Any]:
+        """What it has of one document, for code that has computed the key itself."""
+        return self._maybe(document._moot_root.get(LINKS_FIELD).get(f"{self.prefix}/{key}"))
 
     def misfit(self, body: bytes) -> str:
         """Why a value that arrived is none of the link's type; empty if it is. Then the attribute is an empty Maybe."""

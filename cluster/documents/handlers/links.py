@@ -133,7 +133,7 @@ class DocumentLinks:
     def _sources(self, link: Linked) -> dict[str, str]:
         """See Linked.sources."""
         named = partial(link.sources, self._evaluator.document)
-        sources: dict[str, str] = self._evaluator.remember(f"link {link.name}", named, {}, KEYS_STEPS_MAX)
+        sources: dict[str, str] = self._evaluator.remember(f"link {link.name}", named, {}, link.steps)
         return sources
 
     def handlers(self, source: str) -> list[Channel]:

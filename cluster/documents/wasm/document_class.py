@@ -20,6 +20,7 @@ from typing import Any, Final, TypeVar
 from msgspec import UNSET
 
 from cluster.documents.declaration.document import RESERVED, Before, Document, DocumentType, anyone, on, read
+from cluster.documents.declaration.links import Link
 from cluster.documents.declaration.presence import Presence
 from cluster.documents.handlers.context import Command, Maybe
 from cluster.documents.http.requests import Request, Response
@@ -31,7 +32,7 @@ from cluster.documents.wasm.calls import Declared, GuestFunction, Parameter, Rea
 from cluster.documents.wasm.conditions import asks_for_rows, parse_condition, policies_of
 from cluster.documents.wasm.guest import Guest, Program
 from cluster.documents.wasm.http_calls import FORM, RESPONSE, body_reader
-from cluster.documents.wasm.programs import ProgramFunction
+from cluster.documents.wasm.programs import KEYS_STEPS_MAX, ProgramFunction
 from cluster.documents.wasm.type_parser import parse_type
 from cluster.errors import InvalidName
 from cluster.ids import Principal, check_space
@@ -79,8 +80,10 @@ class DocumentClasses:
         """The fields of the document."""
         self._annotations: dict[str, Any] = {}
         self._body: dict[str, Any] = {}
+        self._elsewhere: dict[str, dict[str, Any]] = {}
+        """The messages that are sent to other classes and the exports that are linked to, by space and name."""
         self._others: dict[str, type[Document]] = {}
-        """Classes to which something is sent, by names that nobody can write."""
+        """Those classes, by names that nobody can write."""
         self.declared = Declared(guest, self._types)
         self._refuse_newer(semantics)
         self._make_records()
@@ -90,6 +93,8 @@ class DocumentClasses:
         self._make_presence()
         self._make_functions()
         self._make_targets()
+        self._make_links()
+        self._make_others()
         if not self.findings:
             self.document = self._make_document()
 
@@ -310,11 +315,10 @@ class DocumentClasses:
             )
 
     def _make_targets(self) -> None:
-        """What a handler in Python would import: the classes of other documents, with those messages that are sent."""
+        """The messages of other documents that are sent."""
         for space, messages in self._manifest.sends.items():
             with self._at("sends", space):
-                name = f"-{space}"
-                body: dict[str, Any] = {"__module__": self._module}
+                check_space(space)
                 for message, args in messages.items():
                     parameters, taken = self._parameters("message", args)
 
@@ -322,11 +326,55 @@ class DocumentClasses:
                         raise TypeError("this message runs where it is sent to")
 
                     taken = [_SELF, Taken("ctx", _PLAIN, annotation=Command), *taken]
-                    self._declare(receive, f"{name}.{message}", taken, None)
-                    body[message] = on.message(receive)
+                    self._add_elsewhere(space, message, on.message(receive), taken, None)
                     self.declared.messages[f"{space}.{message}"] = receive, parameters
-                target: Any = DocumentType(name, (Document,), body, space=space)
-                self._others[name] = target
+
+    def _make_links(self) -> None:
+        for name, link in self._manifest.links.items():
+            with self._at("links", name):
+                self._add_link(name, link)
+
+    def _add_link(self, name: str, link: declared.Link) -> None:
+        if not isinstance(self.declared.guest, Program):
+            raise ValueError("only programs in JavaScript can read what a link has")
+        self._take_name(name, "links", name)
+        keys, _, _ = self._function("keys", name, declared.Function(), {}, "list[str]" if link.many else "str | None")
+        made = Link(self._source_of(link), lambda document: keys.read(document, None, {}), link.many, KEYS_STEPS_MAX)
+        self._body[name] = made
+        if link.told:
+            self._add_write("link", name, declared.Handler(), on.link(made), {})
+
+    def _source_of(self, link: declared.Link) -> Any:
+        """The export that a link follows."""
+        if not link.space:
+            return self._export(link.export)
+        check_space(link.space)
+
+        def export(document: Document) -> None:
+            raise TypeError("this export runs where it is linked to")
+
+        self._add_elsewhere(link.space, link.export, read.export(export), [_SELF], self._type(link.value))
+        return export
+
+    def _export(self, name: str) -> Any:
+        """One of this document."""
+        if name not in self._manifest.exports:
+            raise ValueError(f"there is no export {name!r}")
+        if name not in self._body:
+            raise _Follows
+        return self._body[name]
+
+    def _add_elsewhere(self, space: str, name: str, function: Any, taken: list[Taken], answers: Any) -> None:
+        """Put a function into the class of another space."""
+        check_name(name)
+        self._declare(function, f"-{space}.{name}", taken, answers)
+        self._elsewhere.setdefault(space, {})[name] = function
+
+    def _make_others(self) -> None:
+        """What an author in Python would import: the classes of other documents, with what is used of them."""
+        for space, functions in self._elsewhere.items():
+            other: Any = DocumentType(f"-{space}", (Document,), {"__module__": self._module, **functions}, space=space)
+            self._others[other.__name__] = other
 
     def _add_write(
         self,
@@ -441,7 +489,7 @@ class DocumentClasses:
 
     def _add(self, place: Place, name: str, mark: Callable[..., Any], function: Any, taken: list[Taken], answers: Any) -> None:
         """Put a function into the class, under a name that no other attribute has."""
-        if place[0] in ("routes", "upgrades", "construct", "connect", "disconnect", "delete"):
+        if place[0] in ("routes", "links", "upgrades", "construct", "connect", "disconnect", "delete"):
             name = "-".join(place)  # nobody calls it by its name, and authors cannot have such a one
             self.places[name] = place
         else:

@@ -10,7 +10,7 @@ from typing import Any, Final, Literal
 from msgspec import UNSET, Struct
 
 IDS_MAX: Final = 16
-SINCE_FORMAT_3: Final = ("routes", "sends", "presence")
+SINCE_FORMAT_3: Final = ("routes", "sends", "presence", "links")
 """Members that nodes of older releases do not know."""
 
 
@@ -99,6 +99,20 @@ class Export(Function, frozen=True, kw_only=True, forbid_unknown_fields=True):
     to: str | None = None
 
 
+class Link(Struct, frozen=True, forbid_unknown_fields=True):
+    """Follows an export of other documents. The program says of which ones.
+
+    space: empty for the document's own class. value: the type of what another class exports. many: whether there are several
+    keys. told: whether a handler is told of news.
+    """
+
+    export: str
+    space: str = ""
+    value: str = ""
+    many: bool = False
+    told: bool = False
+
+
 class Presence(Struct, frozen=True, forbid_unknown_fields=True):
     """What connections show each other. value: a record. to: the name of the policy for those who see it."""
 
@@ -151,6 +165,7 @@ class Manifest(Struct, frozen=True, forbid_unknown_fields=True):
     answers: dict[str, Answer] = {}
     views: dict[str, View] = {}
     exports: dict[str, Export] = {}
+    links: dict[str, Link] = {}
     routes: dict[str, Route] = {}
     upgrades: dict[str, Upgrade] = {}
     sends: dict[str, dict[str, dict[str, str | Argument]]] = {}

@@ -11,6 +11,7 @@ from typing import Any, ClassVar, Final
 
 from cluster.documents import canonical_json
 from cluster.documents.declaration.document import Document
+from cluster.documents.declaration.links import Linked
 from cluster.documents.handlers.context import Command
 from cluster.documents.meter import ITEMS_PER_STEP, METER
 from cluster.documents.state.table import RowIdType
@@ -19,13 +20,16 @@ from cluster.documents.wasm.guest import Ended, Unreadable
 
 READ_STEPS: Final = 16
 """For a read that gives nothing."""
+KEYS_STEPS_MAX: Final = 100_000
+"""For saying which documents a link means. The interpreter needs more than Python to take all keys from the rows of a table."""
 
 ASKED: Final[Mapping[tuple[str, str], Callable[[Command], str]]] = {
     ("", "random"): random_digits,
     ("", "refused"): lambda ctx: ctx.refused,
+    ("", "key"): lambda ctx: ctx.key,
 }
-"""Reads of no field. They give a command what few need: the random digits that other modules have in their request, and why an
-answer is missing.
+"""Reads of no field. They give a command what few need: the random digits that other modules have in their request, why an
+answer is missing, and the document's own key.
 """
 
 
@@ -55,10 +59,10 @@ class ProgramFunction(GuestFunction):
         return program.call(request, fuel, read)  # type: ignore[no-any-return]
 
     def _read(self, document: Document, name: str, key: str) -> bytes:
-        """The JSON of a field, or of one of its rows or entries. Raises Unreadable or Exhausted."""
+        """The JSON of a field, of one of its rows or entries, or of what a link has. Raises Unreadable or Exhausted."""
         kind = self.declared.fields.get(name)
         if kind is None:
-            raise Unreadable(f"there is no field {name!r}")
+            return _arrived(document, name, key)
         try:
             value = document._moot_root.get(name)
         except AttributeError:  # while the document is created or upgraded
@@ -74,3 +78,12 @@ class ProgramFunction(GuestFunction):
         if kind.size(value) > STATE_BYTES_MAX:
             METER.exhaust("request")
         return canonical_json.encode(kind.to_json(value))
+
+
+def _arrived(document: Document, name: str, key: str) -> bytes:
+    """What a link has of one document. The program computes the key, because only it knows what its handler has changed."""
+    link = vars(type(document)).get(name)
+    if not isinstance(link, Linked):
+        raise Unreadable(f"there is no field {name!r}")
+    arrived = link.arrived(document, key)
+    return canonical_json.encode(link.type.to_json(arrived.value)) if arrived.present else b""

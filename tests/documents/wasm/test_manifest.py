@@ -56,6 +56,7 @@ def policy(condition: str) -> dict[str, Any]:
         ({"policies": MANIFEST["policies"] | {"gate": "self.closed"}, "gate": "gate"}, "policies.gate: the name gate is taken"),
         ({"presence": {"here": {"value": "int"}}}, "here says nothing of what connections show"),
         ({"presence": {"title": {"value": "Bid"}}}, "presence.title: the name title is taken"),
+        ({"links": {"other": {"export": "highest"}}}, "links.other: only programs in JavaScript"),
         ({"listing": "self.closed"}, "listing: self has no field 'closed'"),
         (
             {"listing": "anyone", "policies": MANIFEST["policies"] | {"listing": "self.closed"}},

@@ -227,6 +227,20 @@ def test_what_does_not_fit_has_its_place() -> None:
         BundleLoader().load(bundle("const = 5").encode())
 
 
+@pytest.mark.parametrize(
+    ("link", "told"),
+    [
+        ({"export": "sum"}, "there is no export 'sum'"),
+        ({"export": "sum", "space": "No Space", "value": "int"}, "space"),
+        ({"export": "__slots__", "space": "banks", "value": "int"}, "'__slots__' is no name"),
+        ({"export": "sum", "space": "banks", "value": "Blob"}, "other has a blob"),
+    ],
+)
+def test_a_link_that_does_not_fit_has_its_place(link: dict[str, str], told: str) -> None:
+    with pytest.raises(InvalidBundle, match=f"links.other: .*{told}"):
+        BundleLoader().load(bundle(links={"other": link}).encode())
+
+
 def test_an_error_fails_the_command_and_has_its_line(bank: Bank) -> None:
     bank.run("open", cents=5)
     outcome = bank.run("patch", patch="no JSON")

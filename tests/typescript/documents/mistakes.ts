@@ -132,3 +132,12 @@ export const posted = auction.post("/bids", {
 export const created = auction.post("/", { run: () => ({ status: "201" }) });
 // @ts-expect-error: it answers something else than it says
 export const counted = auction.get("/", { returns: int, run: () => "5" });
+
+const title = auction.export({ returns: str, run: (doc) => doc.title });
+const same = auction.link(title, { key: (doc) => doc.title });
+// @ts-expect-error: a link may have nothing
+auction.view({ returns: str, run: (doc) => same.of(doc) });
+// @ts-expect-error: a key is a text
+auction.link(title, { key: (doc) => doc.likes });
+// @ts-expect-error: only exports are linked to
+auction.link(writing, { key: () => null });

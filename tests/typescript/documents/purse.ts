@@ -34,3 +34,5 @@ export const paid = purse.answer({
     doc.heard.push(`${ctx.sender}: ${there ?? ctx.refused}`);
   },
 });
+
+export const worth = purse.export({ returns: Coins, run: (doc) => ({ count: doc.coins, giver: "purse" }) });

@@ -1,0 +1,50 @@
+// Other documents: links to what they export, and the names of their parts where there is no file to import.
+
+import { read } from "./reading.js";
+import { declared, list, maybe, str } from "./values.js";
+
+/** Of one link. The host has the same limit, and follows nothing beyond it. */
+const KEYS_MAX = 256;
+
+/** Space and name of the messages and exports of other documents. handle.js adds those of imported files. */
+export const elsewhere = new Map();
+
+export function space(space) {
+  const document = { space };
+  const named = (name, part) => {
+    elsewhere.set(part, { space, name });
+    return declared(Object.assign(part, { document }));
+  };
+  return {
+    export: (name, returns) => named(name, { kind: "export", returns }),
+    message: (name, of) => named(name, { args: {}, ...of, kind: "message" }),
+  };
+}
+
+/** What a link has beside that which its author gives. handle.js gives it its name. */
+export function linkTo(source, keysIn, many) {
+  if (source?.kind !== "export") {
+    throw new TypeError("a link begins with an export of a document. Of two files that import each other, one names it by space()");
+  }
+  const keys = (doc) => {
+    if (!many) return keysIn(doc);
+    const found = keysIn(doc);
+    if (typeof found === "string") throw new TypeError("`keys` gives several keys, such as an array: for one document use link()");
+    const all = Array.from(found);
+    if (all.length > KEYS_MAX) throw new RangeError(`a link has at most ${KEYS_MAX} keys, not ${all.length}`);
+    return all;
+  };
+  return {
+    source,
+    many,
+    /** What nodes call to know which documents are meant. */
+    meant: { kind: "keys", args: {}, returns: many ? list(str) : maybe(str), run: keys },
+    of(doc) {
+      const arrived = (key) => {
+        const json = key ? read(this.name, key) : undefined;
+        return json === undefined ? null : source.returns.read(json);
+      };
+      return many ? new Map(keys(doc).map((key) => [key, arrived(key)])) : arrived(keys(doc));
+    },
+  };
+}
