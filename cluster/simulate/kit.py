@@ -26,7 +26,7 @@ from cluster.simulate.importing import load
 class Request(Struct, frozen=True, forbid_unknown_fields=True):
     """What a test asks for. of: the number of the simulation. who: the visitor. args: of the message, constructor or views, or
     what an HTTP request has beside its method. screen: the number that `watch` has answered. path: of another project
-    or file than the kit's own. key: of a new document.
+    or file than the kit's own. key: of a new document. force: see Simulation.deploy.
     """
 
     do: str
@@ -38,6 +38,7 @@ class Request(Struct, frozen=True, forbid_unknown_fields=True):
     value: Any = None
     path: str = ""
     key: str = KEY
+    force: bool = False
     ms: int = 0
     seed: int = 0
 
@@ -85,6 +86,8 @@ class TestKit:
         match request.do:
             case "beside":
                 return self._create(simulation.beside(self._class_at(request.path), by=None, key=request.key), request)
+            case "deploy":
+                return simulation.deploy(self._class_at(request.path), force=request.force)
             case "advance":
                 return simulation.advance(timedelta(milliseconds=request.ms))
             case "restart":

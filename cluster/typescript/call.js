@@ -23,7 +23,7 @@ const seeds = (digits) => [0, 16, 32, 48].map((at) => BigInt("0x" + digits.slice
     Moot draw alike. */
 function draw() {
   needsCommand("random numbers");
-  state ??= seeds(globalThis.mootRead("", "random"));
+  state ??= seeds(call.request.random ?? globalThis.mootRead("", "random"));
   const drawn = uint(turned(uint(state[1] * 5n), 7n) * 9n), shifted = uint(state[1] << 17n);
   state[2] ^= state[0]; state[3] ^= state[1]; state[1] ^= state[2]; state[0] ^= state[3]; state[2] ^= shifted;
   state[3] = turned(state[3], 45n);

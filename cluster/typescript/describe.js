@@ -6,8 +6,8 @@ import { anyone } from "./document.js";
 /** Where the manifest has the parts of each kind. The last ones are there once. */
 const MEMBERS = {
   message: "messages", alarm: "alarms", answer: "answers", view: "views", personal: "views", event: "events", export: "exports",
-  get: "routes", route: "routes", refusal: "refusals", upgrade: "upgrades", presence: "presence", link: "links",
-  construct: "construct", connect: "connect", disconnect: "disconnect", delete: "delete",
+  get: "routes", route: "routes", refusal: "refusals", upgrade: "upgrades", record_upgrade: "record_upgrades", presence: "presence",
+  link: "links", construct: "construct", connect: "connect", disconnect: "disconnect", delete: "delete",
 };
 const ONCE = new Set(["construct", "connect", "disconnect", "delete"]);
 
@@ -73,6 +73,7 @@ export class Description {
       presence: () => ({ value: value.spelt, ...guarded("to", to, "sees") }),
       link: () => this.#linked(part),
       upgrade: () => ({ before: Object.keys(before) }),
+      record_upgrade: () => ({ before: Object.keys(before) }),
       export: () => ({ ...result, ...guarded("to", to, "reads") }),
       message: () => ({ ...taken, ...result, ...guarded("allow", allow, "sends") }),
       get: route,
@@ -82,7 +83,8 @@ export class Description {
       alarm: () => taken,
       construct: () => taken,
     }[part.kind]?.() ?? {};
-    if (!ONCE.has(part.kind)) return this.#put(member, part.kind === "upgrade" ? part.since : name, described, part);
+    const called = { upgrade: part.since, record_upgrade: `${part.since} ${returns?.spelt}` }[part.kind] ?? name;
+    if (!ONCE.has(part.kind)) return this.#put(member, called, described, part);
     if (member in this.manifest) this.#refuse(part, `there is another ${part.kind}()`);
     this.manifest[member] = described;
     this.parts.set(member, part);

@@ -370,6 +370,12 @@ export interface Document<S extends Fields, V = unknown, T = unknown> {
   readonly patch: Route<S>;
   /** With a path: answers DELETE. Without one: says whether the sender may delete the document. */
   readonly delete: Route<S> & ((of: { run(doc: Values<S>, ctx: Ctx): boolean }) => Part<"delete">);
+  /** Makes a new record of each old one of its name, wherever the document has one, before the hook of the document runs. before: fields
+      of the old record that it reads. */
+  upgrade<F extends Fields, B extends Fields = Empty>(
+    since: number,
+    of: { record: RecordType<F>; before?: B; run(doc: Values<S>, ctx: Ctx, before: Values<B>): NoInfer<Values<F>> },
+  ): Part<"upgrade">;
   /** Called once, when a document of an older version gets this code. before: fields of the old code that it reads. */
   upgrade<B extends Fields = Empty>(
     since: number,

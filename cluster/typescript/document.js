@@ -37,7 +37,8 @@ export function document(of) {
   made.delete = (...given) => (given.length > 1 ? deletes : mayDelete)(...given);
   made.link = (source, part) => maker("link", linkTo(source, part.key, false))(part);
   made.links = (source, part) => maker("link", linkTo(source, part.keys, true))(part);
-  made.upgrade = (since, part) => maker("upgrade", { before: {}, since })(part);
+  made.upgrade = (since, part) =>
+    maker(part.record ? "record_upgrade" : "upgrade", { before: {}, since, returns: part.record })(part);
   return declared(made);
 }
 

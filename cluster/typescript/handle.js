@@ -10,6 +10,7 @@ import { changes, documentOf } from "./state.js";
 /** What each kind of part is called with. What it returns is the result, if it `returns` something. */
 const withArguments = (part, doc, ctx, args) => part.run(doc, ctx, args);
 const without = (part, doc, ctx) => part.run(doc, ctx);
+const withOld = (part, doc, ctx) => part.run(doc, ctx, valuesOf(part.before, call.request.before));
 const WRITE = {
   construct: withArguments,
   message: withArguments,
@@ -20,7 +21,8 @@ const WRITE = {
   disconnect: without,
   delete: without,
   route: (part, doc, ctx, args) => part.run(doc, ctx, args, requestOf(part)),
-  upgrade: (part, doc, ctx) => part.run(doc, ctx, valuesOf(part.before, call.request.before)),
+  upgrade: withOld,
+  record_upgrade: withOld,
 };
 const READ = {
   view: (part, doc, args) => part.run(doc, args),
@@ -48,6 +50,7 @@ function asked(part, name) {
   if (part.kind === "personal") return `view ${name}`;
   if (part.kind === "get") return `route ${name}`;
   if (part.kind === "upgrade") return `upgrade ${part.since}`;
+  if (part.kind === "record_upgrade") return `record_upgrade ${part.since} ${part.record.spelt}`;
   return ["construct", "connect", "disconnect", "delete"].includes(part.kind) ? `${part.kind} ` : `${part.kind} ${name}`;
 }
 

@@ -23,6 +23,9 @@ export interface Simulation<M> {
   visitor(who: Principal): Visitor<M>;
   /** Creates another document in the same cluster, for links and messages. Time passes for both. */
   beside<O = M>(...given: Creation<O, Omit<Options, "seed">>): Promise<Simulation<O>>;
+  /** Deploys other code to its space: by default this project's. force: also if messages of the old code would be refused. Resolves to
+      the same simulation, with the types of the new code. */
+  deploy<N>(options?: { path?: string; force?: boolean }): Promise<Simulation<N>>;
   /** Lets so many milliseconds pass. Alarms ring at their times. */
   advance(ms: number): Promise<void>;
   /** Restarts the node. Nothing may be lost. */

@@ -58,7 +58,7 @@ export const simulate = (args, options) => created({ do: "simulate" }, args, opt
 async function created(how, args = {}, { by, seed, key, path } = {}) {
   const of = await ask({ ...how, who: by, args, seed, key, path });
   const on = (request) => ask({ ...request, of });
-  return {
+  const simulation = {
     beside: (args, options) => created({ do: "beside", of }, args, options),
     visitor: (who) => ({
       send: (name, args = {}) => on({ do: "send", who, name, args }),
@@ -77,9 +77,11 @@ async function created(how, args = {}, { by, seed, key, path } = {}) {
       answer: (name, value) => on({ do: "answer", who, name, value }),
       delete: () => on({ do: "delete", who }),
     }),
+    deploy: ({ path, force } = {}) => on({ do: "deploy", path, force }).then(() => simulation),
     advance: (ms) => on({ do: "advance", ms }),
     restart: () => on({ do: "restart" }),
     replay: () => on({ do: "replay" }),
     state: () => on({ do: "state" }),
   };
+  return simulation;
 }

@@ -72,6 +72,16 @@ def test_documents_beside_another_one_have_its_clock(auction: TestKit) -> None:
     assert ask(auction, "state", of=other)["ok"]["closed"] is True
 
 
+def test_other_code_is_deployed_as_in_a_cluster(tmp_path: Path) -> None:
+    code = example("counter").read_text()
+    (tmp_path / "counter.py").write_text(code.replace("def add(", "def raise_by("))
+    counter = TestKit(load(example("counter")))
+    of = ask(counter, "simulate", path=str(tmp_path / "counter.py"))["ok"]
+    assert "raise_by is gone" in ask(counter, "deploy", of=of)["error"]["message"]
+    assert ask(counter, "deploy", of=of, force=True) == {"ok": None}
+    assert "ok" in ask(counter, "send", of=of, who=ANN, name="add", args={"amount": 1})
+
+
 def test_http_requests_are_sent_and_answered() -> None:
     wall = TestKit(load(example("visitors")))
     of = ask(wall, "simulate")["ok"]

@@ -179,29 +179,50 @@ def test_links_follow_imported_files_their_own_class_and_python(installed: Path,
     assert crew.replay().equal
 
 
-OLD = """import { anyone, document, int, str } from "moot-client/document";
-const state = { boss: str.default("ann"), stars: int.default(1) };
+ORDERS = 300
+"""More than the budget of one command converts."""
+OLD = """import { anyone, document, int, list, record, str, table } from "moot-client/document";
+const Tag = record("Tag", { name: str });
+const Order = record("Order", { number: int, cents: int, tags: list(Tag) });
+const state = { boss: str.default("ann"), stars: int.default(1), orders: table(Order, "number") };
 export const note = document({ gate: anyone, state, visible: { stars: anyone }, onMissing: "create" });
 export const star = note.message({ run(doc) { doc.stars += 1; } });
+export const order = note.message({ args: { number: int }, run(doc, _ctx, { number }) {
+  for (let at = 0; at < 100; at++) doc.orders.put({ number: number + at, cents: 250, tags: [{ name: "tea" }] });
+} });
 """
-NEW = """import { anyone, document, int, str } from "moot-client/document";
-const state = { owner: str, points: int.was("stars") };
+NEW = """import { anyone, document, float, int, list, record, str, table } from "moot-client/document";
+const Tag = record("Tag", { name: str, color: str.default("red") });
+const Order = record("Order", { number: int, id: str, euros: float, tags: list(Tag) });
+const state = { owner: str, points: int.was("stars"), orders: table(Order, "number") };
 export const note = document({ version: 2, gate: anyone, state, visible: { owner: anyone, points: anyone } });
 export const star = note.message({ run(doc) { doc.points += 10; } });
 export const construct = note.construct({ run(doc) { Object.assign(doc, { owner: "", points: 0 }); } });
-export const from1 = note.upgrade(1, { before: { boss: str }, run(doc, _ctx, { boss }) { doc.owner = boss; } });
+export const from1 = note.upgrade(1, { before: { boss: str }, run(doc, _ctx, { boss }) {
+  doc.owner = `${boss} ${doc.orders.get(0).euros}`;
+} });
+export const inEuros = note.upgrade(1, {
+  record: Order,
+  before: { number: int, cents: int, tags: list(Tag) },
+  run: (_doc, ctx, { cents, ...same }) => ({ ...same, id: ctx.newId(), euros: cents / 100 }),
+});
 """
 
 
-def test_documents_are_upgraded_in_place(installed: Path) -> None:
+def test_documents_and_their_records_are_upgraded_in_place(installed: Path) -> None:
     made = project(installed, "note", OLD)
     note = load(made).simulate()
     ann = note.visitor("ann@acme")
     ann.star()
+    for number in range(0, ORDERS, 100):
+        ann.order(number=number)
     (made / "note.ts").write_text(NEW)
-    note.deploy(load(made))
+    note.deploy(load(made), force=True)
     ann.star()
-    assert ann.view() == {"owner": "ann", "points": 12}
+    assert ann.view() == {"owner": "ann 2.5", "points": 12}
+    orders = list(note.state["orders"].values())
+    assert len({order.pop("id") for order in orders}) == ORDERS
+    assert orders[7] == {"number": 7, "euros": 2.5, "tags": [{"name": "tea", "color": "red"}]}
     assert note.replay().equal
 
 

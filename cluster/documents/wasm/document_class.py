@@ -293,6 +293,9 @@ class DocumentClasses:
                 if not since.isdecimal():
                     raise ValueError("upgrades are named by the version that they start from")
                 self._add_write("upgrade", since, upgrade, on.upgrade(since=int(since)), {})
+        for name, upgrade in manifest.record_upgrades.items():
+            with self._at("record_upgrades", name):
+                self._add_record_upgrade(name, upgrade)
         for name, view in manifest.views.items():
             self._add_read("view", view, read.view, view.result, view.args, name=name, who=view.who)
         for name, export in manifest.exports.items():
@@ -302,6 +305,12 @@ class DocumentClasses:
         for name, route in manifest.routes.items():
             with self._at("routes", name):
                 self._add_route(name, route)
+
+    def _add_record_upgrade(self, name: str, upgrade: declared.Upgrade) -> None:
+        since, _, record = name.partition(" ")
+        if not since.isdecimal() or record not in self._manifest.records:
+            raise ValueError('they are named by the version that they start from and a record: "1 Order"')
+        self._add_write("record_upgrade", name, upgrade, on.upgrade(since=int(since), record=self._type(record)), {}, record)
 
     def _add_route(self, name: str, route: declared.Route) -> None:
         """A function that answers HTTP requests."""
@@ -404,7 +413,8 @@ class DocumentClasses:
             taken = [_SELF, Taken("ctx", _PLAIN, annotation=Command), *taken]
             if old is not None:
                 taken.append(Taken("before", _PLAIN, annotation=Before))
-                write._moot_names = frozenset((*old, *self._without_default()))  # type: ignore[attr-defined]
+                written = self._without_default() if do == "upgrade" else ()
+                write._moot_names = frozenset((*old, *written))  # type: ignore[attr-defined]
             if do == "message":
                 self.declared.messages[name] = write, function.parameters
             self._add(place, name, mark, write, taken, answers)
@@ -489,7 +499,7 @@ class DocumentClasses:
 
     def _add(self, place: Place, name: str, mark: Callable[..., Any], function: Any, taken: list[Taken], answers: Any) -> None:
         """Put a function into the class, under a name that no other attribute has."""
-        if place[0] in ("routes", "links", "upgrades", "construct", "connect", "disconnect", "delete"):
+        if place[0] in ("routes", "links", "upgrades", "record_upgrades", "construct", "connect", "disconnect", "delete"):
             name = "-".join(place)  # nobody calls it by its name, and authors cannot have such a one
             self.places[name] = place
         else:

@@ -10,7 +10,7 @@ from typing import Any, Final, Literal
 from msgspec import UNSET, Struct
 
 IDS_MAX: Final = 16
-SINCE_FORMAT_3: Final = ("routes", "sends", "presence", "links")
+SINCE_FORMAT_3: Final = ("routes", "sends", "presence", "links", "record_upgrades")
 """Members that nodes of older releases do not know."""
 
 
@@ -168,6 +168,8 @@ class Manifest(Struct, frozen=True, forbid_unknown_fields=True):
     links: dict[str, Link] = {}
     routes: dict[str, Route] = {}
     upgrades: dict[str, Upgrade] = {}
+    record_upgrades: dict[str, Upgrade] = {}
+    """By the version that they start from and the record that they make: `1 Order`."""
     sends: dict[str, dict[str, dict[str, str | Argument]]] = {}
     """Messages of other documents: their arguments, by space and name."""
     connect: Handler | None = None

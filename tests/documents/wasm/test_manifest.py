@@ -57,6 +57,8 @@ def policy(condition: str) -> dict[str, Any]:
         ({"presence": {"here": {"value": "int"}}}, "here says nothing of what connections show"),
         ({"presence": {"title": {"value": "Bid"}}}, "presence.title: the name title is taken"),
         ({"links": {"other": {"export": "highest"}}}, "links.other: only programs in JavaScript"),
+        ({"record_upgrades": {"1 Offer": {}}}, "record_upgrades.1 Offer: they are named by the version"),
+        ({"record_upgrades": {"1 Bid": {}}}, "record_upgrades.1 Bid: version 1 has no upgrade since 1"),
         ({"listing": "self.closed"}, "listing: self has no field 'closed'"),
         (
             {"listing": "anyone", "policies": MANIFEST["policies"] | {"listing": "self.closed"}},

@@ -141,3 +141,7 @@ auction.view({ returns: str, run: (doc) => same.of(doc) });
 auction.link(title, { key: (doc) => doc.likes });
 // @ts-expect-error: only exports are linked to
 auction.link(writing, { key: () => null });
+
+auction.upgrade(1, { record: Bid, before: { bidder: principal, euros: int }, run: (_doc, _ctx, { bidder, euros }) => ({ bidder, cents: euros }) });
+// @ts-expect-error: it returns a whole record
+auction.upgrade(1, { record: Bid, before: { bidder: principal }, run: (_doc, _ctx, { bidder }) => ({ bidder }) });
