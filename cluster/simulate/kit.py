@@ -24,9 +24,9 @@ from cluster.simulate.importing import load
 
 
 class Request(Struct, frozen=True, forbid_unknown_fields=True):
-    """What a test asks for. of: the number of the simulation. who: the visitor. args: of the message, constructor or views, or
-    what an HTTP request has beside its method. screen: the number that `watch` has answered. path: of another project
-    or file than the kit's own. key: of a new document. force: see Simulation.deploy.
+    """What a test asks for. of: the number of the simulation. who: the visitor. args: of the message, constructor or views, of
+    a page of an index, or what an HTTP request has beside its method. screen: the number that `watch` has answered. path: of
+    another project or file than the kit's own. key: of a new document. force: see Simulation.deploy.
     """
 
     do: str
@@ -96,6 +96,11 @@ class TestKit:
                 return simulation.state
             case "replay":
                 return simulation.replay().equal
+            case "aggregate":
+                return simulation.aggregate(request.name, by=request.who).value
+            case "find":
+                found = simulation.find(request.name, **request.args, by=request.who)
+                return {"rows": found.rows, "next": found.next}
             case "present":
                 return self._screens[request.screen].screen.present(request.value)
             case "close":

@@ -7,7 +7,7 @@ import { anyone } from "./document.js";
 const MEMBERS = {
   message: "messages", alarm: "alarms", answer: "answers", view: "views", personal: "views", event: "events", export: "exports",
   get: "routes", route: "routes", refusal: "refusals", upgrade: "upgrades", record_upgrade: "record_upgrades", presence: "presence",
-  link: "links", construct: "construct", connect: "connect", disconnect: "disconnect", delete: "delete",
+  link: "links", aggregate: "aggregates", construct: "construct", connect: "connect", disconnect: "disconnect", delete: "delete",
 };
 const ONCE = new Set(["construct", "connect", "disconnect", "delete"]);
 
@@ -72,6 +72,7 @@ export class Description {
       answer: () => ({ value: value.spelt }),
       presence: () => ({ value: value.spelt, ...guarded("to", to, "sees") }),
       link: () => this.#linked(part),
+      aggregate: () => this.#aggregated(part),
       upgrade: () => ({ before: Object.keys(before) }),
       record_upgrade: () => ({ before: Object.keys(before) }),
       export: () => ({ ...result, ...guarded("to", to, "reads") }),
@@ -94,6 +95,12 @@ export class Description {
     const { space, name } = this.#names.get(source) ?? {}; // the build tells of an export that is not exported
     this.#noteRecords(source.returns);
     return { export: name, ...(space && { space, value: source.returns.spelt }), many, told: run !== undefined };
+  }
+
+  #aggregated(part) {
+    const { source, gate, measures } = part;
+    if (source?.kind !== "export" || source.document !== this.document) this.#refuse(part, "an aggregate adds up an export of its own document");
+    return { source: this.#names.get(source)?.name, gate: gate?.anyone ? "anyone" : this.#condition(gate, part, ["who"]), measures };
   }
 
   #describeTarget(space, name, message) {

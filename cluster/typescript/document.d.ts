@@ -3,6 +3,11 @@
 /** Who acts: "ann@acme". */
 export type Principal = `${string}@${string}`;
 
+/** What documents in Python have, and those in TypeScript do not have yet. I: what to do instead, which the compiler shows. */
+export interface NotYet<I extends string> {
+  readonly instead: I;
+}
+
 // Values
 
 /** What a field, an argument or a result holds. T: in handlers. W: in pages, which get JSON. */
@@ -14,6 +19,7 @@ export interface Type<out T, out W = T> {
   default(value: T): Defaulted<T, W>;
   /** The name of this field in the version before. */
   was(name: string): this;
+  readonly private: NotYet<"fields of records are public: keep what is secret in a table or field of its own">;
 }
 
 export interface Defaulted<out T, out W = T> extends Type<T, W> {
@@ -55,6 +61,7 @@ export interface Blob {
   readonly media_type: string;
 }
 export declare const blob: Type<Blob>;
+export declare const bytes: NotYet<"there are no bytes: use a blob, or a text">;
 /** A sum, which a crowd may add to: see `add` of `document`. */
 export declare const tally: Defaulted<number>;
 /** A long text. Only what changes in it is sent to those who look. */
@@ -94,6 +101,7 @@ export interface ReadonlyTable<R, K = string> extends Iterable<Readonly<R>> {
   has(key: K): boolean;
   readonly size: number;
   entries(): [K, Readonly<R>][];
+  readonly where: NotYet<"tables have no indexes: go through the rows, or keep a dict beside them">;
 }
 export interface TableType<R, K, W> extends Type<Table<R, K>, W> {
   readonly row: Type<R>;
@@ -154,12 +162,6 @@ export declare const minutes: (count: number) => number;
 export declare const hours: (count: number) => number;
 export declare const days: (count: number) => number;
 
-/** What documents in other languages have, and those in TypeScript do not have yet. I: what to do instead. */
-export interface NotYet<I extends string> {
-  readonly instead: I;
-}
-type InPython<What extends string> = NotYet<`${What}: write this document in Python`>;
-
 type Args<A extends Fields> = {} extends Given<A> ? [args?: Given<A>, options?: AlarmOptions] : [args: Given<A>, options?: AlarmOptions];
 export interface AlarmOptions {
   /** A second alarm with the same id replaces the first one. Without an id there can be many. */
@@ -207,6 +209,7 @@ export interface Ctx {
   send<A extends Fields, R>(message: Message<A, R, any>, to: string, ...args: SendArgs<A, R>): void;
   /** In an answer to `send`: why there is none, such as the name of a refusal. "" if the time was up. */
   readonly refused: string;
+  readonly start: NotYet<"there are no flows, and no handler is async: use alarms and answers">;
 }
 
 /** An HTTP request. B: what its body holds. */
@@ -219,6 +222,7 @@ export interface Request<B = string> {
   readonly headers: Readonly<Record<string, string>>;
   readonly media_type: string;
   readonly body: B;
+  readonly files: NotYet<"requests bring no files: send a message with a blob">;
 }
 export interface Response {
   /** Escape what somebody wrote. */
@@ -295,6 +299,7 @@ export interface Link<S extends Fields, T> {
   readonly kind: "link";
   /** What has last arrived, for handlers, views and exports. null while there is nothing. */
   of(doc: Reading<S>): T;
+  readonly position: NotYet<"links have no position: let the other document export a number">;
 }
 interface News<S extends Fields> {
   /** Called when something new has arrived, also while nobody uses the document. `ctx.cause` is the key of the other one. */
@@ -306,6 +311,38 @@ export interface Presence<W> {
 }
 export interface Part<K extends string> {
   readonly kind: K;
+}
+
+// All documents of a space
+
+/** K: its kind. B: the fields of the export that it uses. O: what a group measures. */
+export interface Measure<K extends string, B extends string = never, O = unknown> {
+  readonly kind: K;
+  readonly by?: B | readonly B[];
+  readonly of?: O;
+}
+type FieldsOf<W> = NonNullable<W> extends object ? keyof NonNullable<W> & string : never;
+/** `by` names a field of the exported record, and is left out for a single value. Documents in which it is null do not count. */
+export declare const measure: {
+  count(): Measure<"count">;
+  /** Of an `int` or a `decimal`. */
+  sum<const B extends string = never>(by?: B): Measure<"sum", NoInfer<B>>;
+  min<const B extends string = never>(by?: B): Measure<"min", NoInfer<B>>;
+  max<const B extends string = never>(by?: B): Measure<"max", NoInfer<B>>;
+  /** The documents with the highest values, or with the lowest: at most 1,000. */
+  top<const B extends string = never>(most: number, options?: { by?: B; lowest?: boolean }): Measure<"top", NoInfer<B>>;
+  /** Counts the documents for each value of a field, or adds up another one. With more than 4,096 values it is null. */
+  group<const B extends string, const A extends string = never>(
+    by: B,
+    of?: Measure<"count" | "sum", A>,
+  ): Measure<"group", NoInfer<B | A>, Measure<"sum", NoInfer<A>>>;
+  /** Lists the documents in the order of these fields, page by page. of: a field with principals, of whom each finds only their own. */
+  index<const B extends string = never, const O extends string = never>(by: readonly B[], options?: { of?: O }): Measure<"index", NoInfer<B | O>>;
+};
+export interface Aggregate<W, M> {
+  readonly kind: "aggregate";
+  readonly source: Export<unknown, W | null>;
+  readonly measures: M;
 }
 
 /** Its functions make the parts of the document. Export each part: the export is its name. Handlers cannot be async. */
@@ -381,7 +418,11 @@ export interface Document<S extends Fields, V = unknown, T = unknown> {
     since: number,
     of: { before?: B; run(doc: Values<S>, ctx: Ctx, before: Values<B>): Nothing },
   ): Part<"upgrade">;
-  readonly aggregate: InPython<"documents in TypeScript have no aggregates yet">;
+  /** Adds up what all documents of the space export, except those that export null. gate: who may ask. */
+  aggregate<W, M extends Record<string, Measure<string, FieldsOf<NoInfer<W>>>>>(
+    source: Export<any, W>,
+    of: { gate: Anyone | ((who: Principal) => boolean); measures: M },
+  ): Aggregate<NonNullable<W>, M>;
 }
 
 type Tallies<S extends Fields> = { [K in keyof S]: S[K] extends typeof tally ? K : never }[keyof S];

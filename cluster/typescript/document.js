@@ -37,10 +37,22 @@ export function document(of) {
   made.delete = (...given) => (given.length > 1 ? deletes : mayDelete)(...given);
   made.link = (source, part) => maker("link", linkTo(source, part.key, false))(part);
   made.links = (source, part) => maker("link", linkTo(source, part.keys, true))(part);
+  made.aggregate = (source, part) => maker("aggregate", { source })(part);
   made.upgrade = (since, part) =>
     maker(part.record ? "record_upgrade" : "upgrade", { before: {}, since, returns: part.record })(part);
   return declared(made);
 }
+
+/** Each gives what the manifest has. */
+export const measure = {
+  count: () => ({ kind: "count" }),
+  sum: (by) => ({ kind: "sum", by }),
+  min: (by) => ({ kind: "min", by }),
+  max: (by) => ({ kind: "max", by }),
+  top: (most, options) => ({ kind: "top", most, ...options }),
+  group: (by, of) => ({ kind: "group", by, of }),
+  index: (by, options) => ({ kind: "index", by, ...options }),
+};
 
 /** What handlers throw to refuse a command. arguments: what it tells, as JSON. */
 export class Refused extends Error {}

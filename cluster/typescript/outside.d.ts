@@ -2,7 +2,7 @@
 // M is the type of its module: `import type * as auction from "./auction"`, then `typeof auction`.
 
 import type {
-  Anyone, Blob, Construct, Document, Event, Fields, Flat, Message, Optional, Presence, TableType, ViewPart, Wire,
+  Aggregate, Anyone, Blob, Construct, Document, Event, Fields, Flat, Measure, Message, Optional, Presence, TableType, ViewPart, Wire,
 } from "./document.js";
 
 type DocumentOf<M> = { [K in keyof M]: M[K] extends Document<any, any, any> ? M[K] : never }[keyof M];
@@ -40,3 +40,24 @@ export type EventsOf<M> = Flat<{
 type ConstructOf<M> = { [K in keyof M]: M[K] extends Construct<infer A> ? Parameters<A> : never }[keyof M];
 /** What the document is created with. */
 export type CreationOf<M> = [ConstructOf<M>] extends [never] ? {} : ConstructOf<M>;
+
+type FieldAt<W, B> = [B] extends [never] ? W : NonNullable<W[B & keyof W]>;
+type Amount<W, B> = [B] extends [never] ? number : FieldAt<W, B>;
+type Result<W, E> = E extends Measure<infer K, infer B, infer O>
+  ? {
+      count: number;
+      sum: FieldAt<W, B>;
+      min: FieldAt<W, B> | null;
+      max: FieldAt<W, B> | null;
+      top: { document: string; value: W }[];
+      group: Record<string, O extends Measure<string, infer A> ? Amount<W, A> : never> | null;
+    }[K & ("count" | "sum" | "min" | "max" | "top" | "group")]
+  : never;
+/** The measures of an aggregate. A: its type, `typeof module.Board`. */
+export type Measured<A> = A extends Aggregate<infer W, infer M>
+  ? { readonly [K in keyof M as M[K] extends Measure<"index", any> ? never : K]: Result<W, M[K]> }
+  : never;
+/** The rows of its indexes. */
+export type Listed<A> = A extends Aggregate<infer W, any> ? { document: string; value: W }[] : never;
+/** The aggregates of a document, by name. */
+export type AggregatesOf<M> = { [K in keyof M as M[K] extends Aggregate<any, any> ? K : never]: M[K] };

@@ -1,7 +1,8 @@
 // The types of test.js: tests of a document, in vitest or another runner.
 
+import type { Page } from "../moot.js";
 import type { Principal, Request } from "./document.js";
-import type { CreationOf, EventsOf, MessagesOf, PresenceOf, ViewOf } from "./outside.js";
+import type { AggregatesOf, CreationOf, EventsOf, Listed, Measured, MessagesOf, PresenceOf, ViewOf } from "./outside.js";
 
 export interface Options {
   /** Who creates the document. Default: "creator@test". */
@@ -65,6 +66,10 @@ export interface Visitor<M> {
   view(args?: Record<string, object>): Promise<ViewOf<M>>;
   /** A screen that follows the document. */
   watch(args?: Record<string, object>): Promise<Screen<M>>;
+  /** The measures of an aggregate over all documents of the space. */
+  aggregate<A extends keyof AggregatesOf<M> & string>(name: A): Promise<Measured<AggregatesOf<M>[A]>>;
+  /** A page of one of its indexes: `find("Board/mine", { limit: 20 })`. */
+  find<A extends keyof AggregatesOf<M> & string>(index: `${A}/${string}`, page?: Page): Promise<{ rows: Listed<AggregatesOf<M>[A]>; next: string }>;
   /** The questions to him. */
   asks(): Promise<{ id: string; request: any }[]>;
   answer(ask: string, value: unknown): Promise<unknown>;

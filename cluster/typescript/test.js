@@ -73,6 +73,8 @@ async function created(how, args = {}, { by, seed, key, path } = {}) {
           close: () => on({ do: "close", screen: number }),
         };
       },
+      aggregate: (name) => on({ do: "aggregate", who, name }),
+      find: (index, args = {}) => on({ do: "find", who, name: index.replace("/", "."), args }),
       asks: () => on({ do: "asks", who }),
       answer: (name, value) => on({ do: "answer", who, name, value }),
       delete: () => on({ do: "delete", who }),

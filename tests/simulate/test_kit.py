@@ -82,6 +82,19 @@ def test_other_code_is_deployed_as_in_a_cluster(tmp_path: Path) -> None:
     assert "ok" in ask(counter, "send", of=of, who=ANN, name="add", args={"amount": 1})
 
 
+def test_all_documents_are_measured_and_listed(tmp_path: Path) -> None:
+    imports = "from moot import Aggregate, Document, anyone, measure, read"
+    one = "class One(Document):\n gate = anyone\n @read.export\n def it(self) -> int:\n  return 1"
+    both = "class All(Aggregate, source=One.it):\n gate = anyone\n sum = measure.sum()\n listed = measure.index()"
+    (tmp_path / "one.py").write_text(f"{imports}\n{one}\n{both}\n")
+    kit = TestKit(load(tmp_path / "one.py"))
+    ask(kit, "beside", of=ask(kit, "simulate", key="a")["ok"], key="b")
+    assert ask(kit, "aggregate", who=ANN, name="All") == {"ok": {"sum": 2}}
+    first = ask(kit, "find", who=ANN, name="All.listed", args={"limit": 1})["ok"]
+    second = ask(kit, "find", who=ANN, name="All.listed", args={"after": first["next"]})["ok"]
+    assert [row["document"] for row in first["rows"] + second["rows"]] == ["a", "b"]
+
+
 def test_http_requests_are_sent_and_answered() -> None:
     wall = TestKit(load(example("visitors")))
     of = ask(wall, "simulate")["ok"]

@@ -138,6 +138,20 @@ def test_messages_reach_other_documents(installed: Path, purse_class: type[Docum
     assert ann.replay().equal
 
 
+def test_aggregates_measure_and_list_all_documents(purse_class: type[Document]) -> None:
+    ann = purse_class.simulate(key="ann")
+    ann.beside(purse_class, key="bob")
+    ann.visitor("ann@acme").pay(to="bob", count=5)
+    poorest = {"document": "ann", "value": {"count": 95, "giver": "purse"}}
+    assert ann.aggregate("Wealth").value == {
+        **{"purses": 2, "coins": 200, "least": 95, "most": "purse", "poorest": [poorest]},
+        **{"given": {"purse": 200}, "givers": {"purse": 2}},
+    }
+    assert [row["document"] for row in ann.find("Wealth.listed", reverse=True).rows] == ["bob", "ann"]
+    with pytest.raises(PermissionDenied):
+        ann.aggregate("Wealth", by="eve@acme")
+
+
 PEOPLE = """from moot import Command, Document, anyone, field, on, read
 
 class Person(Document, space="people"):

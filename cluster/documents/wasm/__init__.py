@@ -7,6 +7,7 @@ manifest.py        the members of a manifest
 type_parser.py     reads types as they are spelt in Python
 conditions.py      policies: conditions that the host evaluates
 document_class.py  from a manifest to the classes of a document
+aggregates.py      the same for its aggregates
 loading.py         a bundle with a manifest, as the loader takes it
 calls.py           one call of a handler: what the module is given, and what its answer does
 http_calls.py      HTTP requests as a module gets them, and its responses

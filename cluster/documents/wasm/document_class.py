@@ -19,6 +19,7 @@ from typing import Any, Final, TypeVar
 
 from msgspec import UNSET
 
+from cluster.documents.declaration.aggregates import Aggregate
 from cluster.documents.declaration.document import RESERVED, Before, Document, DocumentType, anyone, on, read
 from cluster.documents.declaration.links import Link
 from cluster.documents.declaration.presence import Presence
@@ -28,6 +29,7 @@ from cluster.documents.state import Event, FieldOptions, Record, Refused, StateT
 from cluster.documents.state.annotations import TableType
 from cluster.documents.state.fields import ABSENT
 from cluster.documents.wasm import manifest as declared
+from cluster.documents.wasm.aggregates import aggregate_class
 from cluster.documents.wasm.calls import Declared, GuestFunction, Parameter, Read, entry_types
 from cluster.documents.wasm.conditions import asks_for_rows, parse_condition, policies_of
 from cluster.documents.wasm.guest import Guest, Program
@@ -71,6 +73,7 @@ class DocumentClasses:
     ) -> None:
         self.findings: list[tuple[Place, str]] = []
         self.document: type[Document] = Document
+        self.aggregates: dict[str, type[Aggregate]] = {}
         self.places: dict[str, Place] = {}
         """Where each attribute of the class is declared."""
         self._manifest = manifest
@@ -95,6 +98,7 @@ class DocumentClasses:
         self._make_targets()
         self._make_links()
         self._make_others()
+        self._make_aggregates(filename, line_of, semantics)
         if not self.findings:
             self.document = self._make_document()
 
@@ -110,7 +114,7 @@ class DocumentClasses:
     def by_name(self) -> dict[str, type]:
         """All classes: what `import` gives to a test."""
         own = {self._manifest.document: self.document, **self._records, **self.declared.refusals, **self.declared.events}
-        return own | self._others
+        return own | self.aggregates | self._others
 
     # Checks
 
@@ -384,6 +388,19 @@ class DocumentClasses:
         for space, functions in self._elsewhere.items():
             other: Any = DocumentType(f"-{space}", (Document,), {"__module__": self._module, **functions}, space=space)
             self._others[other.__name__] = other
+
+    def _make_aggregates(self, filename: str, line_of: Callable[[Place], int], semantics: int) -> None:
+        for name, aggregate in self._manifest.aggregates.items():
+            with self._at("aggregates", name):
+                if name in self.by_name:
+                    raise ValueError(f"the name {name} is taken by another class: choose another one")
+                for each in (name, *aggregate.measures):
+                    check_name(each)
+                gate: Callable[..., bool] = anyone
+                if aggregate.gate != anyone.__name__:
+                    conditions = {GATE: parse_condition(aggregate.gate, (), ())}  # it is asked about no document
+                    gate = read.gate(policies_of(conditions, filename, {GATE: line_of(("aggregates", name))}, semantics)[GATE])
+                self.aggregates[name] = aggregate_class(name, aggregate, self._export(aggregate.source), gate, self._module)
 
     def _add_write(
         self,

@@ -194,7 +194,8 @@ def _declaration(module: ManifestModule, manifest: Manifest, given: CompiledMani
     vars(module.module).update(found.by_name)
     module.places = found.places
     try:
-        made = read_class(found.document, found.refusals, found.events, (), bundle.format, lambda cls: ClassSource())
+        aggregates = tuple(found.aggregates.values())
+        made = read_class(found.document, found.refusals, found.events, aggregates, bundle.format, lambda cls: ClassSource())
     except InvalidDeclaration as error:
         raise invalid([module.finding(_place_of(where, found), reason) for where, _, reason, _ in error.findings]) from None
     made.documents = (found.document,)
@@ -204,5 +205,8 @@ def _declaration(module: ManifestModule, manifest: Manifest, given: CompiledMani
 
 def _place_of(where: object, found: DocumentClasses) -> Place:
     """Where the manifest declares what a finding about the class is about."""
+    owner = where[0] if isinstance(where, tuple) else where
+    if isinstance(owner, type) and owner in found.aggregates.values():
+        return "aggregates", owner.__name__
     name = where.__name__ if isinstance(where, FunctionType) else where[1] if isinstance(where, tuple) else ""
     return found.places.get(name, ("document",))

@@ -10,7 +10,7 @@ from typing import Any, Final, Literal
 from msgspec import UNSET, Struct
 
 IDS_MAX: Final = 16
-SINCE_FORMAT_3: Final = ("routes", "sends", "presence", "links", "record_upgrades")
+SINCE_FORMAT_3: Final = ("routes", "sends", "presence", "links", "record_upgrades", "aggregates")
 """Members that nodes of older releases do not know."""
 
 
@@ -140,6 +140,59 @@ class Upgrade(Handler, frozen=True, kw_only=True, forbid_unknown_fields=True):
     before: tuple[str, ...] = ()
 
 
+class Measure(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kind", tag=str.lower):
+    """What an aggregate says of all documents. Each kind has the parameters of its function in `measure`."""
+
+
+class Count(Measure, frozen=True):
+    """How many documents there are."""
+
+
+class _OfField(Measure, frozen=True):
+    by: str = ""
+    disclose: bool = False
+
+
+class Sum(_OfField, frozen=True):
+    """The sum of a field."""
+
+
+class Min(_OfField, frozen=True):
+    """Its lowest value."""
+
+
+class Max(_OfField, frozen=True):
+    """Its highest value."""
+
+
+class Top(_OfField, frozen=True, kw_only=True):
+    """The documents with its highest values."""
+
+    most: int
+    lowest: bool = False
+
+
+class Group(_OfField, frozen=True):
+    """A measure for each of its values."""
+
+    of: Count | Sum = Count()
+
+
+class Index(Measure, frozen=True):
+    """All documents, in the order of some fields."""
+
+    by: tuple[str, ...] = ()
+    of: str = ""
+
+
+class Aggregate(Struct, frozen=True, forbid_unknown_fields=True):
+    """Adds up what all documents export. source: the name of the export. gate: `anyone`, or a condition about `who`."""
+
+    source: str
+    gate: str
+    measures: dict[str, Count | Sum | Min | Max | Top | Group | Index]
+
+
 class Manifest(Struct, frozen=True, forbid_unknown_fields=True):
     """document: the name of the class. module: the file beside the manifest. listing: who may list all documents. page: the
     file in `static/` that everybody is shown. space: where others find its documents, if not under the name of the class.
@@ -166,6 +219,7 @@ class Manifest(Struct, frozen=True, forbid_unknown_fields=True):
     views: dict[str, View] = {}
     exports: dict[str, Export] = {}
     links: dict[str, Link] = {}
+    aggregates: dict[str, Aggregate] = {}
     routes: dict[str, Route] = {}
     upgrades: dict[str, Upgrade] = {}
     record_upgrades: dict[str, Upgrade] = {}

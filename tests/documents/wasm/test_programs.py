@@ -241,6 +241,25 @@ def test_a_link_that_does_not_fit_has_its_place(link: dict[str, str], told: str)
         BundleLoader().load(bundle(links={"other": link}).encode())
 
 
+@pytest.mark.parametrize(
+    ("changes", "told"),
+    [
+        ({"source": "sum"}, "there is no export 'sum'"),
+        ({"gate": "self.paid > 0"}, "self has no field 'paid'"),
+        ({"measures": {}}, "All has 0 measures"),
+        ({"measures": {"it": {"kind": "mean"}}}, "Invalid value 'mean'"),
+        ({"measures": {"it": {"kind": "count", "by": "cents"}}}, "unknown field `by`"),
+        ({"measures": {"it": {"kind": "sum", "by": "owner"}}}, "sum cannot use Principal"),
+        ({"measures": {"it": {"kind": "top", "by": "cents", "most": 0}}}, "most"),
+        ({"measures": {"__slots__": {"kind": "count"}}}, "'__slots__' is no name"),
+    ],
+)
+def test_an_aggregate_that_does_not_fit_has_its_place(changes: dict[str, Any], told: str) -> None:
+    aggregate = {"source": "first", "gate": "anyone", "measures": {"it": {"kind": "count"}}} | changes
+    with pytest.raises(InvalidBundle, match=f"aggregates.All: .*{told}"):
+        BundleLoader().load(bundle(exports={"first": {"result": "Account"}}, aggregates={"All": aggregate}).encode())
+
+
 def test_an_error_fails_the_command_and_has_its_line(bank: Bank) -> None:
     bank.run("open", cents=5)
     outcome = bank.run("patch", patch="no JSON")

@@ -1,5 +1,7 @@
 /** What authors get wrong. Each mistake is an error of tsc: it also complains about a line here that has none. */
-import { anyone, bool, dict, document, int, list, minutes, principal, record, refusal, set, str, table, tally } from "moot-client/document";
+import {
+  anyone, bool, dict, document, int, list, maybe, measure, minutes, principal, record, refusal, set, str, table, tally,
+} from "moot-client/document";
 
 const Bid = record("Bid", { bidder: principal, cents: int });
 const Closed = refusal("Too late.", { at: int });
@@ -145,3 +147,16 @@ auction.link(writing, { key: () => null });
 auction.upgrade(1, { record: Bid, before: { bidder: principal, euros: int }, run: (_doc, _ctx, { bidder, euros }) => ({ bidder, cents: euros }) });
 // @ts-expect-error: it returns a whole record
 auction.upgrade(1, { record: Bid, before: { bidder: principal }, run: (_doc, _ctx, { bidder }) => ({ bidder }) });
+
+const won = auction.export({ returns: maybe(Bid), run: () => null });
+auction.aggregate(won, { gate: anyone, measures: { mine: measure.index(["cents"], { of: "bidder" }), all: measure.count() } });
+auction.aggregate(title, { gate: anyone, measures: { first: measure.min() } });
+// @ts-expect-error: a bid has no such field
+auction.aggregate(won, { gate: anyone, measures: { sum: measure.sum("euros") } });
+// @ts-expect-error: nor this one
+auction.aggregate(won, { gate: anyone, measures: { sums: measure.group("bidder", measure.sum("euros")) } });
+
+// @ts-expect-error: what is missing is not called
+record("Card", { face: str.private() });
+// @ts-expect-error: nor is this
+auction.message({ run: (doc, ctx) => ctx.start(doc.bids) });

@@ -1,7 +1,8 @@
 /** A page has its types from the files of the documents. */
-import { connect, type Live } from "moot-client";
+import { connect, type Listed, type Live, type Measured } from "moot-client";
 import type * as auctions from "./auction";
 import type * as clubs from "./club";
+import type { Wealth } from "./purse";
 
 const auction: Live<typeof auctions> = connect().document("auction/vase");
 auction.subscribe((view) => {
@@ -40,3 +41,14 @@ club.subscribe((view) => Object.values(view?.cursors ?? {}).map(({ at }) => at.t
 club.present({ at: "3" });
 // @ts-expect-error: an auction has no presence
 auction.present({ at: 3 });
+
+connect().query<Measured<typeof Wealth>>("purse", "Wealth").watch((all) => {
+  const numbers: (number | null | undefined)[] = [all.purses, all.coins, all.least, all.poorest[0]?.value.count, all.given?.a, all.givers?.a];
+  const giver: string | null = all.most;
+  console.log(numbers, giver);
+  // @ts-expect-error: an index is asked for by pages
+  all.listed;
+  // @ts-expect-error: it is a number
+  all.coins.trim();
+});
+connect().query<Listed<typeof Wealth>>("purse", "Wealth/listed").watch((rows) => rows.map(({ value }) => value.count.toFixed()));

@@ -1,5 +1,5 @@
 /** Takes coins, and sends some to others. */
-import { anyone, document, int, list, record, refusal, str } from "moot-client/document";
+import { anyone, document, int, list, measure, record, refusal, str } from "moot-client/document";
 
 export const Full = refusal("A purse holds at most 150 coins.");
 const Coins = record("Coins", { count: int, giver: str.default("nobody") });
@@ -36,3 +36,16 @@ export const paid = purse.answer({
 });
 
 export const worth = purse.export({ returns: Coins, run: (doc) => ({ count: doc.coins, giver: "purse" }) });
+export const Wealth = purse.aggregate(worth, {
+  gate: (who) => who !== "eve@acme",
+  measures: {
+    purses: measure.count(),
+    coins: measure.sum("count"),
+    least: measure.min("count"),
+    most: measure.max("giver"),
+    poorest: measure.top(1, { by: "count", lowest: true }),
+    given: measure.group("giver", measure.sum("count")),
+    givers: measure.group("giver"),
+    listed: measure.index(["count"]),
+  },
+});

@@ -1,0 +1,28 @@
+"""From the aggregates of a manifest to the classes that an author would write in Python. They call no module."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from msgspec.structs import asdict
+
+from cluster.documents.declaration.aggregates import Aggregate, measure
+from cluster.documents.wasm import manifest as declared
+
+
+def aggregate_class(
+    name: str, given: declared.Aggregate, source: Callable[..., Any], gate: Callable[..., bool], module: str
+) -> type[Aggregate]:
+    """source: the export. gate: marked as one. module: the name of the class's. Raises TypeError or ValueError."""
+    measures = {measured: _measure(one) for measured, one in given.measures.items()}
+    return type(name, (Aggregate,), {"__module__": module, "-gate": gate, **measures}, source=source)
+
+
+def _measure(given: declared.Measure) -> Any:
+    match given:
+        case declared.Index():
+            return measure.index(*given.by, of=given.of)
+        case declared.Group():
+            return measure.group(given.by, _measure(given.of), disclose=given.disclose)
+    return getattr(measure, str(given.__struct_config__.tag))(**asdict(given))
