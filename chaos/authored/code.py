@@ -36,8 +36,9 @@ def _compiled(cls: type[Document]) -> Version:
 
 
 @cache
-def spaces_of(document: type[Document]) -> dict[str, bytes]:
-    """The code of the tested document, and of all documents that its code names, by their spaces. The tested one comes first.
+def spaces_of(document: type[Document], beside: tuple[type[Document], ...]) -> dict[str, bytes]:
+    """The code of the tested document, of all that its code names, and of those beside it, by their spaces. The tested one
+    comes first.
 
     Others look for it in the space of its class. If there are none, it is in SPACE.
     """
@@ -45,6 +46,7 @@ def spaces_of(document: type[Document]) -> dict[str, bytes]:
     names = {base.__name__ for base in program.declaration.cls.__mro__}
     reachable = reached(names_used(tree for _, tree in program.sources), names, frozenset())
     others = {space_of(cls): cls for cls in program.declaration.documents if cls.__name__ in reachable - names}
+    others |= {space_of(cls): cls for cls in beside}
     space = space_of(document) if others else SPACE
     return {space: bundle} | {name: _compiled(cls).bundle for name, cls in others.items() if name != space}
 

@@ -86,13 +86,13 @@ class _Run:
         self._checked = self._told = Position(0, 0)
         creator, *_ = declaration.actors
         self.simulation = simulate(declaration.document, by=None, key=declaration.key or None, seed=seed)
+        _, *others = spaces_of(declaration.document, declaration.beside).items()
+        for space, bundle in others:  # before the constructor, which may want something of them
+            self.simulation.node.deploy(space, bundle)
         try:
             Visitor.create(self.simulation.visitor(creator), **declaration.create)
         except (ClusterError, Refused) as error:
             raise Violation("create", f"{type(error).__name__}: {error}") from error
-        _, *others = spaces_of(declaration.document).items()
-        for space, bundle in others:
-            self.simulation.node.deploy(space, bundle)
         timetable = Timetable(lambda: self.simulation.node.now_ms)
         place = self.simulation.document
         self._workers = Workers(self._test, declaration, place, timetable, self._submit, self._note_of, seed)

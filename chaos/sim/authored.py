@@ -110,7 +110,8 @@ def plan_of(declaration: Declaration, seed: int) -> AuthoredPlan:
     """The steps that the actors of a test take with this seed. Raises InvalidBundle if its document cannot be deployed."""
     later_ms = tuple(draw_deployments(seed, len(declaration.later)))
     steps = draw_steps(seed, len(declaration.actors))
-    return AuthoredPlan(declaration, spaces_of(declaration.document), tuple(versions_of(declaration)), later_ms, steps)
+    spaces = spaces_of(declaration.document, declaration.beside)
+    return AuthoredPlan(declaration, spaces, tuple(versions_of(declaration)), later_ms, steps)
 
 
 def note_reached(marks: Iterable[str], reached: Reached) -> None:

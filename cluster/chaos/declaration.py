@@ -38,7 +38,8 @@ class Chaos(Generic[DocumentT]):
     actors: who takes part, as principals. A name that is given twice is one user with two windows. The first one creates the
     document. key: its own name, where that matters. create: the parameters of its constructor. lasts: how much time passes for
     the document, so that its alarms ring. later: versions of the document that are deployed during the run, in this order.
-    workers: functions with @worker that answer the document.
+    workers: functions with @worker that answer the document. beside: documents of other projects or languages that are
+    deployed too, each in its space, in place of the class that the tested code has for it.
     """
 
     actors: Sequence[str] = ("ann@test", "bob@test", "cleo@test")
@@ -46,6 +47,7 @@ class Chaos(Generic[DocumentT]):
     create: Mapping[str, Any] = MappingProxyType({})
     lasts: timedelta = timedelta(0)
     later: Sequence[type[Document]] = ()
+    beside: Sequence[type[Document]] = ()
     workers: Sequence[Function[..., Any]] = ()
 
     _moot_reached: Callable[[str], None] | None = None
@@ -103,6 +105,7 @@ class Declaration:
     create: dict[str, Any]
     lasts_ms: float
     later: tuple[type[Document], ...]
+    beside: tuple[type[Document], ...]
     rules: tuple[Rule, ...]
     functions: tuple[Function[..., Any], ...]
     workers: tuple[Worker, ...]
@@ -219,6 +222,7 @@ def read_declaration(cls: type[Chaos[Any]]) -> Declaration:
         create=dict(cls.create),
         lasts_ms=cls.lasts / timedelta(milliseconds=1),
         later=tuple(cls.later),
+        beside=_beside(cls, document),
         rules=rules,
         functions=_functions(cls, workers),
         workers=workers,
@@ -226,6 +230,16 @@ def read_declaration(cls: type[Chaos[Any]]) -> Declaration:
         shown=of(_Kind.SHOWN),
         eventually=of(_Kind.EVENTUALLY),
     )
+
+
+def _beside(cls: type[Chaos[Any]], document: type[Document]) -> tuple[type[Document], ...]:
+    """The other documents of a test. Raises TypeError unless each is one, with a space of its own."""
+    others = cls.beside
+    if not isinstance(others, tuple | list) or not all(isinstance(one, type) and issubclass(one, Document) for one in others):
+        raise TypeError(f'{cls.__name__}.beside is a list of document classes, such as (load("people"),)')
+    if len({one._moot_space for one in (document, *others)}) <= len(others):
+        raise TypeError(f"{cls.__name__}.beside: two of its documents are in the same space")
+    return tuple(others)
 
 
 def _workers(marked: Sequence[tuple[str, Any, _Mark]]) -> Iterator[Worker]:

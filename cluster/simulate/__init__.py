@@ -25,5 +25,6 @@ the fanout.
 from cluster.documents.runtime import Settings
 from cluster.simulate.connection import Screen
 from cluster.simulate.document import Asked, Simulation, Visitor, simulate
+from cluster.simulate.importing import load
 
-__all__ = ["Asked", "Screen", "Settings", "Simulation", "Visitor", "simulate"]
+__all__ = ["Asked", "Screen", "Settings", "Simulation", "Visitor", "load", "simulate"]

@@ -144,8 +144,13 @@ def test_aggregates_measure_and_list_all_documents(purse_class: type[Document]) 
     ann.visitor("ann@acme").pay(to="bob", count=5)
     poorest = {"document": "ann", "value": {"count": 95, "giver": "purse"}}
     assert ann.aggregate("Wealth").value == {
-        **{"purses": 2, "coins": 200, "least": 95, "most": "purse", "poorest": [poorest]},
-        **{"given": {"purse": 200}, "givers": {"purse": 2}},
+        "purses": 2,
+        "coins": 200,
+        "least": 95,
+        "most": "purse",
+        "poorest": [poorest],
+        "given": {"purse": 200},
+        "givers": {"purse": 2},
     }
     assert [row["document"] for row in ann.find("Wealth.listed", reverse=True).rows] == ["bob", "ann"]
     with pytest.raises(PermissionDenied):

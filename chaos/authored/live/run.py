@@ -289,7 +289,7 @@ async def run_live(
     """
     mine = made(declaration)
     live = LiveCluster(folder, schedule.nodes, shards=1)
-    (space, _), *others = spaces_of(declaration.document).items()
+    (space, _), *others = spaces_of(declaration.document, declaration.beside).items()
     async with Network(live.local, Random(seed)) as network, live:
         tested, document = OwnCluster(live, network), DocumentId(space, declaration.key or KEY)
         return await LiveRun(tested, mine, declaration, schedule, seed, on_second, document, dict(others)).go(test)
