@@ -19,15 +19,17 @@ from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.cli.compilers import build_command
-from cluster.cli.new import GUESTS, Language, Template, guest_files, project_files
+from cluster.cli.compilers import build_command, esbuild_package
+from cluster.cli.new import GUESTS, Language, Template, guest_files, project_files, typescript_files
 from cluster.cli.output import CommandFailed, WrongUsage
 from cluster.documents.deploy import bundle
 from cluster.documents.deploy.loader import BundleLoader, Loadable
 from cluster.documents.runtime import Code, Invocation
-from cluster.documents.wasm.guest import Ended, Guest, engine
+from cluster.documents.wasm.guest import Ended, Guest, Program, engine
 from cluster.documents.wasm.loading import CompiledManifest, module_of
+from cluster.gateway import npm_package
 from cluster.ids import DocumentId, Principal
+from cluster.typescript import building
 
 NAME: Final = "tally"
 WORK: Final = Path(__file__).with_name("work")
@@ -83,8 +85,9 @@ class Timed:
             compiled = engine().compile_module(module)
             compile_ms = round((time.process_time_ns() - began) / 1e6, 1)
             self.facts = {"module_bytes": len(module), "compile_ms": compile_ms, "native_bytes": len(compiled.native())}
-            self._guest = Repeated(compiled)
-            code = CompiledManifest(counter, bundle.code_hash(data), self._guest)
+            if not isinstance(compiled, Program):  # that reads the state meanwhile, so its call cannot be made alone
+                compiled = self._guest = Repeated(compiled)
+            code = CompiledManifest(counter, bundle.code_hash(data), compiled)
         self._instance = BundleLoader().load(code).new(DocumentId("bench", "one"))
         self.run("", b"{}")
 
@@ -118,8 +121,6 @@ def bench_wasm(tell: Callable[[str], None], *, commands: int = 300) -> dict[str,
     counters: dict[str, Timed] = {}
     missing = {}
     for lang in Language:
-        if lang is Language.TYPESCRIPT:  # its programs read the state during a call, so no call can be made again alone
-            continue
         tell(str(lang))
         with tempfile.TemporaryDirectory(prefix="moot-bench-") as folder:
             try:
@@ -163,6 +164,8 @@ def _working(lang: Language) -> bundle.Bundle:
 
 def _written(folder: Path, lang: Language) -> bundle.Bundle:
     """The counter in a language. Raises WrongUsage if it has to be built, and there is no compiler."""
+    if lang is Language.TYPESCRIPT:
+        return _in_typescript(folder)
     files = guest_files(NAME, lang) if lang in GUESTS else project_files(NAME, Template.COUNTER)
     (folder / "tests").mkdir()
     for path, content in files.items():
@@ -173,4 +176,16 @@ def _written(folder: Path, lang: Language) -> bundle.Bundle:
             raise CommandFailed(
                 f"the counter in {lang} was not built", next_step=f"update its compiler: {GUESTS[lang].install}"
             )
+    return bundle.from_path(folder)
+
+
+def _in_typescript(folder: Path) -> bundle.Bundle:
+    """The counter without its page. Raises WrongUsage without esbuild."""
+    esbuild, packages = esbuild_package(folder), folder / "node_modules"
+    npm_package.write_package(packages / npm_package.NAME)
+    (packages / "esbuild").symlink_to(esbuild)
+    files = typescript_files(NAME)
+    for path in (f"{NAME}.ts", "package.json"):
+        (folder / path).write_bytes(files[path])
+    building.build(folder)
     return bundle.from_path(folder)

@@ -951,8 +951,8 @@ def wasm(
 ) -> Exit:
     """Measure the counter of moot new in each language: in Python, and compiled to WebAssembly.
 
-    Also a command that calculates. Times are CPU time of one process, in which the languages take turns. JavaScript and
-    Python in WebAssembly need their compilers: others come with their module.
+    Also a command that calculates. Times are CPU time of one process, in which the languages take turns. TypeScript,
+    JavaScript and Python in WebAssembly need their compilers: others come with their module.
 
     Exit codes: 0 measured. 1 a compiler failed. 4 the package wasmtime is missing.
 

@@ -68,6 +68,15 @@ def build_command(source: Path, module: Path) -> list[str]:
     return [*_c_compiler(), "-O2", "-s", "-nostdlib", "-Wl,--no-entry", *room, str(source), "-o", str(module)]
 
 
+def esbuild_package(folder: Path) -> Path:
+    """The folder of the package that builds TypeScript. Raises WrongUsage if it is not installed."""
+    install = "npm install esbuild"
+    package = Path(_from_npm("esbuild", folder, "TypeScript", install)).resolve().parent.parent
+    if not (package / "package.json").is_file():  # the program alone, as systems have it
+        raise _missing("TypeScript", install)
+    return package
+
+
 def _c_compiler() -> list[str]:
     if find_spec("ziglang"):
         return [sys.executable, "-m", "ziglang", "cc", "-target", "wasm32-freestanding"]

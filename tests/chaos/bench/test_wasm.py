@@ -11,6 +11,7 @@ pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
 from cluster.cli import compilers
 from cluster.wasm import settings
 from tests.cli.terminal import called
+from tests.typescript.project import needs_node, with_packages
 
 
 def test_each_language_is_measured_or_named_with_what_installs_its_compiler(
@@ -22,6 +23,7 @@ def test_each_language_is_measured_or_named_with_what_installs_its_compiler(
     python, *compiled = found["languages"].values()
     assert list(found["languages"]) == ["python", "c", "assemblyscript", "rust"]
     assert found["missing"] == {
+        "typescript": "npm install esbuild",
         "javascript": "npm install componentize-qjs binaryen",
         "python-wasm": "pip install componentize-py",
     }
@@ -32,3 +34,13 @@ def test_each_language_is_measured_or_named_with_what_installs_its_compiler(
         assert row["steps"] > python["steps"]
         assert row["command_us"] > 0
         assert row["call_us"] > 0
+
+
+@needs_node
+def test_typescript_is_measured_where_esbuild_is_installed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(settings, "caches", settings.caches)
+    node = compilers.shutil.which("node")
+    monkeypatch.setattr(compilers.shutil, "which", lambda name, path="": node if name == "node" else None)
+    row = called("bench", "wasm", "--commands", "10", "--json", cwd=with_packages(tmp_path)).json["languages"]["typescript"]
+    assert row["steps"] > 1000
+    assert row["command_us"] > 0
