@@ -1,13 +1,16 @@
 """One instance of a core module, in a store of its own.
 
 A call of a small document takes about as long as ten calls of wasmtime's C interface. So these functions take and give plain
-numbers: the classes of its Python package make objects of all values, and look up their types again each time.
+numbers: the classes of its Python package make objects of all values, and look up their types again each time. What
+each call needs is bound to its arguments, which ctypes converts only once then.
 """
 
 from __future__ import annotations
 
 import ctypes
+from collections.abc import Callable
 from ctypes import c_int64, c_size_t, c_uint32, c_uint64, c_void_p
+from functools import partial
 from struct import Struct
 from typing import Any, Final, Never
 
@@ -41,17 +44,24 @@ class _Room(ctypes.Structure):
 ITEM: Final = c.wasmtime_extern_t.of.offset
 """Where an export has its function, memory or global."""
 MEMORY: Final = _Room.memory.offset + ITEM
-ALLOCATE: Final = _Room.allocate.offset + ITEM
+_ALLOCATE: Final = _Room.allocate.offset + ITEM
 _HANDLE: Final = _Room.handle.offset + ITEM
-VALUES: Final = _Room.values.offset
-TRAP: Final = _Room.trap.offset
-FUEL: Final = _Room.fuel.offset
+_VALUES: Final = _Room.values.offset
+_TRAP: Final = _Room.trap.offset
+_FUEL: Final = _Room.fuel.offset
 
 
 def c_function(library: Any, name: str, result: Any, *given: Any) -> Any:
     found = getattr(library, f"wasmtime_{name}")
     found.restype, found.argtypes = result, given
     return found
+
+
+def _binder(library: Any, name: str, result: Any) -> Callable[..., Callable[[], Any]]:
+    """What binds a function to its arguments, which are addresses or sizes."""
+    found = library[f"wasmtime_{name}"]  # another object than `c_function` has: it checks no types
+    found.restype = result
+    return lambda *given: partial(found, *map(c_void_p.from_param, given))
 
 
 _runs: Final = ctypes.CDLL(str(c.filename))
@@ -64,14 +74,14 @@ _store_context: Final = c_function(quick, "store_context", _P, _P)
 _store_limiter: Final = c_function(quick, "store_limiter", None, _P, c_int64, c_int64, c_int64, c_int64, c_int64)
 _store_delete: Final = c_function(quick, "store_delete", None, _P)
 set_fuel: Final = c_function(quick, "context_set_fuel", _P, _P, c_uint64)
-get_fuel: Final = c_function(quick, "context_get_fuel", _P, _P, _P)
+_bind_get_fuel: Final = _binder(quick, "context_get_fuel", _P)
 _instance_new: Final = c_function(_runs, "instance_new", _P, _P, _P, _P, c_size_t, _P, _P)
 _export_get: Final = c_function(quick, "instance_export_get", ctypes.c_bool, _P, _P, ctypes.c_char_p, c_size_t, _P)
-invoke: Final = c_function(_runs, "func_call_unchecked", _P, _P, _P, _P, c_size_t, _P)
+_bind_call: Final = _binder(_runs, "func_call_unchecked", _P)
 _memory_data: Final = c_function(quick, "memory_data", _P, _P, _P)
-_memory_size: Final = c_function(quick, "memory_data_size", c_size_t, _P, _P)
+_bind_memory_size: Final = _binder(quick, "memory_data_size", c_size_t)
 global_get: Final = c_function(quick, "global_get", None, _P, _P, _P)
-global_set: Final = c_function(quick, "global_set", _P, _P, _P, _P)
+bind_global_set: Final = _binder(quick, "global_set", _P)
 
 
 class Instance:
@@ -83,7 +93,10 @@ class Instance:
     pages_max: how many pages of the memory may be written if it is to be kept.
     """
 
-    __slots__ = ("_at", "_module", "_room", "_size", "_store", "_values", "address", "begun", "context", "memory")
+    __slots__ = (
+        *("_allocate", "_at", "_get_fuel", "_handle", "_memory_size", "_module", "_room", "_size", "_store", "_values"),
+        *("address", "begun", "context", "memory"),
+    )
     pages_max = PAGES_MAX
 
     def __init__(self, engine: int, module: int) -> None:
@@ -93,6 +106,10 @@ class Instance:
         self._room = _Room()
         self._at = ctypes.addressof(self._room)
         self._values = self._room.values
+        self._get_fuel = _bind_get_fuel(self.context, self._at + _FUEL)
+        self._memory_size = _bind_memory_size(self.context, self._at + MEMORY)
+        self._allocate = self._bound(self._at + _ALLOCATE, 4)
+        self._handle = self._bound(self._at + _HANDLE, 2)
         self.begun = 0
         self.address: int | None = None
         self.memory = memoryview(b"")
@@ -104,7 +121,7 @@ class Instance:
         """Make the instance before its first call. Raises Trapped or Fault."""
         set_fuel(self.context, fuel)
         self._make()
-        get_fuel(self.context, self._at + FUEL)
+        self._get_fuel()
         self.begun = fuel - self._room.fuel
 
     def call(self, request: bytes, fuel: int) -> Ended:
@@ -119,7 +136,7 @@ class Instance:
                 answer, limit = b"", "answer"
         except Trapped as error:
             trap, limit = "" if error.limit else str(error), error.limit
-        get_fuel(self.context, self._at + FUEL)
+        self._get_fuel()
         return Ended(answer, trap, limit, fuel - self._room.fuel)
 
     def export(self, name: bytes, to: int) -> None:
@@ -129,15 +146,19 @@ class Instance:
 
     def has_grown(self) -> bool:
         """Whether the guest has asked for more memory than it began with."""
-        return _memory_size(self.context, self._at + MEMORY) != self._size  # type: ignore[no-any-return]
+        return self._memory_size() != self._size  # type: ignore[no-any-return]
+
+    def _bound(self, function: int, arguments: int) -> Callable[[], Any]:
+        """What calls a function of the guest with so many of `_values`. It returns the address of an error, or None."""
+        return _bind_call(self.context, function, self._at + _VALUES, arguments, self._at + _TRAP)
 
     def _make(self) -> None:
         _store_limiter(self._store, MEMORY_BYTES_MAX, TABLE_ELEMENTS_MAX, 1, -1, 1)
-        error = _instance_new(self.context, self._module, *self._imports(), self._at, self._at + TRAP)
+        error = _instance_new(self.context, self._module, *self._imports(), self._at, self._at + _TRAP)
         if error or self._room.trap:
             self._fail(error)
         self.export(b"memory", self._at + MEMORY - ITEM)
-        self.export(b"cabi_realloc", self._at + ALLOCATE - ITEM)
+        self.export(b"cabi_realloc", self._at + _ALLOCATE - ITEM)
         self.export(b"handle", self._at + _HANDLE - ITEM)
         self._look()
         self._size = len(self.memory)
@@ -149,22 +170,22 @@ class Instance:
     def _look(self) -> None:
         """It may have grown. It never moves, because its slot has room for the largest memory."""
         self.address = _memory_data(self.context, self._at + MEMORY) or 0
-        size = _memory_size(self.context, self._at + MEMORY)
+        size = self._memory_size()
         self.memory = memoryview((ctypes.c_char * size).from_address(self.address)).cast("B")
 
     def _answer(self, request: bytes) -> bytes:
         """Give it the request, and copy its answer: one byte more than is allowed, if it is too long."""
-        room, at, values, memory, size = self._room, self._at, self._values, self.memory, len(request)
+        room, values, memory, size = self._room, self._values, self.memory, len(request)
         values[0] = values[4] = 0
         values[8], values[12] = 1, size
-        if (error := invoke(self.context, at + ALLOCATE, at + VALUES, 4, at + TRAP)) or room.trap:
+        if (error := self._allocate()) or room.trap:
             self._fail(error)
         start = values[0]
         if start + size > len(memory):
             memory = self._grown(start, size, "cabi_realloc")
         memory[start : start + size] = request
         values[4] = size
-        if (error := invoke(self.context, at + _HANDLE, at + VALUES, 2, at + TRAP)) or room.trap:
+        if (error := self._handle()) or room.trap:
             self._fail(error)
         told = values[0]
         if told + _PAIR.size > len(memory):
@@ -172,7 +193,7 @@ class Instance:
         start, size = _PAIR.unpack_from(memory, told)
         if start + size > len(memory):
             memory = self._grown(start, size, "handle")
-        return bytes(memory[start : start + min(size, ANSWER_BYTES_MAX + 1)])
+        return memory[start : start + (size if size <= ANSWER_BYTES_MAX else ANSWER_BYTES_MAX + 1)].tobytes()
 
     def _grown(self, start: int, size: int, said_by: str) -> memoryview:
         """The memory as it is now, if it has this part."""

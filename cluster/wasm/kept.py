@@ -22,7 +22,7 @@ from weakref import WeakSet
 
 from cluster.documents.wasm.guest import Ended
 from cluster.logs import log_event
-from cluster.wasm.instance import ITEM, Instance, global_get, global_set
+from cluster.wasm.instance import ITEM, Instance, bind_global_set, global_get
 from cluster.wasm.pages import Pages, TooManyPages, pages_are_known
 from cluster.wasm.reusable import GLOBAL
 from cluster.wasm.settings import Trapped, c
@@ -132,7 +132,7 @@ class _Kept:
     globals: how many are set back. fuel: for the start function. calls: those that were not compared. pages: of its memory.
     """
 
-    __slots__ = ("_globals", "_instance", "_room", "begun", "calls", "pages")
+    __slots__ = ("_instance", "_resets", "_room", "begun", "calls", "pages")
 
     def __init__(self, instance: Instance, globals: int, fuel: int) -> None:
         instance.begin(fuel)
@@ -142,10 +142,12 @@ class _Kept:
         self.pages = Pages(instance.memory, instance.address or 0, instance.pages_max)
         items, values = (c.wasmtime_extern_t * globals)(), (c.wasmtime_val_t * globals)()
         self._room = items, values
-        self._globals = [(ctypes.addressof(items[at]) + ITEM, ctypes.addressof(values[at])) for at in range(globals)]
-        for place, (item, value) in enumerate(self._globals):
+        self._resets = []
+        for place in range(globals):
+            item, value = ctypes.addressof(items[place]) + ITEM, ctypes.addressof(values[place])
             instance.export(f"{GLOBAL}{place}".encode(), item - ITEM)
             global_get(instance.context, item, value)
+            self._resets.append(bind_global_set(instance.context, item, value))
 
     def call(self, request: bytes, fuel: int) -> tuple[Ended, bool]:
         """How it ended, and whether the instance is as it was."""
@@ -158,8 +160,8 @@ class _Kept:
             self.pages.restore()
         except (TooManyPages, OSError):
             return ended, False
-        for item, value in self._globals:
-            global_set(instance.context, item, value)
+        for reset in self._resets:
+            reset()
         return ended, True
 
 

@@ -14,22 +14,7 @@ from struct import Struct
 from typing import Any, Final, NamedTuple
 
 from cluster.documents.wasm.guest import FUEL_PER_STEP, ReadState, Unreadable
-from cluster.wasm.instance import (
-    ALLOCATE,
-    FUEL,
-    ITEM,
-    MEMORY,
-    TRAP,
-    VALUES,
-    Instance,
-    c_function,
-    get_fuel,
-    global_get,
-    global_set,
-    invoke,
-    quick,
-    set_fuel,
-)
+from cluster.wasm.instance import ITEM, MEMORY, Instance, bind_global_set, c_function, global_get, quick, set_fuel
 from cluster.wasm.pages import PAGE, PAGES_MAX
 from cluster.wasm.reusable import GLOBAL
 from cluster.wasm.settings import Trapped, c, wasmtime
@@ -133,7 +118,7 @@ class ProgramInstance(Instance):
     def answer_read(self, read: ReadState, arguments: Any) -> None:
         """Put what the guest asks for into its memory. Raises Trapped, and what `read` raises."""
         found, steps = read(self._text_at(*arguments[_FIELD : _FIELD + 8 : 4]), self._text_at(*arguments[_KEY : _KEY + 8 : 4]))
-        get_fuel(self.context, self._at + FUEL)
+        self._get_fuel()
         left = self._room.fuel - steps * FUEL_PER_STEP
         if left < 0:
             raise Trapped("", "steps")
@@ -141,7 +126,7 @@ class ProgramInstance(Instance):
         values, size = self._values, len(found)
         values[0] = values[4] = 0
         values[8], values[12] = 1, size
-        if (error := invoke(self.context, self._at + ALLOCATE, self._at + VALUES, 4, self._at + TRAP)) or self._room.trap:
+        if (error := self._allocate()) or self._room.trap:
             self._fail(error)
         start = values[0]
         self._part(start, size)[:] = found
@@ -163,7 +148,7 @@ class ProgramInstance(Instance):
         for place, content in parts:
             self.memory[place] = content
         for value, item in zip(values, self._globals(len(values)), strict=True):
-            global_set(self.context, addressof(item) + ITEM, addressof(value))
+            bind_global_set(self.context, addressof(item) + ITEM, addressof(value))()
 
     def _globals(self, count: int) -> Any:
         """The exports of the mutable ones."""
@@ -188,7 +173,7 @@ class ProgramInstance(Instance):
         """Let the guest free its answer. Each call would begin with less stack otherwise, and `Date.parse` fails then."""
         end = c.wasmtime_extern_t()
         self.export(b"cabi_post_handle", addressof(end))
-        if (error := invoke(self.context, addressof(end) + ITEM, self._at + VALUES, 1, self._at + TRAP)) or self._room.trap:
+        if (error := self._bound(addressof(end) + ITEM, 1)()) or self._room.trap:
             self._fail(error)
 
     def _text_at(self, start: int, size: int) -> str:

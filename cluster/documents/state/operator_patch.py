@@ -76,17 +76,21 @@ def write_scalars(root: StateRoot, patch: Patch) -> bool:
     fields = []
     for operation in patch:
         path = operation.get("path")
-        if operation.get("op") not in ("replace", "add") or operation.keys() != _MEMBERS["add"] or path.__class__ is not str:
+        if operation.get("op") not in ("replace", "add") or path.__class__ is not str:
+            return False
+        if len(operation) != 3 or "value" not in operation:
             return False
         field = root.declared(path[1:]) if path[:1] == "/" else None
         if field is None or not field.type.leaf or field.name[0] == "-":
             return False
         fields.append(field)
-    for place, field in enumerate(fields):
-        try:
+    place = 0
+    try:
+        for field in fields:
             root.set(field.name, field.type.from_json(patch[place]["value"]))
-        except (TypeError, ValueError, LookupError, ArithmeticError) as error:
-            raise _misfit(place, patch[place], error) from None
+            place += 1
+    except (TypeError, ValueError, LookupError, ArithmeticError) as error:
+        raise _misfit(place, patch[place], error) from None
     return True
 
 

@@ -24,7 +24,7 @@ KEYS_STEPS_MAX: Final = 100_000
 """For saying which documents a link means. The interpreter needs more than Python to take all keys from the rows of a table."""
 
 ASKED: Final[Mapping[tuple[str, str], Callable[[Command], str]]] = {
-    ("", "random"): random_digits,
+    ("", "random"): lambda ctx: random_digits(ctx._moot_invocation.seed),
     ("", "refused"): lambda ctx: ctx.refused,
     ("", "key"): lambda ctx: ctx.key,
 }
@@ -39,8 +39,8 @@ class ProgramFunction(GuestFunction):
     __slots__ = ()
     puts: ClassVar[bool] = True
 
-    def _state(self, document: Document, args: dict[str, Any], who: str) -> dict[str, Any]:
-        return {}
+    def _add_state(self, request: dict[str, Any], document: Document, args: dict[str, Any], who: str) -> None:
+        """Programs read it while they run."""
 
     def _add_chance(self, request: dict[str, Any], ctx: Command) -> None:
         """Programs ask for it, by `ASKED`."""
