@@ -339,10 +339,12 @@ class _Writer:
         parameters, required = description["parameters"]["properties"], set(description["parameters"]["required"])
         result = self._type(description["result"], channel or "created")
         ordered = sorted(parameters, key=lambda each: each not in required)
-        given = [self._parameter(each, parameters[each], each in required) for each in ordered]
+        free = Names(ordered)
+        called = {each: free.take(f"{each}_") if keyword.iskeyword(each) else each for each in ordered}
+        given = [self._parameter(called[each], parameters[each], each in required) for each in ordered]
         lines = ["", *_signature(name, ["self", *(["*"] if given else []), *given], result, "    ", self.function)]
         lines += [_docstring(description["description"], 8)] if description.get("description") else []
-        pairs = ", ".join(f"{_literal(each)}: {each}" for each in ordered)
+        pairs = ", ".join(f"{_literal(each)}: {called[each]}" for each in ordered)
         arguments = [_literal(channel)] if channel else []
         omitted = ", ".join(_literal(each) for each in ordered if each not in required and _left_out(parameters[each]))
         arguments += [f"{{{pairs}}}"] if pairs else ["{}"]

@@ -282,8 +282,8 @@ FINDINGS = {
     "syntax": ("anyone", "export const = 5;", "it.ts:8:13:"),
     "named": (
         "anyone",
-        "export const a = it.message({ args: { who: str }, run() {} });",
-        "it.ts:8: manifest: messages.a: an argument",
+        "export const a = it.view({ args: { who: str }, returns: str, run() {} });",
+        "it.ts:8: manifest: views.a: an argument",
     ),
     "link": ("anyone", "export const a = it.link(undefined, {});", "it.ts:8: a link begins with an export of a document"),
     "path": ("anyone", 'export const a = it.get("notes", { run() {} });', "it.ts:8: manifest: routes.a: the path"),

@@ -5,6 +5,7 @@ undo, views, privacy, alarms, upgrades and replay are those of every other docum
 
 manifest.py        the members of a manifest
 type_parser.py     reads types as they are spelt in Python
+names.py           what things may be called
 conditions.py      policies: conditions that the host evaluates
 document_class.py  from a manifest to the classes of a document
 aggregates.py      the same for its aggregates

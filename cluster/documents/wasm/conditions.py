@@ -10,15 +10,20 @@ The host evaluates them because a module would be asked once for each row and vi
 from __future__ import annotations
 
 import ast
+import re
 from collections.abc import Callable, Collection, Mapping
+from contextlib import suppress
 from types import CodeType
 from typing import Any, Final
 
 from cluster.documents.sandbox import author_builtins
 from cluster.documents.sandbox.instrument import instrument
+from cluster.documents.wasm.names import WORDS
 from cluster.ids import Principal
 
 CONDITION_CHARACTERS_MAX: Final = 1000
+_WORD: Final = re.compile(rf"""'(?:\\.|[^'\\])*'|"(?:\\.|[^"\\])*"|\.({"|".join(sorted(WORDS))})\b""")
+"""A text, or a field that is called like a word of Python."""
 _JOINED: Final = (
     ast.BoolOp,
     ast.And,
@@ -36,7 +41,7 @@ def parse_condition(text: str, fields: Collection[str], row_fields: Collection[s
     if len(text) > CONDITION_CHARACTERS_MAX:
         raise ValueError(f"a condition has at most {CONDITION_CHARACTERS_MAX} characters")
     try:
-        tree = ast.parse(text.strip(), mode="eval").body
+        tree = _parsed(text.strip())
     except (SyntaxError, ValueError):
         raise ValueError(f"{text!r} is no condition") from None
     known = {"self": fields, "row": row_fields}
@@ -59,6 +64,17 @@ def parse_condition(text: str, fields: Collection[str], row_fields: Collection[s
                 pending.extend(ast.iter_child_nodes(node))
             case _:
                 raise ValueError(f"{ast.unparse(node)} cannot be part of a condition")
+    return tree
+
+
+def _parsed(text: str) -> ast.expr:
+    """Also with fields such as `row.from`: they have another name while Python reads them. Raises SyntaxError or ValueError."""
+    with suppress(SyntaxError):
+        return ast.parse(text, mode="eval").body
+    tree = ast.parse(_WORD.sub(lambda found: f"._{found[1]}" if found[1] else found[0], text), mode="eval").body
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Attribute) and node.attr.removeprefix("_") in WORDS:
+            node.attr = node.attr.removeprefix("_")
     return tree
 
 

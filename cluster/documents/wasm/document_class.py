@@ -8,8 +8,6 @@ Everything that does not fit is reported together, each with the place in the ma
 
 from __future__ import annotations
 
-import keyword
-import unicodedata
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import make_dataclass
@@ -34,6 +32,7 @@ from cluster.documents.wasm.calls import Declared, GuestFunction, Parameter, Rea
 from cluster.documents.wasm.conditions import asks_for_rows, parse_condition, policies_of
 from cluster.documents.wasm.guest import Guest, Program
 from cluster.documents.wasm.http_calls import FORM, RESPONSE, body_reader
+from cluster.documents.wasm.names import Argument, check_member, check_name
 from cluster.documents.wasm.programs import KEYS_STEPS_MAX, ProgramFunction
 from cluster.documents.wasm.type_parser import parse_type
 from cluster.errors import InvalidName
@@ -46,6 +45,8 @@ GATE: Final = "gate"
 LISTING: Final = "listing"
 _DECORATORS: Final[Mapping[Place, Callable[[Any], Any]]] = {(GATE,): read.gate, (LISTING,): read.listing}
 """Of conditions that are no policies."""
+_RESERVED: Final = {"view": ("who",), "route": ("who", "request")}
+"""What functions of these kinds are given by name, beside their arguments."""
 _PLAIN: Final = Taken.POSITIONAL_OR_KEYWORD
 _SELF: Final = Taken("self", _PLAIN)
 
@@ -78,6 +79,7 @@ class DocumentClasses:
         """Where each attribute of the class is declared."""
         self._manifest = manifest
         self._module = module
+        self._semantics = semantics
         self._records: dict[str, type[Record]] = {}
         self._types: dict[str, StateType] = {}
         """The fields of the document."""
@@ -88,17 +90,17 @@ class DocumentClasses:
         self._others: dict[str, type[Document]] = {}
         """Those classes, by names that nobody can write."""
         self.declared = Declared(guest, self._types)
-        self._refuse_newer(semantics)
+        self._refuse_newer()
         self._make_records()
         self._read_fields()
-        self._make_policies(filename, line_of, semantics)
+        self._make_policies(filename, line_of)
         self._finish_fields()
         self._make_presence()
         self._make_functions()
         self._make_targets()
         self._make_links()
         self._make_others()
-        self._make_aggregates(filename, line_of, semantics)
+        self._make_aggregates(filename, line_of)
         if not self.findings:
             self.document = self._make_document()
 
@@ -128,14 +130,14 @@ class DocumentClasses:
         except (TypeError, ValueError, RecursionError, InvalidName) as error:
             self.findings.append((place, str(error)))
 
-    def _refuse_newer(self, semantics: int) -> None:
+    def _refuse_newer(self) -> None:
         """Older nodes take code of their own formats, so it has nothing that they would refuse."""
-        newer = [member for member in declared.SINCE_FORMAT_3 if semantics < 3 and getattr(self._manifest, member)]
+        newer = [member for member in declared.SINCE_FORMAT_3 if self._semantics < 3 and getattr(self._manifest, member)]
         self.findings += [((member,), "this is newer than the format of the bundle") for member in newer]
 
     def _take_name(self, name: str, *place: str) -> None:
         """Note an attribute of the class. Raises ValueError for a name that it cannot have."""
-        check_name(name)
+        check_member(name, self._semantics)
         if name in self.places or (name in (*RESERVED, GATE, anyone.__name__) and place != (GATE,)):
             taken = " and ".join(("taken", *self.places.get(name, ())[:1]))
             raise ValueError(f"the name {name} is {taken}: choose another one")
@@ -184,7 +186,7 @@ class DocumentClasses:
         annotations: dict[str, Any] = {}
         body: dict[str, Any] = {"__module__": self._module, "__annotations__": annotations}
         for field, given in fields.items():
-            check_name(field)
+            check_member(field, self._semantics)
             one = declared.RecordField(given) if isinstance(given, str) else given
             annotations[field] = parse_type(one.type, self._records)  # a record uses those above it
             body[field] = FieldOptions(_default(one, state_type(annotations[field], owner=base)), one.visible, was=one.was)
@@ -201,7 +203,7 @@ class DocumentClasses:
                 self._annotations[name] = self._type(one.type)
                 self._types[name] = state_type(self._annotations[name], owner=Document, key=one.key, index=one.index)
 
-    def _make_policies(self, filename: str, line_of: Callable[[Place], int], semantics: int) -> None:
+    def _make_policies(self, filename: str, line_of: Callable[[Place], int]) -> None:
         manifest, conditions, lines = self._manifest, {}, {}
         texts: list[tuple[str, str, Place]] = [(name, text, ("policies", name)) for name, text in manifest.policies.items()]
         if isinstance(manifest.gate, str) and manifest.gate != anyone.__name__:
@@ -210,13 +212,14 @@ class DocumentClasses:
             texts.append((LISTING, "True" if manifest.listing == anyone.__name__ else manifest.listing, (LISTING,)))
         for name, text, place in texts:
             with self._at(*place):
+                check_name(name)
                 self._take_name(name, *place)
                 fields = () if place == (LISTING,) else manifest.fields  # it is asked about no document
                 conditions[name] = parse_condition(text, fields, self._row_fields(name))
                 lines[name] = line_of(place)
                 if name == GATE and asks_for_rows(conditions[name]):
                     raise ValueError("a gate is asked about the document, which is no row")
-        made = policies_of(conditions, filename, lines, semantics)
+        made = policies_of(conditions, filename, lines, self._semantics)
         self._body |= {name: _DECORATORS.get(self.places[name], read.policy)(policy) for name, policy in made.items()}
         named = {name: policy for name, policy in made.items() if self.places[name] not in _DECORATORS}
         self.declared.policies = named | {anyone.__name__: anyone}
@@ -379,7 +382,7 @@ class DocumentClasses:
 
     def _add_elsewhere(self, space: str, name: str, function: Any, taken: list[Taken], answers: Any) -> None:
         """Put a function into the class of another space."""
-        check_name(name)
+        check_member(name, self._semantics)
         self._declare(function, f"-{space}.{name}", taken, answers)
         self._elsewhere.setdefault(space, {})[name] = function
 
@@ -389,17 +392,19 @@ class DocumentClasses:
             other: Any = DocumentType(f"-{space}", (Document,), {"__module__": self._module, **functions}, space=space)
             self._others[other.__name__] = other
 
-    def _make_aggregates(self, filename: str, line_of: Callable[[Place], int], semantics: int) -> None:
+    def _make_aggregates(self, filename: str, line_of: Callable[[Place], int]) -> None:
         for name, aggregate in self._manifest.aggregates.items():
             with self._at("aggregates", name):
                 if name in self.by_name:
                     raise ValueError(f"the name {name} is taken by another class: choose another one")
-                for each in (name, *aggregate.measures):
-                    check_name(each)
+                check_name(name)
+                for each in aggregate.measures:
+                    check_member(each, self._semantics)
                 gate: Callable[..., bool] = anyone
                 if aggregate.gate != anyone.__name__:
                     conditions = {GATE: parse_condition(aggregate.gate, (), ())}  # it is asked about no document
-                    gate = read.gate(policies_of(conditions, filename, {GATE: line_of(("aggregates", name))}, semantics)[GATE])
+                    lines = {GATE: line_of(("aggregates", name))}
+                    gate = read.gate(policies_of(conditions, filename, lines, self._semantics)[GATE])
                 self.aggregates[name] = aggregate_class(name, aggregate, self._export(aggregate.source), gate, self._module)
 
     def _add_write(
@@ -424,8 +429,8 @@ class DocumentClasses:
             if do in ("alarm", "answer"):
                 self.declared.functions[name] = function
 
-            def write(document: Document, ctx: Command, before: Before | None = None, **given: Any) -> Any:
-                return function.write(document, ctx, given, before)
+            def write(document: Document, ctx: Command, *before: Before, **given: Any) -> Any:
+                return function.write(document, ctx, given, *before)
 
             taken = [_SELF, Taken("ctx", _PLAIN, annotation=Command), *taken]
             if old is not None:
@@ -461,7 +466,8 @@ class DocumentClasses:
                 return function.read(document, None, given)
 
             viewer = [Taken("who", _PLAIN, annotation=Principal)] if who else []
-            taken = [one.replace(kind=Taken.KEYWORD_ONLY) for one in taken]  # the manifest says by "who" who looks
+            # The manifest says by "who" who looks, so no argument is taken for that.
+            taken = [Argument(one.name, Taken.KEYWORD_ONLY, annotation=one.annotation, default=one.default) for one in taken]
             self._add(place, name, mark, read_for if who else read_for_all, [_SELF, *viewer, *taken], answers)
 
     def _function(
@@ -499,11 +505,11 @@ class DocumentClasses:
         """Arguments, for calls and for the signature. Raises TypeError or ValueError."""
         parameters, taken = [], []
         generic_maybe: Any = Maybe
-        reserved = ("self", "ctx", "who", "before", *(("request",) if do == "route" else ()))
+        reserved = ("self", "ctx", *(("document", *_RESERVED.get(do, ())) if self._semantics >= 3 else ("who", "before")))
         for arg, given in args.items():
-            check_name(arg)
+            check_member(arg, self._semantics)
             if arg in reserved:
-                raise ValueError(f"an argument cannot be called {arg}: no argument is {', '.join(reserved)}")
+                raise ValueError(f"an argument of this {do} cannot be called {arg}: choose another name")
             one = declared.Argument(given) if isinstance(given, str) else given
             annotation: Any = self._type(one.type)
             kind = state_type(annotation, owner=Document)
@@ -511,7 +517,7 @@ class DocumentClasses:
             parameters.append(Parameter(arg, kind, UNSET if default is ABSENT else default))
             if do == "answer":
                 annotation = generic_maybe[annotation]
-            taken.append(Taken(arg, _PLAIN, annotation=annotation, default=Taken.empty if default is ABSENT else default))
+            taken.append(Argument(arg, _PLAIN, annotation=annotation, default=Taken.empty if default is ABSENT else default))
         return tuple(parameters), taken
 
     def _add(self, place: Place, name: str, mark: Callable[..., Any], function: Any, taken: list[Taken], answers: Any) -> None:
@@ -542,13 +548,6 @@ class DocumentClasses:
         options: dict[str, Any] = {name: getattr(manifest, name) for name in ("version", "on_missing", "page", "space")}
         cls: Any = DocumentType(manifest.document, (Document,), body, **options)
         return cls  # type: ignore[no-any-return]
-
-
-def check_name(name: str) -> None:
-    """Raise ValueError unless tests and other documents can write this name in Python."""
-    is_itself = unicodedata.normalize("NFKC", name) == name  # Python reads some letters as others
-    if not name.isidentifier() or not is_itself or name.startswith("_") or keyword.iskeyword(name):
-        raise ValueError(f"{name!r} is no name: use letters, digits and _, and no word that Python has for itself")
 
 
 def _field_of(given: str | declared.Field) -> declared.Field:

@@ -39,7 +39,8 @@ def policy(condition: str) -> dict[str, Any]:
     [
         ({"colour": "red"}, "unknown field `colour`"),
         ({"document": "my auction"}, "document: 'my auction' is no name"),
-        ({"fields": {"class": "int"}}, "fields.class: 'class' is no name"),
+        ({"fields": {"None": "int"}}, "fields.None: 'None' is no name"),
+        ({"policies": MANIFEST["policies"] | {"if": "True"}}, "policies.if: 'if' is no name"),
         (field("set[int]"), "fields.more: set[int] is no type that is known here"),
         (field("__import__('os')"), "fields.more: __import__('os') is no type"),
         (field("int", default="one"), "fields.more: "),
@@ -59,6 +60,7 @@ def policy(condition: str) -> dict[str, Any]:
         ({"links": {"other": {"export": "highest"}}}, "links.other: only programs in JavaScript"),
         ({"record_upgrades": {"1 Offer": {}}}, "record_upgrades.1 Offer: they are named by the version"),
         ({"record_upgrades": {"1 Bid": {}}}, "record_upgrades.1 Bid: version 1 has no upgrade since 1"),
+        ({"messages": {"file": {"args": {"document": "str"}}}}, "cannot be called document"),
         ({"listing": "self.closed"}, "listing: self has no field 'closed'"),
         (
             {"listing": "anyone", "policies": MANIFEST["policies"] | {"listing": "self.closed"}},
@@ -183,3 +185,5 @@ def test_code_of_an_older_format_has_nothing_that_older_nodes_would_refuse() -> 
     newer = decode(bundle(presence={"here": {"value": "Bid"}}))
     assert BundleLoader().load(newer.encode()).declaration.presence is not None
     assert "presence: this is newer than the format" in refusal(replace(newer, format=2).encode())
+    for messages, told in (({"pass": {}}, "'pass' is no name"), ({"kick": {"args": {"who": "str"}}}, "cannot be called who")):
+        assert told in refusal(replace(decode(bundle(messages=messages)), format=2).encode())

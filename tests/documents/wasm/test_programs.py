@@ -13,13 +13,14 @@ import pytest
 
 pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
 
-from cluster.documents.deploy.bundle import Bundle
+from cluster.documents.deploy.bundle import Bundle, from_path
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import Code
 from cluster.documents.wasm.calls import STATE_BYTES_MAX
 from cluster.errors import InvalidBundle
 from cluster.ids import DocumentId, Principal
 from cluster.pytest_plugin import Simulate
+from cluster.stubs import python_stub
 from cluster.wasm import kept
 from cluster.wasm.interpreter import JavaScript
 from tests.documents.wasm.auctions import ANN, Auction
@@ -258,6 +259,37 @@ def test_an_aggregate_that_does_not_fit_has_its_place(changes: dict[str, Any], t
     aggregate = {"source": "first", "gate": "anyone", "measures": {"it": {"kind": "count"}}} | changes
     with pytest.raises(InvalidBundle, match=f"aggregates.All: .*{told}"):
         BundleLoader().load(bundle(exports={"first": {"result": "Account"}}, aggregates={"All": aggregate}).encode())
+
+
+WORDY: dict[str, Any] = {
+    "document": "Post",
+    "module": "post.js",
+    "gate": "self.is",
+    "records": {"Letter": {"from": "Principal"}},
+    "policies": {"wrote": "row.from == who and who != 'row.from@acme'"},
+    "fields": {"is": {"type": "bool", "default": True}, "in": {"type": "Table[Letter]", "key": "from", "visible": "wrote"}},
+    "messages": {"pass": {"args": dict.fromkeys(("from", "who", "before"), "str"), "result": "dict[str, str]"}},
+    "views": {"as": {"args": {"not": "str"}, "result": "dict[str, str]"}},
+}
+ECHO = """(text) => {
+  const { args, who } = JSON.parse(text);
+  return JSON.stringify({ ok: args, patch: who ? [{ op: "put", path: "/in/" + who, value: { from: who } }] : [] });
+}"""
+
+
+def test_names_need_not_be_those_of_python(simulate: Simulate, tmp_path: Path) -> None:
+    (tmp_path / "document.json").write_text(json.dumps(WORDY))
+    (tmp_path / "post.js").write_text(ECHO)
+    post = simulate(tmp_path)
+    args = {name: name.upper() for name in WORDY["messages"]["pass"]["args"]}
+    for who in ("ann@acme", "row.from@acme"):
+        assert post.visitor(who).send("pass", args) == args
+    seen = post.visitor("ann@acme").view({"as": {"not": "x"}})
+    assert seen == {"in": {"ann@acme": {"from": "ann@acme"}}, "as": {"not": "x"}}
+    assert post.visitor("row.from@acme").view()["in"] == {}
+    stub = python_stub(BundleLoader().load(from_path(tmp_path).encode()).schema(), "post")
+    assert '{"from": from_, "who": who' in stub
+    compile(stub, "post_client.py", "exec")
 
 
 def test_an_error_fails_the_command_and_has_its_line(bank: Bank) -> None:
