@@ -50,7 +50,7 @@ export declare function maybe<T, W>(of: Type<T, W>): Defaulted<T | null, W | nul
 export declare function list<T, W>(of: Type<T, W>): Defaulted<T[], W[]>;
 /** It begins empty. */
 export declare function dict<T, W>(of: Type<T, W>): Defaulted<Record<string, T>, Record<string, W>>;
-export declare function dict<K extends string, T, W>(key: Type<K>, of: Type<T, W>): Defaulted<Record<K, T>, Record<K, W>>;
+export declare function dict<K extends string, T, W>(key: Type<K>, of: Type<T, W>): Defaulted<Record<K, T>, Record<Name<K>, W>>;
 /** Values that cannot change, in the order in which they came. It begins empty. */
 export declare function set<T, W>(of: Type<T, W>): Defaulted<Set<T>, W[]>;
 
@@ -86,11 +86,11 @@ export interface RecordType<F extends Fields> extends Type<Values<F>, Flat<{ -re
   readonly fields: F;
 }
 
-/** Rows by their key, in the order in which they came. Change a row like any object. */
-export interface Table<R, K = string> extends ReadonlyTable<R, K> {
+/** Rows by their key, in the order in which they came. Change a row like any object. G: what a new one needs. */
+export interface Table<R, K = string, G = R> extends ReadonlyTable<R, K> {
   get(key: K): R | undefined;
-  /** Stores a row, in place of the one with its key. Returns the key. */
-  put(row: R): K;
+  /** Stores a row, in place of the one with its key. Fields with a default may be left out. Returns the key. */
+  put(row: G): K;
   delete(key: K): boolean;
   entries(): [K, R][];
   [Symbol.iterator](): Iterator<R>;
@@ -103,7 +103,7 @@ export interface ReadonlyTable<R, K = string> extends Iterable<Readonly<R>> {
   entries(): [K, Readonly<R>][];
   readonly where: NotYet<"tables have no indexes: go through the rows, or keep a dict beside them">;
 }
-export interface TableType<R, K, W> extends Type<Table<R, K>, W> {
+export interface TableType<R, K, W, G = any> extends Type<Table<R, K, G>, W> {
   readonly row: Type<R>;
 }
 /** The rows of a table that shows only the newest ones. older: how many come before them. */
@@ -112,23 +112,25 @@ export interface Window<R> {
   total: number | string;
   older?: number;
 }
-type Rows<F extends Fields, K> = Record<K extends string ? K : string, Wire<RecordType<F>>>;
+/** A key in JSON. Pages look up principals by plain texts, such as `client.principal`. */
+type Name<K> = [K] extends [string] ? (Principal extends K ? string : K) : string;
+type Rows<F extends Fields, K> = Record<Name<K>, Wire<RecordType<F>>>;
 /** key: the field that names a row. latest: pages get only so many rows, the newest ones, and turn back to the others. */
 export declare function table<F extends Fields, K extends keyof F & string>(
   row: RecordType<F>,
   key: K,
-): TableType<Values<F>, Value<F[K]>, Rows<F, Value<F[K]>>>;
+): TableType<Values<F>, Value<F[K]>, Rows<F, Value<F[K]>>, Given<F>>;
 export declare function table<F extends Fields, K extends keyof F & string>(
   row: RecordType<F>,
   key: K,
   options: { latest: number },
-): TableType<Values<F>, Value<F[K]>, Window<Rows<F, Value<F[K]>>>>;
+): TableType<Values<F>, Value<F[K]>, Window<Rows<F, Value<F[K]>>>, Given<F>>;
 /** Without a key, each row gets an id. */
-export declare function table<F extends Fields>(row: RecordType<F>): TableType<Values<F>, string, Rows<F, string>>;
+export declare function table<F extends Fields>(row: RecordType<F>): TableType<Values<F>, string, Rows<F, string>, Given<F>>;
 export declare function table<F extends Fields>(
   row: RecordType<F>,
   options: { latest: number },
-): TableType<Values<F>, string, Window<Rows<F, string>>>;
+): TableType<Values<F>, string, Window<Rows<F, string>>, Given<F>>;
 
 // Who may do and see what
 
@@ -261,7 +263,8 @@ type Route<S extends Fields> = <const P extends string, A extends Fields = Empty
     run(doc: Values<S>, ctx: Ctx, args: RouteArgs<P, A>, request: Request<NoInfer<B>>): Answered<NoInfer<R>>;
   },
 ) => Part<"route">;
-type Reading<S extends Fields> = {
+/** What views have. A function that takes `Reading<typeof auction.state>` serves handlers too. */
+export type Reading<S extends Fields> = {
   readonly [K in keyof S]: S[K] extends TableType<infer R, infer K, any> ? ReadonlyTable<R, K> : Value<S[K]>;
 };
 

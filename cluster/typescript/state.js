@@ -113,6 +113,7 @@ class Table {
   has(key) { return this.get(key) !== undefined; }
 
   put(value) {
+    if (Object(value) === value) this.#type.row.complete(value);
     const { key } = this.#type, name = key === undefined ? newId() : nameOf(this.#type, value?.[key]);
     const row = this.#rows.get(name) ?? new Place(this.#field, this.#type.row, name), isNew = row.now === undefined;
     row.store(value);

@@ -171,11 +171,18 @@ export function record(name, fields) {
   const converted = names.filter((each) => !fields[each].plain);
   const changing = names.filter((each) => fields[each].copy);
   const holding = names.filter((each) => fields[each].parts);
+  const optional = names.filter((each) => fields[each].given !== undefined);
   return declared(new Type(name, {
     kind: "record",
     fields,
     of: types,
     plain: converted.length === 0,
+    /** Give a value the defaults of the fields that it lacks. */
+    complete(value) {
+      for (const each of optional) {
+        if (value[each] === undefined) value[each] = fields[each].read(structuredClone(fields[each].given));
+      }
+    },
     read(json) {
       for (const each of converted) json[each] = fields[each].read(json[each]);
       return json;

@@ -295,7 +295,8 @@ FINDINGS = {
     "taken": (
         "anyone",
         "export const title = it.message({ run() {} });",
-        "it.ts:8: manifest: messages.title: the name title is taken",
+        "it.ts:8: manifest: messages.title: the name title is taken in fields: choose another one; "
+        "see docs/authoring/typescript.md",
     ),
 }
 """A policy, an eighth line, and what is told."""

@@ -139,7 +139,7 @@ class DocumentClasses:
         """Note an attribute of the class. Raises ValueError for a name that it cannot have."""
         check_member(name, self._semantics)
         if name in self.places or (name in (*RESERVED, GATE, anyone.__name__) and place != (GATE,)):
-            taken = " and ".join(("taken", *self.places.get(name, ())[:1]))
+            taken = " in ".join(("taken", *self.places.get(name, ())[:1]))
             raise ValueError(f"the name {name} is {taken}: choose another one")
         self.places[name] = place
 

@@ -37,6 +37,7 @@ from cluster.text_files import text_of
 CODE: Final = "manifest"
 """Of all findings about manifests."""
 _HOW: Final = "see docs/authoring/wasm.md"
+_HOW_IN_TYPESCRIPT: Final = "see docs/authoring/typescript.md"
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,8 +95,9 @@ class ManifestModule:
         found = None if written is None else next(filter(None, map(written.place, range(line, 0, -1))), None)
         return (self.path, line) if found is None else (found.source, found.line)
 
-    def finding(self, place: Place, reason: str, instead: str = _HOW) -> Finding:
-        """A finding about a member of the manifest."""
+    def finding(self, place: Place, reason: str, instead: str = "") -> Finding:
+        """A finding about a member of the manifest. Who has not written that is not sent to its page of the manual."""
+        instead = instead or (_HOW if self._written is None else _HOW_IN_TYPESCRIPT)
         return Finding(*self._author_place(place), CODE, f"{'.'.join(place)}: {reason}" if place else reason, instead)
 
     def discard(self) -> None:

@@ -68,7 +68,7 @@ def policy(condition: str) -> dict[str, Any]:
         ),
         ({"policies": MANIFEST["policies"] | {"\ufb01t": "self.closed"}}, "policies.\ufb01t: '\ufb01t' is no name"),
         (field("-" * 499 + "1"), "fields.more: maximum recursion depth exceeded"),
-        ({"alarms": {"play": {}}}, "alarms.play: the name play is taken and messages: choose another one"),
+        ({"alarms": {"play": {}}}, "alarms.play: the name play is taken in messages: choose another one"),
         ({"messages": {"bid": {"reads": ["bid"]}}}, "messages.bid: there is no field 'bid'"),
         ({"messages": {"bid": {"reads": ["bids[args.who]"]}}}, "messages.bid: there is no args.who"),
         ({"messages": {"bid": {"reads": ["title[who]"]}}}, "messages.bid: str has no entries that could be named"),

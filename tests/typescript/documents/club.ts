@@ -1,7 +1,7 @@
 /** Uses every kind of part and of value once. */
 import {
   anyone, bigint, blob, bool, type Ctx, date, datetime, decimal, dict, document, duration, float, hours, int, list, literal, maybe,
-  principal, record, refusal, seconds, set, str, table, tally, text, uuid, type Values,
+  principal, type Reading, record, refusal, seconds, set, str, table, tally, text, uuid, type Values,
 } from "moot-client/document";
 
 export const NoMember = refusal("Only members do this.", { who: principal, since: datetime });
@@ -61,12 +61,14 @@ export const join = club.message({
   args: { name: str, rank: literal("new", "old").default("new") },
   returns: int,
   run(doc, ctx, { name, rank }) {
-    doc.members.put({ who: ctx.sender, name, rank, talk: null });
+    doc.members.put({ who: ctx.sender, name, rank }); // without a talk
     doc.seen.add(ctx.sender);
     ctx.emit(Joined, { who: ctx.sender, at: ctx.now });
     return doc.members.size;
   },
 });
+
+const named = (doc: Reading<typeof club.state>, rank: string) => [...doc.members].filter((each) => each.rank === rank);
 
 function member(doc: Club, ctx: Ctx) {
   const found = doc.members.get(ctx.sender);
@@ -173,6 +175,6 @@ export const from1 = club.upgrade(1, {
 export const names = club.view({
   args: { rank: literal("new", "old").default("new") },
   returns: list(str),
-  run: (doc, { rank }) => [...doc.members].filter((each) => each.rank === rank).map((each) => each.name),
+  run: (doc, { rank }) => named(doc, rank).map((each) => each.name),
 });
 export const mine = club.personal({ returns: maybe(Talk), run: (doc, who) => doc.members.get(who)?.talk ?? null });

@@ -52,3 +52,7 @@ connect().query<Measured<typeof Wealth>>("purse", "Wealth").watch((all) => {
   all.coins.trim();
 });
 connect().query<Listed<typeof Wealth>>("purse", "Wealth/listed").watch((rows) => rows.map(({ value }) => value.count.toFixed()));
+
+const { principal } = connect();
+club.subscribe((view) => view?.members[principal]?.talk?.votes[principal]);
+club.send("vote", { speaker: principal });
