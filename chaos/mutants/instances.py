@@ -31,7 +31,7 @@ def page_not_written_back(patch: Patch) -> None:
 
 @mutant("mutable globals keep what the last call left", REMAINS)
 def global_not_reset(patch: Patch) -> None:
-    patch.set(kept, "global_set", lambda context, item, value: None)
+    patch.set(kept, "bind_global_set", lambda *given: lambda: None)
 
 
 @mutant("the fuel of the start function counts only for the first call", REMAINS)

@@ -503,7 +503,8 @@ class DocumentClasses:
 
     def _parameters(self, do: str, args: Mapping[str, str | declared.Argument]) -> tuple[tuple[Parameter, ...], list[Taken]]:
         """Arguments, for calls and for the signature. Raises TypeError or ValueError."""
-        parameters, taken = [], []
+        parameters: list[Parameter] = []
+        taken: list[Taken] = []
         generic_maybe: Any = Maybe
         reserved = ("self", "ctx", *(("document", *_RESERVED.get(do, ())) if self._semantics >= 3 else ("who", "before")))
         for arg, given in args.items():
