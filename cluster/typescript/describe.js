@@ -6,7 +6,8 @@ import { anyone } from "./document.js";
 /** Where the manifest has the parts of each kind. The last ones are there once. */
 const MEMBERS = {
   message: "messages", alarm: "alarms", answer: "answers", view: "views", personal: "views", event: "events", export: "exports",
-  get: "routes", route: "routes", refusal: "refusals", upgrade: "upgrades", construct: "construct", connect: "connect", disconnect: "disconnect", delete: "delete",
+  get: "routes", route: "routes", refusal: "refusals", upgrade: "upgrades", record_upgrade: "record_upgrades", presence: "presence",
+  link: "links", aggregate: "aggregates", construct: "construct", connect: "connect", disconnect: "disconnect", delete: "delete",
 };
 const ONCE = new Set(["construct", "connect", "disconnect", "delete"]);
 
@@ -23,11 +24,13 @@ export class Description {
   parts = new Map();
   #records = new Map();
   #refuse;
+  #names;
 
-  /** others: the files of other documents that it may send something, by space. file: what the manifest says of the file itself, such as
-      its name. refuse: told of all that is wrong: the part, and why. */
-  constructor(module, others, file, refuse) {
+  /** elsewhere: space and name of the parts of other documents. file: what the manifest says of the file itself, such as its name.
+      refuse: told of all that is wrong: the part, and why. */
+  constructor(module, elsewhere, file, refuse) {
     this.#refuse = refuse;
+    this.#names = new Map([...Object.entries(module).map(([name, part]) => [part, { name }]), ...elsewhere]);
     const documents = Object.values(module).filter((part) => part?.kind === "document");
     if (documents.length !== 1) throw new TypeError(`a document's file exports one document(), and this one ${documents.length}`);
     [this.document] = documents;
@@ -46,7 +49,7 @@ export class Description {
       this.#put("fields", name, field, this.document);
     }
     for (const [name, part] of Object.entries(module)) if (Object.hasOwn(MEMBERS, part?.kind)) this.#describe(name, part);
-    for (const [space, other] of Object.entries(others)) this.#describeTarget(space, other);
+    for (const [part, { space, name }] of elsewhere) if (part.kind === "message") this.#describeTarget(space, name, part);
     for (const [name, type] of this.#records) this.#put("records", name, allTyped(type.fields), type);
   }
 
@@ -67,7 +70,11 @@ export class Description {
         return allTyped(fields);
       },
       answer: () => ({ value: value.spelt }),
+      presence: () => ({ value: value.spelt, ...guarded("to", to, "sees") }),
+      link: () => this.#linked(part),
+      aggregate: () => this.#aggregated(part),
       upgrade: () => ({ before: Object.keys(before) }),
+      record_upgrade: () => ({ before: Object.keys(before) }),
       export: () => ({ ...result, ...guarded("to", to, "reads") }),
       message: () => ({ ...taken, ...result, ...guarded("allow", allow, "sends") }),
       get: route,
@@ -77,18 +84,29 @@ export class Description {
       alarm: () => taken,
       construct: () => taken,
     }[part.kind]?.() ?? {};
-    if (!ONCE.has(part.kind)) return this.#put(member, part.kind === "upgrade" ? part.since : name, described, part);
+    const called = { upgrade: part.since, record_upgrade: `${part.since} ${returns?.spelt}` }[part.kind] ?? name;
+    if (!ONCE.has(part.kind)) return this.#put(member, called, described, part);
     if (member in this.manifest) this.#refuse(part, `there is another ${part.kind}()`);
     this.manifest[member] = described;
     this.parts.set(member, part);
   }
 
-  #describeTarget(space, module) {
-    const messages = Object.entries(module).filter(([, part]) => part?.kind === "message");
-    if (messages.length === 0) return;
-    for (const [, { args }] of messages) Object.values(args).forEach((type) => this.#noteRecords(type));
-    const [[, { document }]] = messages;
-    this.#put("sends", space, Object.fromEntries(messages.map(([name, { args }]) => [name, allTyped(args)])), document);
+  #linked({ source, many, run }) {
+    const { space, name } = this.#names.get(source) ?? {}; // the build tells of an export that is not exported
+    this.#noteRecords(source.returns);
+    return { export: name, ...(space && { space, value: source.returns.spelt }), many, told: run !== undefined };
+  }
+
+  #aggregated(part) {
+    const { source, gate, measures } = part;
+    if (source?.kind !== "export" || source.document !== this.document) this.#refuse(part, "an aggregate adds up an export of its own document");
+    return { source: this.#names.get(source)?.name, gate: gate?.anyone ? "anyone" : this.#condition(gate, part, ["who"]), measures };
+  }
+
+  #describeTarget(space, name, message) {
+    Object.values(message.args).forEach((type) => this.#noteRecords(type));
+    if (!Object.hasOwn(this.manifest.sends ?? {}, space)) this.#put("sends", space, {}, message);
+    this.manifest.sends[space][name] = allTyped(message.args);
   }
 
   #put(member, name, value, part) {

@@ -3,6 +3,11 @@
 /** Who acts: "ann@acme". */
 export type Principal = `${string}@${string}`;
 
+/** What documents in Python have, and those in TypeScript do not have yet. I: what to do instead, which the compiler shows. */
+export interface NotYet<I extends string> {
+  readonly instead: I;
+}
+
 // Values
 
 /** What a field, an argument or a result holds. T: in handlers. W: in pages, which get JSON. */
@@ -14,6 +19,7 @@ export interface Type<out T, out W = T> {
   default(value: T): Defaulted<T, W>;
   /** The name of this field in the version before. */
   was(name: string): this;
+  readonly private: NotYet<"fields of records are public: keep what is secret in a table or field of its own">;
 }
 
 export interface Defaulted<out T, out W = T> extends Type<T, W> {
@@ -44,7 +50,7 @@ export declare function maybe<T, W>(of: Type<T, W>): Defaulted<T | null, W | nul
 export declare function list<T, W>(of: Type<T, W>): Defaulted<T[], W[]>;
 /** It begins empty. */
 export declare function dict<T, W>(of: Type<T, W>): Defaulted<Record<string, T>, Record<string, W>>;
-export declare function dict<K extends string, T, W>(key: Type<K>, of: Type<T, W>): Defaulted<Record<K, T>, Record<K, W>>;
+export declare function dict<K extends string, T, W>(key: Type<K>, of: Type<T, W>): Defaulted<Record<K, T>, Record<Name<K>, W>>;
 /** Values that cannot change, in the order in which they came. It begins empty. */
 export declare function set<T, W>(of: Type<T, W>): Defaulted<Set<T>, W[]>;
 
@@ -55,6 +61,7 @@ export interface Blob {
   readonly media_type: string;
 }
 export declare const blob: Type<Blob>;
+export declare const bytes: NotYet<"there are no bytes: use a blob, or a text">;
 /** A sum, which a crowd may add to: see `add` of `document`. */
 export declare const tally: Defaulted<number>;
 /** A long text. Only what changes in it is sent to those who look. */
@@ -79,11 +86,11 @@ export interface RecordType<F extends Fields> extends Type<Values<F>, Flat<{ -re
   readonly fields: F;
 }
 
-/** Rows by their key, in the order in which they came. Change a row like any object. */
-export interface Table<R, K = string> extends ReadonlyTable<R, K> {
+/** Rows by their key, in the order in which they came. Change a row like any object. G: what a new one needs. */
+export interface Table<R, K = string, G = R> extends ReadonlyTable<R, K> {
   get(key: K): R | undefined;
-  /** Stores a row, in place of the one with its key. Returns the key. */
-  put(row: R): K;
+  /** Stores a row, in place of the one with its key. Fields with a default may be left out. Returns the key. */
+  put(row: G): K;
   delete(key: K): boolean;
   entries(): [K, R][];
   [Symbol.iterator](): Iterator<R>;
@@ -94,8 +101,9 @@ export interface ReadonlyTable<R, K = string> extends Iterable<Readonly<R>> {
   has(key: K): boolean;
   readonly size: number;
   entries(): [K, Readonly<R>][];
+  readonly where: NotYet<"tables have no indexes: go through the rows, or keep a dict beside them">;
 }
-export interface TableType<R, K, W> extends Type<Table<R, K>, W> {
+export interface TableType<R, K, W, G = any> extends Type<Table<R, K, G>, W> {
   readonly row: Type<R>;
 }
 /** The rows of a table that shows only the newest ones. older: how many come before them. */
@@ -104,23 +112,25 @@ export interface Window<R> {
   total: number | string;
   older?: number;
 }
-type Rows<F extends Fields, K> = Record<K extends string ? K : string, Wire<RecordType<F>>>;
+/** A key in JSON. Pages look up principals by plain texts, such as `client.principal`. */
+type Name<K> = [K] extends [string] ? (Principal extends K ? string : K) : string;
+type Rows<F extends Fields, K> = Record<Name<K>, Wire<RecordType<F>>>;
 /** key: the field that names a row. latest: pages get only so many rows, the newest ones, and turn back to the others. */
 export declare function table<F extends Fields, K extends keyof F & string>(
   row: RecordType<F>,
   key: K,
-): TableType<Values<F>, Value<F[K]>, Rows<F, Value<F[K]>>>;
+): TableType<Values<F>, Value<F[K]>, Rows<F, Value<F[K]>>, Given<F>>;
 export declare function table<F extends Fields, K extends keyof F & string>(
   row: RecordType<F>,
   key: K,
   options: { latest: number },
-): TableType<Values<F>, Value<F[K]>, Window<Rows<F, Value<F[K]>>>>;
+): TableType<Values<F>, Value<F[K]>, Window<Rows<F, Value<F[K]>>>, Given<F>>;
 /** Without a key, each row gets an id. */
-export declare function table<F extends Fields>(row: RecordType<F>): TableType<Values<F>, string, Rows<F, string>>;
+export declare function table<F extends Fields>(row: RecordType<F>): TableType<Values<F>, string, Rows<F, string>, Given<F>>;
 export declare function table<F extends Fields>(
   row: RecordType<F>,
   options: { latest: number },
-): TableType<Values<F>, string, Window<Rows<F, string>>>;
+): TableType<Values<F>, string, Window<Rows<F, string>>, Given<F>>;
 
 // Who may do and see what
 
@@ -154,12 +164,6 @@ export declare const minutes: (count: number) => number;
 export declare const hours: (count: number) => number;
 export declare const days: (count: number) => number;
 
-/** What documents in other languages have, and those in TypeScript do not have yet. I: what to do instead. */
-export interface NotYet<I extends string> {
-  readonly instead: I;
-}
-type InPython<What extends string> = NotYet<`${What}: write this document in Python`>;
-
 type Args<A extends Fields> = {} extends Given<A> ? [args?: Given<A>, options?: AlarmOptions] : [args: Given<A>, options?: AlarmOptions];
 export interface AlarmOptions {
   /** A second alarm with the same id replaces the first one. Without an id there can be many. */
@@ -182,6 +186,10 @@ export interface SendOptions<R> {
 export interface Ctx {
   /** Who sent it. */
   readonly sender: Principal;
+  /** The document's own name in its space: "lobby" in chat/lobby. */
+  readonly key: string;
+  /** What has called the handler: the name of the connection, the id of the alarm, the key that a link has news of. Empty for messages. */
+  readonly cause: string;
   /** Its time, which is the same on all nodes and in a replay. `Date.now()` is the same. */
   readonly now: Date;
   /** Calls an alarm in so many milliseconds. */
@@ -203,6 +211,7 @@ export interface Ctx {
   send<A extends Fields, R>(message: Message<A, R, any>, to: string, ...args: SendArgs<A, R>): void;
   /** In an answer to `send`: why there is none, such as the name of a refusal. "" if the time was up. */
   readonly refused: string;
+  readonly start: NotYet<"there are no flows, and no handler is async: use alarms and answers">;
 }
 
 /** An HTTP request. B: what its body holds. */
@@ -215,6 +224,7 @@ export interface Request<B = string> {
   readonly headers: Readonly<Record<string, string>>;
   readonly media_type: string;
   readonly body: B;
+  readonly files: NotYet<"requests bring no files: send a message with a blob">;
 }
 export interface Response {
   /** Escape what somebody wrote. */
@@ -253,7 +263,8 @@ type Route<S extends Fields> = <const P extends string, A extends Fields = Empty
     run(doc: Values<S>, ctx: Ctx, args: RouteArgs<P, A>, request: Request<NoInfer<B>>): Answered<NoInfer<R>>;
   },
 ) => Part<"route">;
-type Reading<S extends Fields> = {
+/** What views have. A function that takes `Reading<typeof auction.state>` serves handlers too. */
+export type Reading<S extends Fields> = {
   readonly [K in keyof S]: S[K] extends TableType<infer R, infer K, any> ? ReadonlyTable<R, K> : Value<S[K]>;
 };
 
@@ -283,8 +294,58 @@ export interface Event<F extends Fields> {
   readonly kind: "event";
   readonly fields: F;
 }
+export interface Export<R, W = R> {
+  readonly kind: "export";
+  readonly returns: Type<R, W>;
+}
+export interface Link<S extends Fields, T> {
+  readonly kind: "link";
+  /** What has last arrived, for handlers, views and exports. null while there is nothing. */
+  of(doc: Reading<S>): T;
+  readonly position: NotYet<"links have no position: let the other document export a number">;
+}
+interface News<S extends Fields> {
+  /** Called when something new has arrived, also while nobody uses the document. `ctx.cause` is the key of the other one. */
+  run?(doc: Values<S>, ctx: Ctx): Nothing;
+}
+export interface Presence<W> {
+  readonly kind: "presence";
+  readonly value: Type<unknown, W>;
+}
 export interface Part<K extends string> {
   readonly kind: K;
+}
+
+// All documents of a space
+
+/** K: its kind. B: the fields of the export that it uses. O: what a group measures. */
+export interface Measure<K extends string, B extends string = never, O = unknown> {
+  readonly kind: K;
+  readonly by?: B | readonly B[];
+  readonly of?: O;
+}
+type FieldsOf<W> = NonNullable<W> extends object ? keyof NonNullable<W> & string : never;
+/** `by` names a field of the exported record, and is left out for a single value. Documents in which it is null do not count. */
+export declare const measure: {
+  count(): Measure<"count">;
+  /** Of an `int` or a `decimal`. */
+  sum<const B extends string = never>(by?: B): Measure<"sum", NoInfer<B>>;
+  min<const B extends string = never>(by?: B): Measure<"min", NoInfer<B>>;
+  max<const B extends string = never>(by?: B): Measure<"max", NoInfer<B>>;
+  /** The documents with the highest values, or with the lowest: at most 1,000. */
+  top<const B extends string = never>(most: number, options?: { by?: B; lowest?: boolean }): Measure<"top", NoInfer<B>>;
+  /** Counts the documents for each value of a field, or adds up another one. With more than 4,096 values it is null. */
+  group<const B extends string, const A extends string = never>(
+    by: B,
+    of?: Measure<"count" | "sum", A>,
+  ): Measure<"group", NoInfer<B | A>, Measure<"sum", NoInfer<A>>>;
+  /** Lists the documents in the order of these fields, page by page. of: a field with principals, of whom each finds only their own. */
+  index<const B extends string = never, const O extends string = never>(by: readonly B[], options?: { of?: O }): Measure<"index", NoInfer<B | O>>;
+};
+export interface Aggregate<W, M> {
+  readonly kind: "aggregate";
+  readonly source: Export<unknown, W | null>;
+  readonly measures: M;
 }
 
 /** Its functions make the parts of the document. Export each part: the export is its name. Handlers cannot be async. */
@@ -321,7 +382,14 @@ export interface Document<S extends Fields, V = unknown, T = unknown> {
   /** to: who gets it, of those who look. */
   event<F extends Fields>(of: { fields: F; to?: Policy<S> }): Event<F>;
   /** A value for other documents, which link to it. to: for whom. */
-  export<R, W>(of: { returns: Type<R, W>; to?: Policy<S>; run(doc: Reading<S>): NoInfer<R> }): Part<"export">;
+  export<R, W>(of: { returns: Type<R, W>; to?: Policy<S>; run(doc: Reading<S>): NoInfer<R> }): Export<R, W>;
+  /** Follows what another document exports. key: says which one; null or "" for none. */
+  link<R>(source: Export<R, any>, of: { key(doc: Reading<S>): string | null } & News<S>): Link<S, R | null>;
+  /** The same for up to 256 documents. */
+  links<R>(source: Export<R, any>, of: { keys(doc: Reading<S>): Iterable<string> } & News<S>): Link<S, ReadonlyMap<string, R | null>>;
+  /** What each connection shows the others, such as a cursor: at most 256 bytes. Nothing stores it, and handlers cannot read it. A
+      document has at most one. to: who sees it. */
+  presence<F extends Fields>(of: { value: RecordType<F>; to?: Policy<S> }): Presence<Wire<RecordType<F>>>;
   /** Called when somebody begins to look, or comes back. */
   connect(of: { run(doc: Values<S>, ctx: Ctx): Nothing }): Part<"connect">;
   /** Called when somebody's last connection has ended. */
@@ -342,14 +410,22 @@ export interface Document<S extends Fields, V = unknown, T = unknown> {
   readonly patch: Route<S>;
   /** With a path: answers DELETE. Without one: says whether the sender may delete the document. */
   readonly delete: Route<S> & ((of: { run(doc: Values<S>, ctx: Ctx): boolean }) => Part<"delete">);
+  /** Makes a new record of each old one of its name, wherever the document has one, before the hook of the document runs. before: fields
+      of the old record that it reads. */
+  upgrade<F extends Fields, B extends Fields = Empty>(
+    since: number,
+    of: { record: RecordType<F>; before?: B; run(doc: Values<S>, ctx: Ctx, before: Values<B>): NoInfer<Values<F>> },
+  ): Part<"upgrade">;
   /** Called once, when a document of an older version gets this code. before: fields of the old code that it reads. */
   upgrade<B extends Fields = Empty>(
     since: number,
     of: { before?: B; run(doc: Values<S>, ctx: Ctx, before: Values<B>): Nothing },
   ): Part<"upgrade">;
-  readonly link: InPython<"documents in TypeScript follow no other documents yet">;
-  readonly presence: InPython<"documents in TypeScript have no Presence yet">;
-  readonly aggregate: InPython<"documents in TypeScript have no aggregates yet">;
+  /** Adds up what all documents of the space export, except those that export null. gate: who may ask. */
+  aggregate<W, M extends Record<string, Measure<string, FieldsOf<NoInfer<W>>>>>(
+    source: Export<any, W>,
+    of: { gate: Anyone | ((who: Principal) => boolean); measures: M },
+  ): Aggregate<NonNullable<W>, M>;
 }
 
 type Tallies<S extends Fields> = { [K in keyof S]: S[K] extends typeof tally ? K : never }[keyof S];
@@ -377,6 +453,15 @@ export declare function document<
   /** Who may list all documents of the space. */
   listing?: Anyone | ((who: Principal) => boolean);
 }): Document<S, V, T>;
+
+/** Parts of the documents in a space, where no file can be imported: they are in another language, or their file imports this one.
+    Call it outside of handlers, and do not export what it gives. */
+export declare function space(name: string): {
+  /** For `link` and `links`. */
+  export<R, W>(name: string, returns: Type<R, W>): Export<R, W>;
+  /** For `ctx.send`. */
+  message<A extends Fields = Empty, R = never, W = R>(name: string, of?: { args?: A; returns?: Type<R, W> }): Message<A, R, W>;
+};
 
 /** A class that handlers throw: nothing is changed, and the caller gets its name, text and fields. Export it: the export is its name. */
 export declare function refusal<F extends Fields = Empty>(text: string, fields?: F): RefusalClass<F>;

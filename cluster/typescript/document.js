@@ -3,8 +3,10 @@
 // A part of a document is the object that the author gives, with its kind. Its name is that of its export, so only those who have the
 // whole module know it: handle.js and describe.js.
 
+import { linkTo } from "./others.js";
 import { bool, declared, dict, maybe, str } from "./values.js";
 
+export { space } from "./others.js";
 export {
   bigint, blob, bool, date, datetime, days, decimal, dict, duration, float, hours, int, list, literal, maybe, minutes, principal,
   record, seconds, set, str, table, tally, text, uuid,
@@ -24,7 +26,7 @@ const namedIn = (path) => Object.fromEntries(Array.from(path.matchAll(/\{(\w+)\}
 export function document(of) {
   const made = { visible: {}, add: {}, ...of, kind: "document" };
   const maker = (kind, more) => (part) => declared({ args: {}, ...more, ...part, kind, document: made });
-  const kinds = ["construct", "message", "alarm", "view", "personal", "event", "export", "connect", "disconnect"];
+  const kinds = ["construct", "message", "alarm", "view", "personal", "event", "export", "presence", "connect", "disconnect"];
   for (const kind of kinds) made[kind] = maker(kind);
   made.answer = (part) => maker("answer", { args: { value: maybe(part.value) } })(part);
   const route = (kind, method) => (path, part) =>
@@ -33,9 +35,24 @@ export function document(of) {
   made.get = route("get", "GET");
   for (const method of ["post", "put", "patch"]) made[method] = route("route", method.toUpperCase());
   made.delete = (...given) => (given.length > 1 ? deletes : mayDelete)(...given);
-  made.upgrade = (since, part) => maker("upgrade", { before: {}, since })(part);
+  made.link = (source, part) => maker("link", linkTo(source, part.key, false))(part);
+  made.links = (source, part) => maker("link", linkTo(source, part.keys, true))(part);
+  made.aggregate = (source, part) => maker("aggregate", { source })(part);
+  made.upgrade = (since, part) =>
+    maker(part.record ? "record_upgrade" : "upgrade", { before: {}, since, returns: part.record })(part);
   return declared(made);
 }
+
+/** Each gives what the manifest has. */
+export const measure = {
+  count: () => ({ kind: "count" }),
+  sum: (by) => ({ kind: "sum", by }),
+  min: (by) => ({ kind: "min", by }),
+  max: (by) => ({ kind: "max", by }),
+  top: (most, options) => ({ kind: "top", most, ...options }),
+  group: (by, of) => ({ kind: "group", by, of }),
+  index: (by, options) => ({ kind: "index", by, ...options }),
+};
 
 /** What handlers throw to refuse a command. arguments: what it tells, as JSON. */
 export class Refused extends Error {}

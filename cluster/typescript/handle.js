@@ -3,28 +3,33 @@
 import { call } from "./call.js";
 import { contextOf } from "./context.js";
 import { BadRequest, Refused } from "./document.js";
+import { elsewhere } from "./others.js";
 import { readerOf } from "./reading.js";
 import { changes, documentOf } from "./state.js";
 
 /** What each kind of part is called with. What it returns is the result, if it `returns` something. */
 const withArguments = (part, doc, ctx, args) => part.run(doc, ctx, args);
 const without = (part, doc, ctx) => part.run(doc, ctx);
+const withOld = (part, doc, ctx) => part.run(doc, ctx, valuesOf(part.before, call.request.before));
 const WRITE = {
   construct: withArguments,
   message: withArguments,
   alarm: withArguments,
   answer: (part, doc, ctx, args) => part.run(doc, ctx, args.value),
+  link: without,
   connect: without,
   disconnect: without,
   delete: without,
   route: (part, doc, ctx, args) => part.run(doc, ctx, args, requestOf(part)),
-  upgrade: (part, doc, ctx) => part.run(doc, ctx, valuesOf(part.before, call.request.before)),
+  upgrade: withOld,
+  record_upgrade: withOld,
 };
 const READ = {
   view: (part, doc, args) => part.run(doc, args),
   personal: (part, doc, args) => part.run(doc, call.request.who, args),
   get: (part, doc, args) => part.run(doc, call.request.who, args, requestOf(part)),
   export: (part, doc) => part.run(doc),
+  keys: (part, doc) => part.run(doc),
 };
 
 /** The values of JSON that the host has checked. */
@@ -45,6 +50,7 @@ function asked(part, name) {
   if (part.kind === "personal") return `view ${name}`;
   if (part.kind === "get") return `route ${name}`;
   if (part.kind === "upgrade") return `upgrade ${part.since}`;
+  if (part.kind === "record_upgrade") return `record_upgrade ${part.since} ${part.record.spelt}`;
   return ["construct", "connect", "disconnect", "delete"].includes(part.kind) ? `${part.kind} ` : `${part.kind} ${name}`;
 }
 
@@ -54,14 +60,17 @@ export function handler(module, others = {}) {
   for (const [name, part] of Object.entries(module)) {
     names.set(part, name);
     if (part?.kind in WRITE || part?.kind in READ) parts.set(asked(part, name), part);
+    if (part?.kind === "link") {
+      part.name = name;
+      parts.set(`keys ${name}`, part.meant);
+    }
   }
   const { state = {} } = Object.values(module).find((part) => part?.kind === "document") ?? {};
   const doc = documentOf(state), reader = readerOf(state);
-  const elsewhere = new Map();
   for (const [space, other] of Object.entries(others)) {
-    for (const [call, part] of Object.entries(other)) if (part?.kind === "message") elsewhere.set(part, { space, call });
+    for (const [name, part] of Object.entries(other)) if (["message", "export"].includes(part?.kind)) elsewhere.set(part, { space, name });
   }
-  const ctx = contextOf(names, elsewhere);
+  const ctx = contextOf(names);
 
   const run = (request) => {
     const part = parts.get(`${request.do} ${request.name}`), args = valuesOf(part.args, request.args), reads = part.kind in READ;
@@ -94,5 +103,5 @@ export function handler(module, others = {}) {
     answer.log = call.log;
     return JSON.stringify(answer);
   };
-  return Object.assign(handle, { module, others }); // for the build, which describes it
+  return Object.assign(handle, { module, elsewhere }); // for the build, which describes it
 }

@@ -1,7 +1,9 @@
 // A document in TypeScript as it looks from outside: to pages, and to visitors in tests.
 // M is the type of its module: `import type * as auction from "./auction"`, then `typeof auction`.
 
-import type { Anyone, Blob, Construct, Document, Event, Fields, Flat, Message, Optional, TableType, ViewPart, Wire } from "./document.js";
+import type {
+  Aggregate, Anyone, Blob, Construct, Document, Event, Fields, Flat, Measure, Message, Optional, Presence, Principal, TableType, ViewPart, Wire,
+} from "./document.js";
 
 type DocumentOf<M> = { [K in keyof M]: M[K] extends Document<any, any, any> ? M[K] : never }[keyof M];
 /** Fields with a policy. Without `visible`, V has all of them, but none for certain. */
@@ -16,11 +18,15 @@ type Shown<S extends Fields, V> = { readonly [K in Certain<S, V>]: Wire<S[K]> } 
 export type ViewOf<M> = Flat<
   (DocumentOf<M> extends Document<infer S, infer V, any> ? Shown<S, V> : never) & {
     readonly [K in keyof M as M[K] extends ViewPart<any, any, any> ? K : never]: M[K] extends ViewPart<any, any, infer W> ? W : never;
-  }
+  } & { readonly [K in keyof M as M[K] extends Presence<any> ? K : never]: Record<string, PresenceOf<M>> }
 >;
+/** What a connection shows the others. */
+export type PresenceOf<M> = { [K in keyof M]: M[K] extends Presence<infer W> ? W : never }[keyof M];
 /** A file that is sent: see `upload` of the client for browsers. */
 type SentFile = { data: string; media_type: string } | (Blob & { upload: string });
-type Sent<T> = Wire<T> extends Blob ? SentFile : Wire<T>;
+/** Pages have principals as plain texts, which the node checks. */
+type Typed<W> = W extends Principal ? (Principal extends W ? string : W) : W;
+type Sent<T> = Wire<T> extends Blob ? SentFile : Typed<Wire<T>>;
 type Parameters<A extends Fields> = Flat<{ [K in Exclude<keyof A, Optional<A>>]: Sent<A[K]> } & { [K in Optional<A>]?: Sent<A[K]> }>;
 /** What somebody can send. */
 export type MessagesOf<M> = Flat<{
@@ -36,3 +42,24 @@ export type EventsOf<M> = Flat<{
 type ConstructOf<M> = { [K in keyof M]: M[K] extends Construct<infer A> ? Parameters<A> : never }[keyof M];
 /** What the document is created with. */
 export type CreationOf<M> = [ConstructOf<M>] extends [never] ? {} : ConstructOf<M>;
+
+type FieldAt<W, B> = [B] extends [never] ? W : NonNullable<W[B & keyof W]>;
+type Amount<W, B> = [B] extends [never] ? number : FieldAt<W, B>;
+type Result<W, E> = E extends Measure<infer K, infer B, infer O>
+  ? {
+      count: number;
+      sum: FieldAt<W, B>;
+      min: FieldAt<W, B> | null;
+      max: FieldAt<W, B> | null;
+      top: { document: string; value: W }[];
+      group: Record<string, O extends Measure<string, infer A> ? Amount<W, A> : never> | null;
+    }[K & ("count" | "sum" | "min" | "max" | "top" | "group")]
+  : never;
+/** The measures of an aggregate. A: its type, `typeof module.Board`. */
+export type Measured<A> = A extends Aggregate<infer W, infer M>
+  ? { readonly [K in keyof M as M[K] extends Measure<"index", any> ? never : K]: Result<W, M[K]> }
+  : never;
+/** The rows of its indexes. */
+export type Listed<A> = A extends Aggregate<infer W, any> ? { document: string; value: W }[] : never;
+/** The aggregates of a document, by name. */
+export type AggregatesOf<M> = { [K in keyof M as M[K] extends Aggregate<any, any> ? K : never]: M[K] };

@@ -1,23 +1,32 @@
 // The types of test.js: tests of a document, in vitest or another runner.
 
+import type { Page } from "../moot.js";
 import type { Principal, Request } from "./document.js";
-import type { CreationOf, EventsOf, MessagesOf, ViewOf } from "./outside.js";
+import type { AggregatesOf, CreationOf, EventsOf, Listed, Measured, MessagesOf, PresenceOf, ViewOf } from "./outside.js";
 
 export interface Options {
   /** Who creates the document. Default: "creator@test". */
   by?: Principal;
   /** Of all that is random. Default: 0. */
   seed?: number;
+  /** The document's name in its space. Default: "document". */
+  key?: string;
+  /** Of its code, if that is not this project's: the folder of another one, or a file in Python. */
+  path?: string;
 }
+type Creation<M, O> = {} extends CreationOf<M> ? [args?: CreationOf<M>, options?: O] : [args: CreationOf<M>, options?: O];
 
 /** Create a document in a cluster of one, without sockets, disks or waiting. M: the type of its module. args: of its constructor. */
-export function simulate<M>(
-  ...given: {} extends CreationOf<M> ? [args?: CreationOf<M>, options?: Options] : [args: CreationOf<M>, options?: Options]
-): Promise<Simulation<M>>;
+export function simulate<M>(...given: Creation<M, Options>): Promise<Simulation<M>>;
 
 export interface Simulation<M> {
   /** Somebody with a connection. */
   visitor(who: Principal): Visitor<M>;
+  /** Creates another document in the same cluster, for links and messages. Time passes for both. */
+  beside<O = M>(...given: Creation<O, Omit<Options, "seed">>): Promise<Simulation<O>>;
+  /** Deploys other code to its space: by default this project's. force: also if messages of the old code would be refused. Resolves to
+      the same simulation, with the types of the new code. */
+  deploy<N>(options?: { path?: string; force?: boolean }): Promise<Simulation<N>>;
   /** Lets so many milliseconds pass. Alarms ring at their times. */
   advance(ms: number): Promise<void>;
   /** Restarts the node. Nothing may be lost. */
@@ -57,6 +66,10 @@ export interface Visitor<M> {
   view(args?: Record<string, object>): Promise<ViewOf<M>>;
   /** A screen that follows the document. */
   watch(args?: Record<string, object>): Promise<Screen<M>>;
+  /** The measures of an aggregate over all documents of the space. */
+  aggregate<A extends keyof AggregatesOf<M> & string>(name: A): Promise<Measured<AggregatesOf<M>[A]>>;
+  /** A page of one of its indexes: `find("Board/mine", { limit: 20 })`. */
+  find<A extends keyof AggregatesOf<M> & string>(index: `${A}/${string}`, page?: Page): Promise<{ rows: Listed<AggregatesOf<M>[A]>; next: string }>;
   /** The questions to him. */
   asks(): Promise<{ id: string; request: any }[]>;
   answer(ask: string, value: unknown): Promise<unknown>;
@@ -68,4 +81,7 @@ export interface Screen<M> {
   /** What it shows since the last call that was awaited. */
   readonly view: ViewOf<M>;
   readonly events: readonly Shown<EventsOf<M>>[];
+  /** Shows the others something; null ends that. Of more than 30 values in a second, the last one is shown when time has passed. */
+  present(value: PresenceOf<M> | null): Promise<void>;
+  close(): Promise<void>;
 }

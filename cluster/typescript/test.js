@@ -53,10 +53,13 @@ function refused({ frames = "", ...told }) {
   return error;
 }
 
-export async function simulate(args = {}, { by = "", seed = 0 } = {}) {
-  const of = await ask({ do: "simulate", who: by, args, seed });
+export const simulate = (args, options) => created({ do: "simulate" }, args, options);
+
+async function created(how, args = {}, { by, seed, key, path } = {}) {
+  const of = await ask({ ...how, who: by, args, seed, key, path });
   const on = (request) => ask({ ...request, of });
-  return {
+  const simulation = {
+    beside: (args, options) => created({ do: "beside", of }, args, options),
     visitor: (who) => ({
       send: (name, args = {}) => on({ do: "send", who, name, args }),
       http: (method, path, sent = {}) => on({ do: "http", who, name: method, args: { path, ...sent } }),
@@ -66,15 +69,21 @@ export async function simulate(args = {}, { by = "", seed = 0 } = {}) {
         return {
           get view() { return screens.get(number).view; },
           get events() { return screens.get(number).events; },
+          present: (value) => on({ do: "present", screen: number, value }),
+          close: () => on({ do: "close", screen: number }),
         };
       },
+      aggregate: (name) => on({ do: "aggregate", who, name }),
+      find: (index, args = {}) => on({ do: "find", who, name: index.replace("/", "."), args }),
       asks: () => on({ do: "asks", who }),
       answer: (name, value) => on({ do: "answer", who, name, value }),
       delete: () => on({ do: "delete", who }),
     }),
+    deploy: ({ path, force } = {}) => on({ do: "deploy", path, force }).then(() => simulation),
     advance: (ms) => on({ do: "advance", ms }),
     restart: () => on({ do: "restart" }),
     replay: () => on({ do: "replay" }),
     state: () => on({ do: "state" }),
   };
+  return simulation;
 }

@@ -55,6 +55,46 @@ def test_refusals_come_as_pages_get_them(auction: TestKit) -> None:
     assert ask(auction, "send", of=of, who=BOB, name="buy")["error"]["reason"] == "UNKNOWN_CHANNEL"
 
 
+def test_a_screen_shows_something_until_it_is_closed() -> None:
+    page = TestKit(load(example("cursors")))
+    of = ask(page, "simulate")["ok"]
+    ann, bob = (ask(page, "watch", of=of, who=who)["ok"] for who in (ANN, BOB))
+    shown = ask(page, "present", of=of, screen=ann, value={"at": 3})["screens"][str(bob)]["view"]["cursors"]
+    assert [cursor["at"] for cursor in shown.values()] == [3]
+    assert ask(page, "close", of=of, screen=ann)["screens"][str(bob)]["view"]["cursors"] == {}
+
+
+def test_documents_beside_another_one_have_its_clock(auction: TestKit) -> None:
+    of = ask(auction, "simulate", path=str(example("counter")))["ok"]
+    other = ask(auction, "beside", of=of, key="vase", args={"title": "A vase"})["ok"]
+    assert "title" not in ask(auction, "state", of=of)["ok"]
+    ask(auction, "advance", of=of, ms=10 * MINUTE_MS)
+    assert ask(auction, "state", of=other)["ok"]["closed"] is True
+
+
+def test_other_code_is_deployed_as_in_a_cluster(tmp_path: Path) -> None:
+    code = example("counter").read_text()
+    (tmp_path / "counter.py").write_text(code.replace("def add(", "def raise_by("))
+    counter = TestKit(load(example("counter")))
+    of = ask(counter, "simulate", path=str(tmp_path / "counter.py"))["ok"]
+    assert "raise_by is gone" in ask(counter, "deploy", of=of)["error"]["message"]
+    assert ask(counter, "deploy", of=of, force=True) == {"ok": None}
+    assert "ok" in ask(counter, "send", of=of, who=ANN, name="add", args={"amount": 1})
+
+
+def test_all_documents_are_measured_and_listed(tmp_path: Path) -> None:
+    imports = "from moot import Aggregate, Document, anyone, measure, read"
+    one = "class One(Document):\n gate = anyone\n @read.export\n def it(self) -> int:\n  return 1"
+    both = "class All(Aggregate, source=One.it):\n gate = anyone\n sum = measure.sum()\n listed = measure.index()"
+    (tmp_path / "one.py").write_text(f"{imports}\n{one}\n{both}\n")
+    kit = TestKit(load(tmp_path / "one.py"))
+    ask(kit, "beside", of=ask(kit, "simulate", key="a")["ok"], key="b")
+    assert ask(kit, "aggregate", who=ANN, name="All") == {"ok": {"sum": 2}}
+    first = ask(kit, "find", who=ANN, name="All.listed", args={"limit": 1})["ok"]
+    second = ask(kit, "find", who=ANN, name="All.listed", args={"after": first["next"]})["ok"]
+    assert [row["document"] for row in first["rows"] + second["rows"]] == ["a", "b"]
+
+
 def test_http_requests_are_sent_and_answered() -> None:
     wall = TestKit(load(example("visitors")))
     of = ask(wall, "simulate")["ok"]

@@ -9,9 +9,11 @@ from pathlib import Path
 
 import pytest
 
+from cluster.documents.declaration.document import Document
 from cluster.documents.deploy.bundle import from_path
+from cluster.documents.handlers.links import KEYS_MAX
 from cluster.documents.http.requests import BadRequest
-from cluster.errors import HandlerFailed, InvalidBundle, PermissionDenied
+from cluster.errors import HandlerFailed, InvalidBundle, InvalidPayload, PermissionDenied
 from cluster.simulate.importing import load
 from cluster.typescript.building import SCRIPT, build
 from tests.typescript.project import DOCUMENTS, needs_node, project, with_packages
@@ -52,6 +54,13 @@ def test_every_kind_of_part_and_value_passes_through_the_node(installed: Path) -
     assert list(club.state["members"]) == ["bob@acme", "ann@acme"]
     assert bob.view()["mine"] == {"title": "Openings", "tags": ["chess"], "at": None, "votes": {"bob@acme": 1}}
     assert ann.view()["price"] == "0"
+    eve = club.visitor("eve@acme").watch()
+    eve.present({"at": 3})
+    assert (list(screen.view["cursors"].values()), eve.view["cursors"]) == ([{"at": 3}], {})
+    with pytest.raises(InvalidPayload, match="cursors"):
+        screen.present({"at": "here"})
+    eve.close()
+    assert screen.view["cursors"] == {}
     assert "price" not in club.visitor("eve@acme").view()
     with pytest.raises(Exception, match="Only members do this") as refused:
         club.visitor("eve@acme").rejoin()
@@ -102,11 +111,15 @@ def test_http_requests_are_answered_as_by_python(installed: Path) -> None:
     assert simulation.replay().equal
 
 
-def test_messages_reach_other_documents(installed: Path) -> None:
-    Purse = load(project(installed, "purse"))
+@pytest.fixture(scope="module")
+def purse_class(installed: Path) -> type[Document]:
+    return load(project(installed, "purse"))
+
+
+def test_messages_reach_other_documents(installed: Path, purse_class: type[Document]) -> None:
     shop = load(project(installed, "shop")).simulate()
-    ann = shop.beside(Purse, key="ann")
-    bob = shop.beside(Purse, key="bob")
+    ann = shop.beside(purse_class, key="ann")
+    bob = shop.beside(purse_class, key="bob")
     eve = shop.visitor("eve@acme")
     for to in ("ann", "ann", "nobody"):
         eve.refund(to=to, count=30)
@@ -125,29 +138,110 @@ def test_messages_reach_other_documents(installed: Path) -> None:
     assert ann.replay().equal
 
 
-OLD = """import { anyone, document, int, str } from "moot-client/document";
-const state = { boss: str.default("ann"), stars: int.default(1) };
+def test_aggregates_measure_and_list_all_documents(purse_class: type[Document]) -> None:
+    ann = purse_class.simulate(key="ann")
+    ann.beside(purse_class, key="bob")
+    ann.visitor("ann@acme").pay(to="bob", count=5)
+    poorest = {"document": "ann", "value": {"count": 95, "giver": "purse"}}
+    assert ann.aggregate("Wealth").value == {
+        "purses": 2,
+        "coins": 200,
+        "least": 95,
+        "most": "purse",
+        "poorest": [poorest],
+        "given": {"purse": 200},
+        "givers": {"purse": 2},
+    }
+    assert [row["document"] for row in ann.find("Wealth.listed", reverse=True).rows] == ["bob", "ann"]
+    with pytest.raises(PermissionDenied):
+        ann.aggregate("Wealth", by="eve@acme")
+
+
+PEOPLE = """from moot import Command, Document, anyone, field, on, read
+
+class Person(Document, space="people"):
+    gate = anyone
+    name: str = field.public("Ann")
+
+    @on.message
+    def rename(self, ctx: Command, name: str) -> None:
+        self.name = name
+
+    @read.export
+    def known_as(self) -> str:
+        return self.name
+"""
+
+
+def test_links_follow_imported_files_their_own_class_and_python(installed: Path, purse_class: type[Document]) -> None:
+    (installed / "people.py").write_text(PEOPLE)
+    Crew = load(project(installed, "crew"))
+    crew = Crew.simulate(key="red")
+    purse, blue = crew.beside(purse_class, key="ann"), crew.beside(Crew, key="blue")
+    crew.beside(load(installed / "people.py"), key="ann")
+    boss = crew.visitor("boss@acme")
+    screen = boss.watch()
+    assert screen.view["linked"] == {"funds": None, "other": None}
+    assert boss.charge(payer="ann") is None
+    boss.challenge(rival="blue")
+    purse.visitor("ann@acme").receive(coins={"count": 5})
+    blue.visitor("bob@acme").hire(keys=["bob"])
+    assert screen.view["linked"] == {"funds": 105, "other": 1}
+    assert (boss.charge(payer="nobody"), boss.charge(payer="ann")) == (None, 105), "a handler has the key that it has set"
+
+    boss.hire(keys=[*map(str, range(KEYS_MAX - 1)), "ann"])
+    boss.call(key="ann", name="Ann Lee")
+    assert screen.view["news"] == ["red has Ann", "red has Ann Lee"]
+    with pytest.raises(HandlerFailed) as failed:
+        boss.hire(keys=["one more"])
+    assert f"at most {KEYS_MAX} keys" in failed.value.__notes__[0]
+    assert crew.replay().equal
+
+
+ORDERS = 300
+"""More than the budget of one command converts."""
+OLD = """import { anyone, document, int, list, record, str, table } from "moot-client/document";
+const Tag = record("Tag", { name: str });
+const Order = record("Order", { number: int, cents: int, tags: list(Tag) });
+const state = { boss: str.default("ann"), stars: int.default(1), orders: table(Order, "number") };
 export const note = document({ gate: anyone, state, visible: { stars: anyone }, onMissing: "create" });
 export const star = note.message({ run(doc) { doc.stars += 1; } });
+export const order = note.message({ args: { number: int }, run(doc, _ctx, { number }) {
+  for (let at = 0; at < 100; at++) doc.orders.put({ number: number + at, cents: 250, tags: [{ name: "tea" }] });
+} });
 """
-NEW = """import { anyone, document, int, str } from "moot-client/document";
-const state = { owner: str, points: int.was("stars") };
+NEW = """import { anyone, document, float, int, list, record, str, table } from "moot-client/document";
+const Tag = record("Tag", { name: str, color: str.default("red") });
+const Order = record("Order", { number: int, id: str, euros: float, tags: list(Tag) });
+const state = { owner: str, points: int.was("stars"), orders: table(Order, "number") };
 export const note = document({ version: 2, gate: anyone, state, visible: { owner: anyone, points: anyone } });
 export const star = note.message({ run(doc) { doc.points += 10; } });
 export const construct = note.construct({ run(doc) { Object.assign(doc, { owner: "", points: 0 }); } });
-export const from1 = note.upgrade(1, { before: { boss: str }, run(doc, _ctx, { boss }) { doc.owner = boss; } });
+export const from1 = note.upgrade(1, { before: { boss: str }, run(doc, _ctx, { boss }) {
+  doc.owner = `${boss} ${doc.orders.get(0).euros}`;
+} });
+export const inEuros = note.upgrade(1, {
+  record: Order,
+  before: { number: int, cents: int, tags: list(Tag) },
+  run: (_doc, ctx, { cents, ...same }) => ({ ...same, id: ctx.newId(), euros: cents / 100 }),
+});
 """
 
 
-def test_documents_are_upgraded_in_place(installed: Path) -> None:
+def test_documents_and_their_records_are_upgraded_in_place(installed: Path) -> None:
     made = project(installed, "note", OLD)
     note = load(made).simulate()
     ann = note.visitor("ann@acme")
     ann.star()
+    for number in range(0, ORDERS, 100):
+        ann.order(number=number)
     (made / "note.ts").write_text(NEW)
-    note.deploy(load(made))
+    note.deploy(load(made), force=True)
     ann.star()
-    assert ann.view() == {"owner": "ann", "points": 12}
+    assert ann.view() == {"owner": "ann 2.5", "points": 12}
+    orders = list(note.state["orders"].values())
+    assert len({order.pop("id") for order in orders}) == ORDERS
+    assert orders[7] == {"number": 7, "euros": 2.5, "tags": [{"name": "tea", "color": "red"}]}
     assert note.replay().equal
 
 
@@ -188,9 +282,10 @@ FINDINGS = {
     "syntax": ("anyone", "export const = 5;", "it.ts:8:13:"),
     "named": (
         "anyone",
-        "export const a = it.message({ args: { who: str }, run() {} });",
-        "it.ts:8: manifest: messages.a: an argument",
+        "export const a = it.view({ args: { who: str }, returns: str, run() {} });",
+        "it.ts:8: manifest: views.a: an argument",
     ),
+    "link": ("anyone", "export const a = it.link(undefined, {});", "it.ts:8: a link begins with an export of a document"),
     "path": ("anyone", 'export const a = it.get("notes", { run() {} });', "it.ts:8: manifest: routes.a: the path"),
     "path_type": (
         "anyone",
@@ -200,7 +295,8 @@ FINDINGS = {
     "taken": (
         "anyone",
         "export const title = it.message({ run() {} });",
-        "it.ts:8: manifest: messages.title: the name title is taken",
+        "it.ts:8: manifest: messages.title: the name title is taken in fields: choose another one; "
+        "see docs/authoring/typescript.md",
     ),
 }
 """A policy, an eighth line, and what is told."""

@@ -8,8 +8,6 @@ Everything that does not fit is reported together, each with the place in the ma
 
 from __future__ import annotations
 
-import keyword
-import unicodedata
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import make_dataclass
@@ -19,18 +17,23 @@ from typing import Any, Final, TypeVar
 
 from msgspec import UNSET
 
+from cluster.documents.declaration.aggregates import Aggregate
 from cluster.documents.declaration.document import RESERVED, Before, Document, DocumentType, anyone, on, read
+from cluster.documents.declaration.links import Link
+from cluster.documents.declaration.presence import Presence
 from cluster.documents.handlers.context import Command, Maybe
 from cluster.documents.http.requests import Request, Response
 from cluster.documents.state import Event, FieldOptions, Record, Refused, StateType, latest, state_type
 from cluster.documents.state.annotations import TableType
 from cluster.documents.state.fields import ABSENT
 from cluster.documents.wasm import manifest as declared
+from cluster.documents.wasm.aggregates import aggregate_class
 from cluster.documents.wasm.calls import Declared, GuestFunction, Parameter, Read, entry_types
 from cluster.documents.wasm.conditions import asks_for_rows, parse_condition, policies_of
 from cluster.documents.wasm.guest import Guest, Program
 from cluster.documents.wasm.http_calls import FORM, RESPONSE, body_reader
-from cluster.documents.wasm.programs import ProgramFunction
+from cluster.documents.wasm.names import Argument, check_member, check_name
+from cluster.documents.wasm.programs import KEYS_STEPS_MAX, ProgramFunction
 from cluster.documents.wasm.type_parser import parse_type
 from cluster.errors import InvalidName
 from cluster.ids import Principal, check_space
@@ -42,6 +45,8 @@ GATE: Final = "gate"
 LISTING: Final = "listing"
 _DECORATORS: Final[Mapping[Place, Callable[[Any], Any]]] = {(GATE,): read.gate, (LISTING,): read.listing}
 """Of conditions that are no policies."""
+_RESERVED: Final = {"view": ("who",), "route": ("who", "request")}
+"""What functions of these kinds are given by name, beside their arguments."""
 _PLAIN: Final = Taken.POSITIONAL_OR_KEYWORD
 _SELF: Final = Taken("self", _PLAIN)
 
@@ -69,24 +74,33 @@ class DocumentClasses:
     ) -> None:
         self.findings: list[tuple[Place, str]] = []
         self.document: type[Document] = Document
+        self.aggregates: dict[str, type[Aggregate]] = {}
         self.places: dict[str, Place] = {}
         """Where each attribute of the class is declared."""
         self._manifest = manifest
         self._module = module
+        self._semantics = semantics
         self._records: dict[str, type[Record]] = {}
         self._types: dict[str, StateType] = {}
         """The fields of the document."""
         self._annotations: dict[str, Any] = {}
         self._body: dict[str, Any] = {}
+        self._elsewhere: dict[str, dict[str, Any]] = {}
+        """The messages that are sent to other classes and the exports that are linked to, by space and name."""
         self._others: dict[str, type[Document]] = {}
-        """Classes to which something is sent, by names that nobody can write."""
+        """Those classes, by names that nobody can write."""
         self.declared = Declared(guest, self._types)
+        self._refuse_newer()
         self._make_records()
         self._read_fields()
-        self._make_policies(filename, line_of, semantics)
+        self._make_policies(filename, line_of)
         self._finish_fields()
+        self._make_presence()
         self._make_functions()
         self._make_targets()
+        self._make_links()
+        self._make_others()
+        self._make_aggregates(filename, line_of)
         if not self.findings:
             self.document = self._make_document()
 
@@ -102,7 +116,7 @@ class DocumentClasses:
     def by_name(self) -> dict[str, type]:
         """All classes: what `import` gives to a test."""
         own = {self._manifest.document: self.document, **self._records, **self.declared.refusals, **self.declared.events}
-        return own | self._others
+        return own | self.aggregates | self._others
 
     # Checks
 
@@ -116,11 +130,16 @@ class DocumentClasses:
         except (TypeError, ValueError, RecursionError, InvalidName) as error:
             self.findings.append((place, str(error)))
 
+    def _refuse_newer(self) -> None:
+        """Older nodes take code of their own formats, so it has nothing that they would refuse."""
+        newer = [member for member in declared.SINCE_FORMAT_3 if self._semantics < 3 and getattr(self._manifest, member)]
+        self.findings += [((member,), "this is newer than the format of the bundle") for member in newer]
+
     def _take_name(self, name: str, *place: str) -> None:
         """Note an attribute of the class. Raises ValueError for a name that it cannot have."""
-        check_name(name)
+        check_member(name, self._semantics)
         if name in self.places or (name in (*RESERVED, GATE, anyone.__name__) and place != (GATE,)):
-            taken = " and ".join(("taken", *self.places.get(name, ())[:1]))
+            taken = " in ".join(("taken", *self.places.get(name, ())[:1]))
             raise ValueError(f"the name {name} is {taken}: choose another one")
         self.places[name] = place
 
@@ -167,7 +186,7 @@ class DocumentClasses:
         annotations: dict[str, Any] = {}
         body: dict[str, Any] = {"__module__": self._module, "__annotations__": annotations}
         for field, given in fields.items():
-            check_name(field)
+            check_member(field, self._semantics)
             one = declared.RecordField(given) if isinstance(given, str) else given
             annotations[field] = parse_type(one.type, self._records)  # a record uses those above it
             body[field] = FieldOptions(_default(one, state_type(annotations[field], owner=base)), one.visible, was=one.was)
@@ -184,7 +203,7 @@ class DocumentClasses:
                 self._annotations[name] = self._type(one.type)
                 self._types[name] = state_type(self._annotations[name], owner=Document, key=one.key, index=one.index)
 
-    def _make_policies(self, filename: str, line_of: Callable[[Place], int], semantics: int) -> None:
+    def _make_policies(self, filename: str, line_of: Callable[[Place], int]) -> None:
         manifest, conditions, lines = self._manifest, {}, {}
         texts: list[tuple[str, str, Place]] = [(name, text, ("policies", name)) for name, text in manifest.policies.items()]
         if isinstance(manifest.gate, str) and manifest.gate != anyone.__name__:
@@ -193,13 +212,14 @@ class DocumentClasses:
             texts.append((LISTING, "True" if manifest.listing == anyone.__name__ else manifest.listing, (LISTING,)))
         for name, text, place in texts:
             with self._at(*place):
+                check_name(name)
                 self._take_name(name, *place)
                 fields = () if place == (LISTING,) else manifest.fields  # it is asked about no document
                 conditions[name] = parse_condition(text, fields, self._row_fields(name))
                 lines[name] = line_of(place)
                 if name == GATE and asks_for_rows(conditions[name]):
                     raise ValueError("a gate is asked about the document, which is no row")
-        made = policies_of(conditions, filename, lines, semantics)
+        made = policies_of(conditions, filename, lines, self._semantics)
         self._body |= {name: _DECORATORS.get(self.places[name], read.policy)(policy) for name, policy in made.items()}
         named = {name: policy for name, policy in made.items() if self.places[name] not in _DECORATORS}
         self.declared.policies = named | {anyone.__name__: anyone}
@@ -228,6 +248,14 @@ class DocumentClasses:
                     window=None if one.latest is None else latest(one.latest),
                     add=None if one.add is None else self._policy(one.add),
                 )
+
+    def _make_presence(self) -> None:
+        generic: Any = Presence
+        for name, shown in self._manifest.presence.items():
+            with self._at("presence", name):
+                self._take_name(name, "presence", name)
+                self._annotations[name] = generic[self._type(shown.value)]
+                self._body[name] = FieldOptions(visibility="public" if shown.to is None else self._policy(shown.to))
 
     def _without_default(self) -> list[str]:
         """The fields that every upgrade hook must set, because nothing else does. A command that leaves one out fails."""
@@ -272,6 +300,9 @@ class DocumentClasses:
                 if not since.isdecimal():
                     raise ValueError("upgrades are named by the version that they start from")
                 self._add_write("upgrade", since, upgrade, on.upgrade(since=int(since)), {})
+        for name, upgrade in manifest.record_upgrades.items():
+            with self._at("record_upgrades", name):
+                self._add_record_upgrade(name, upgrade)
         for name, view in manifest.views.items():
             self._add_read("view", view, read.view, view.result, view.args, name=name, who=view.who)
         for name, export in manifest.exports.items():
@@ -281,6 +312,12 @@ class DocumentClasses:
         for name, route in manifest.routes.items():
             with self._at("routes", name):
                 self._add_route(name, route)
+
+    def _add_record_upgrade(self, name: str, upgrade: declared.Upgrade) -> None:
+        since, _, record = name.partition(" ")
+        if not since.isdecimal() or record not in self._manifest.records:
+            raise ValueError('they are named by the version that they start from and a record: "1 Order"')
+        self._add_write("record_upgrade", name, upgrade, on.upgrade(since=int(since), record=self._type(record)), {}, record)
 
     def _add_route(self, name: str, route: declared.Route) -> None:
         """A function that answers HTTP requests."""
@@ -294,11 +331,10 @@ class DocumentClasses:
             )
 
     def _make_targets(self) -> None:
-        """What a handler in Python would import: the classes of other documents, with those messages that are sent."""
+        """The messages of other documents that are sent."""
         for space, messages in self._manifest.sends.items():
             with self._at("sends", space):
-                name = f"-{space}"
-                body: dict[str, Any] = {"__module__": self._module}
+                check_space(space)
                 for message, args in messages.items():
                     parameters, taken = self._parameters("message", args)
 
@@ -306,11 +342,70 @@ class DocumentClasses:
                         raise TypeError("this message runs where it is sent to")
 
                     taken = [_SELF, Taken("ctx", _PLAIN, annotation=Command), *taken]
-                    self._declare(receive, f"{name}.{message}", taken, None)
-                    body[message] = on.message(receive)
+                    self._add_elsewhere(space, message, on.message(receive), taken, None)
                     self.declared.messages[f"{space}.{message}"] = receive, parameters
-                target: Any = DocumentType(name, (Document,), body, space=space)
-                self._others[name] = target
+
+    def _make_links(self) -> None:
+        for name, link in self._manifest.links.items():
+            with self._at("links", name):
+                self._add_link(name, link)
+
+    def _add_link(self, name: str, link: declared.Link) -> None:
+        if not isinstance(self.declared.guest, Program):
+            raise ValueError("only programs in JavaScript can read what a link has")
+        self._take_name(name, "links", name)
+        keys, _, _ = self._function("keys", name, declared.Function(), {}, "list[str]" if link.many else "str | None")
+        made = Link(self._source_of(link), lambda document: keys.read(document, None, {}), link.many, KEYS_STEPS_MAX)
+        self._body[name] = made
+        if link.told:
+            self._add_write("link", name, declared.Handler(), on.link(made), {})
+
+    def _source_of(self, link: declared.Link) -> Any:
+        """The export that a link follows."""
+        if not link.space:
+            return self._export(link.export)
+        check_space(link.space)
+
+        def export(document: Document) -> None:
+            raise TypeError("this export runs where it is linked to")
+
+        self._add_elsewhere(link.space, link.export, read.export(export), [_SELF], self._type(link.value))
+        return export
+
+    def _export(self, name: str) -> Any:
+        """One of this document."""
+        if name not in self._manifest.exports:
+            raise ValueError(f"there is no export {name!r}")
+        if name not in self._body:
+            raise _Follows
+        return self._body[name]
+
+    def _add_elsewhere(self, space: str, name: str, function: Any, taken: list[Taken], answers: Any) -> None:
+        """Put a function into the class of another space."""
+        check_member(name, self._semantics)
+        self._declare(function, f"-{space}.{name}", taken, answers)
+        self._elsewhere.setdefault(space, {})[name] = function
+
+    def _make_others(self) -> None:
+        """What an author in Python would import: the classes of other documents, with what is used of them."""
+        for space, functions in self._elsewhere.items():
+            other: Any = DocumentType(f"-{space}", (Document,), {"__module__": self._module, **functions}, space=space)
+            self._others[other.__name__] = other
+
+    def _make_aggregates(self, filename: str, line_of: Callable[[Place], int]) -> None:
+        for name, aggregate in self._manifest.aggregates.items():
+            with self._at("aggregates", name):
+                if name in self.by_name:
+                    raise ValueError(f"the name {name} is taken by another class: choose another one")
+                check_name(name)
+                for each in aggregate.measures:
+                    check_member(each, self._semantics)
+                gate: Callable[..., bool] = anyone
+                if aggregate.gate != anyone.__name__:
+                    conditions = {GATE: parse_condition(aggregate.gate, (), ())}  # it is asked about no document
+                    lines = {GATE: line_of(("aggregates", name))}
+                    gate = read.gate(policies_of(conditions, filename, lines, self._semantics)[GATE])
+                self.aggregates[name] = aggregate_class(name, aggregate, self._export(aggregate.source), gate, self._module)
 
     def _add_write(
         self,
@@ -334,13 +429,14 @@ class DocumentClasses:
             if do in ("alarm", "answer"):
                 self.declared.functions[name] = function
 
-            def write(document: Document, ctx: Command, before: Before | None = None, **given: Any) -> Any:
-                return function.write(document, ctx, given, before)
+            def write(document: Document, ctx: Command, *before: Before, **given: Any) -> Any:
+                return function.write(document, ctx, given, *before)
 
             taken = [_SELF, Taken("ctx", _PLAIN, annotation=Command), *taken]
             if old is not None:
                 taken.append(Taken("before", _PLAIN, annotation=Before))
-                write._moot_names = frozenset((*old, *self._without_default()))  # type: ignore[attr-defined]
+                written = self._without_default() if do == "upgrade" else ()
+                write._moot_names = frozenset((*old, *written))  # type: ignore[attr-defined]
             if do == "message":
                 self.declared.messages[name] = write, function.parameters
             self._add(place, name, mark, write, taken, answers)
@@ -370,7 +466,8 @@ class DocumentClasses:
                 return function.read(document, None, given)
 
             viewer = [Taken("who", _PLAIN, annotation=Principal)] if who else []
-            taken = [one.replace(kind=Taken.KEYWORD_ONLY) for one in taken]  # the manifest says by "who" who looks
+            # The manifest says by "who" who looks, so no argument is taken for that.
+            taken = [Argument(one.name, Taken.KEYWORD_ONLY, annotation=one.annotation, default=one.default) for one in taken]
             self._add(place, name, mark, read_for if who else read_for_all, [_SELF, *viewer, *taken], answers)
 
     def _function(
@@ -406,13 +503,14 @@ class DocumentClasses:
 
     def _parameters(self, do: str, args: Mapping[str, str | declared.Argument]) -> tuple[tuple[Parameter, ...], list[Taken]]:
         """Arguments, for calls and for the signature. Raises TypeError or ValueError."""
-        parameters, taken = [], []
+        parameters: list[Parameter] = []
+        taken: list[Taken] = []
         generic_maybe: Any = Maybe
-        reserved = ("self", "ctx", "who", "before", *(("request",) if do == "route" else ()))
+        reserved = ("self", "ctx", *(("document", *_RESERVED.get(do, ())) if self._semantics >= 3 else ("who", "before")))
         for arg, given in args.items():
-            check_name(arg)
+            check_member(arg, self._semantics)
             if arg in reserved:
-                raise ValueError(f"an argument cannot be called {arg}: no argument is {', '.join(reserved)}")
+                raise ValueError(f"an argument of this {do} cannot be called {arg}: choose another name")
             one = declared.Argument(given) if isinstance(given, str) else given
             annotation: Any = self._type(one.type)
             kind = state_type(annotation, owner=Document)
@@ -420,12 +518,12 @@ class DocumentClasses:
             parameters.append(Parameter(arg, kind, UNSET if default is ABSENT else default))
             if do == "answer":
                 annotation = generic_maybe[annotation]
-            taken.append(Taken(arg, _PLAIN, annotation=annotation, default=Taken.empty if default is ABSENT else default))
+            taken.append(Argument(arg, _PLAIN, annotation=annotation, default=Taken.empty if default is ABSENT else default))
         return tuple(parameters), taken
 
     def _add(self, place: Place, name: str, mark: Callable[..., Any], function: Any, taken: list[Taken], answers: Any) -> None:
         """Put a function into the class, under a name that no other attribute has."""
-        if place[0] in ("routes", "upgrades", "construct", "connect", "disconnect", "delete"):
+        if place[0] in ("routes", "links", "upgrades", "record_upgrades", "construct", "connect", "disconnect", "delete"):
             name = "-".join(place)  # nobody calls it by its name, and authors cannot have such a one
             self.places[name] = place
         else:
@@ -451,13 +549,6 @@ class DocumentClasses:
         options: dict[str, Any] = {name: getattr(manifest, name) for name in ("version", "on_missing", "page", "space")}
         cls: Any = DocumentType(manifest.document, (Document,), body, **options)
         return cls  # type: ignore[no-any-return]
-
-
-def check_name(name: str) -> None:
-    """Raise ValueError unless tests and other documents can write this name in Python."""
-    is_itself = unicodedata.normalize("NFKC", name) == name  # Python reads some letters as others
-    if not name.isidentifier() or not is_itself or name.startswith("_") or keyword.iskeyword(name):
-        raise ValueError(f"{name!r} is no name: use letters, digits and _, and no word that Python has for itself")
 
 
 def _field_of(given: str | declared.Field) -> declared.Field:

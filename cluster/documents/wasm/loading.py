@@ -37,6 +37,7 @@ from cluster.text_files import text_of
 CODE: Final = "manifest"
 """Of all findings about manifests."""
 _HOW: Final = "see docs/authoring/wasm.md"
+_HOW_IN_TYPESCRIPT: Final = "see docs/authoring/typescript.md"
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,8 +95,9 @@ class ManifestModule:
         found = None if written is None else next(filter(None, map(written.place, range(line, 0, -1))), None)
         return (self.path, line) if found is None else (found.source, found.line)
 
-    def finding(self, place: Place, reason: str, instead: str = _HOW) -> Finding:
-        """A finding about a member of the manifest."""
+    def finding(self, place: Place, reason: str, instead: str = "") -> Finding:
+        """A finding about a member of the manifest. Who has not written that is not sent to its page of the manual."""
+        instead = instead or (_HOW if self._written is None else _HOW_IN_TYPESCRIPT)
         return Finding(*self._author_place(place), CODE, f"{'.'.join(place)}: {reason}" if place else reason, instead)
 
     def discard(self) -> None:
@@ -194,7 +196,8 @@ def _declaration(module: ManifestModule, manifest: Manifest, given: CompiledMani
     vars(module.module).update(found.by_name)
     module.places = found.places
     try:
-        made = read_class(found.document, found.refusals, found.events, (), bundle.format, lambda cls: ClassSource())
+        aggregates = tuple(found.aggregates.values())
+        made = read_class(found.document, found.refusals, found.events, aggregates, bundle.format, lambda cls: ClassSource())
     except InvalidDeclaration as error:
         raise invalid([module.finding(_place_of(where, found), reason) for where, _, reason, _ in error.findings]) from None
     made.documents = (found.document,)
@@ -204,5 +207,8 @@ def _declaration(module: ManifestModule, manifest: Manifest, given: CompiledMani
 
 def _place_of(where: object, found: DocumentClasses) -> Place:
     """Where the manifest declares what a finding about the class is about."""
+    owner = where[0] if isinstance(where, tuple) else where
+    if isinstance(owner, type) and owner in found.aggregates.values():
+        return "aggregates", owner.__name__
     name = where.__name__ if isinstance(where, FunctionType) else where[1] if isinstance(where, tuple) else ""
     return found.places.get(name, ("document",))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import json
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -38,7 +39,8 @@ def policy(condition: str) -> dict[str, Any]:
     [
         ({"colour": "red"}, "unknown field `colour`"),
         ({"document": "my auction"}, "document: 'my auction' is no name"),
-        ({"fields": {"class": "int"}}, "fields.class: 'class' is no name"),
+        ({"fields": {"None": "int"}}, "fields.None: 'None' is no name"),
+        ({"policies": MANIFEST["policies"] | {"if": "True"}}, "policies.if: 'if' is no name"),
         (field("set[int]"), "fields.more: set[int] is no type that is known here"),
         (field("__import__('os')"), "fields.more: __import__('os') is no type"),
         (field("int", default="one"), "fields.more: "),
@@ -53,6 +55,12 @@ def policy(condition: str) -> dict[str, Any]:
         (policy("row.cents > -who"), "policies.may_see: -who cannot be part of a condition"),
         ({"policies": MANIFEST["policies"] | {"anyone": "who == 'ann@acme'"}}, "policies.anyone: the name anyone is taken"),
         ({"policies": MANIFEST["policies"] | {"gate": "self.closed"}, "gate": "gate"}, "policies.gate: the name gate is taken"),
+        ({"presence": {"here": {"value": "int"}}}, "here says nothing of what connections show"),
+        ({"presence": {"title": {"value": "Bid"}}}, "presence.title: the name title is taken"),
+        ({"links": {"other": {"export": "highest"}}}, "links.other: only programs in JavaScript"),
+        ({"record_upgrades": {"1 Offer": {}}}, "record_upgrades.1 Offer: they are named by the version"),
+        ({"record_upgrades": {"1 Bid": {}}}, "record_upgrades.1 Bid: version 1 has no upgrade since 1"),
+        ({"messages": {"file": {"args": {"document": "str"}}}}, "cannot be called document"),
         ({"listing": "self.closed"}, "listing: self has no field 'closed'"),
         (
             {"listing": "anyone", "policies": MANIFEST["policies"] | {"listing": "self.closed"}},
@@ -60,7 +68,7 @@ def policy(condition: str) -> dict[str, Any]:
         ),
         ({"policies": MANIFEST["policies"] | {"\ufb01t": "self.closed"}}, "policies.\ufb01t: '\ufb01t' is no name"),
         (field("-" * 499 + "1"), "fields.more: maximum recursion depth exceeded"),
-        ({"alarms": {"play": {}}}, "alarms.play: the name play is taken and messages: choose another one"),
+        ({"alarms": {"play": {}}}, "alarms.play: the name play is taken in messages: choose another one"),
         ({"messages": {"bid": {"reads": ["bid"]}}}, "messages.bid: there is no field 'bid'"),
         ({"messages": {"bid": {"reads": ["bids[args.who]"]}}}, "messages.bid: there is no args.who"),
         ({"messages": {"bid": {"reads": ["title[who]"]}}}, "messages.bid: str has no entries that could be named"),
@@ -171,3 +179,11 @@ def test_a_manifest_says_who_looks_so_its_arguments_are_taken_for_nobody() -> No
     program = BundleLoader().load(bundle(views={"lines_by": view}))
     assert program.declaration.views[0].parameters[0].name == "author"
     assert chosen_viewers(program) == []
+
+
+def test_code_of_an_older_format_has_nothing_that_older_nodes_would_refuse() -> None:
+    newer = decode(bundle(presence={"here": {"value": "Bid"}}))
+    assert BundleLoader().load(newer.encode()).declaration.presence is not None
+    assert "presence: this is newer than the format" in refusal(replace(newer, format=2).encode())
+    for messages, told in (({"pass": {}}, "'pass' is no name"), ({"kick": {"args": {"who": "str"}}}, "cannot be called who")):
+        assert told in refusal(replace(decode(bundle(messages=messages)), format=2).encode())
