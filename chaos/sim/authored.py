@@ -242,9 +242,6 @@ class Authored:
             for shard, replica in node.pump.replicas.items():
                 if replica.serves or shard not in times_ms:
                     times_ms[shard] = replica.time_at(node.clock_ms, node.pump.clocks.stamp(replica, node.wall_ms))
-                for live in replica.cache._documents.values():
-                    if live.id not in self._due or self._due[live.id][0] < live.position:
-                        self._due[live.id] = (live.position, math.inf if live.due_ms is None else live.due_ms)
         shard_of = self._world.splits.shard_map.shard_of
         now_ms = self._world.true_wall_ms
         return min(
@@ -351,6 +348,9 @@ class Authored:
                 if self._late and late_alarms(node, replica, self._world.streams.named("authored/late")):
                     node.pump.replica_changed(replica, node.clock_ms)
                 self._check(replica.cache.peek(*self.name))
+                for live in replica.cache._documents.values():  # they may have left the memory when time is to pass
+                    if live.id not in self._due or self._due[live.id][0] < live.position:
+                        self._due[live.id] = (live.position, math.inf if live.due_ms is None else live.due_ms)
 
     def answered(self, call: Operated) -> None:
         """A client has got the answer to a call."""

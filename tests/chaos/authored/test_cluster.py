@@ -139,7 +139,11 @@ def test_a_game_of_timed_turns_reaches_its_end() -> None:
         def all_turns_were_taken(self, game: planted_documents.Turns, run: Run) -> None:
             assert game.turns >= 50
 
-    assert run_seed(read_declaration(Game), 1) is None
+    declaration = read_declaration(Game)
+    assert run_seed(declaration, 1) is None
+    usual = draw_authored(1, replace(plan_of(declaration, 1), steps=()))
+    forgetful = replace(usual, faults=(), limits=replace(usual.limits, cache_bytes_max=1))
+    assert run(forgetful).violation == "", "time waits for the alarms of a document that has left the memory"
 
 
 def moot(*arguments: str, **variables: str) -> subprocess.CompletedProcess[str]:
