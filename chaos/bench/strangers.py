@@ -2,8 +2,9 @@
 `moot bench strangers`.
 
 A secure node serves pages that are open to all. Strangers have ten connections to it. Over each they begin ordinary requests
-and finish none: one kind after the other, and more of them as soon as the node refuses some. Beside them people come, each over
-a connection of their own and from the same address: some without a token, some with one, and a health check.
+and finish none, or read no answers: one kind after the other, and more of them as soon as the node refuses some. Beside them
+people come, each over a connection of their own and from the same address: some without a token, some with one, and a health
+check.
 """
 
 from __future__ import annotations
@@ -34,6 +35,8 @@ from cluster.http2.link import Link
 
 SPACE: Final = "visitors"
 PAGE: Final = f"/{SPACE}/book/"
+LARGEST_FILE: Final = "/-/moot.min.js.map"
+"""Of those that every node gives to everybody."""
 HOST: Final = "localhost"
 GROWTH_MIB_MAX: Final = 32
 """What strangers may cost a node."""
@@ -75,6 +78,10 @@ class Stranger(Link):
         if not self._transport.is_closing():
             self._write()
             self._transport.write(frames.frame(frames.HEADERS, 0, frames.STREAM_ID_MAX, bytes(16_000)))
+
+    def stop_reading(self) -> None:
+        """Take no answers from now on."""
+        self._transport.pause_reading()
 
     def leave(self) -> None:
         """Close the connection."""
@@ -129,6 +136,12 @@ def _streams(stranger: Stranger) -> None:
         stranger.begin(b"GET", f"{PAGE}-watch", whole=True)
 
 
+def _answers(stranger: Stranger) -> None:
+    stranger.stop_reading()
+    for _ in range(AT_ONCE):
+        stranger.begin(b"GET", LARGEST_FILE, whole=True)
+
+
 KINDS: Final[dict[str, Callable[[Stranger], None]]] = {
     "nothing": _nothing,
     "requests without their body": _requests,
@@ -137,6 +150,7 @@ KINDS: Final[dict[str, Callable[[Stranger], None]]] = {
     "messages": _messages,
     "header blocks": _headers,
     "event streams": _streams,
+    "answers": _answers,
 }
 
 

@@ -248,7 +248,8 @@ def strangers(
 ) -> Exit:
     """Measure what callers without an account cost a node, and whether visitors beside them get their answers.
 
-    The strangers begin requests of one kind after the other, and finish none. The visitors come from the same address.
+    The strangers begin requests of one kind after the other, and finish none or read no answers. The visitors come from the
+    same address.
 
     Exit codes: 0 the node grew by at most 32 MiB, and each visitor had an answer. 1 not so, or a run failed.
 

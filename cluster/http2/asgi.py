@@ -13,6 +13,7 @@ from urllib.parse import unquote
 from cluster.http2.endpoint import Stream
 from cluster.http2.frames import ErrorCode
 from cluster.http2.headers import RequestHead, literal
+from cluster.http2.line import Line
 from cluster.logs import log_event
 
 if TYPE_CHECKING:
@@ -45,7 +46,10 @@ CONTINUE: Final = literal(b":status", b"100")
 LINES_KEPT_MAX: Final = 256
 """How many headers of responses are remembered as they are sent: most are in every response."""
 PLAIN: Final = "a plain HTTP request"
+PLAIN_OF_STRANGER: Final = "a plain HTTP request of a caller without an account"
 """What the headers of a request that is no gRPC call mean."""
+REQUEST_BYTES: Final = 1024
+"""What a request takes beside its headers and its body."""
 
 
 async def not_served(_scope: Any, _receive: Any, send: Callable[[Message], Awaitable[None]]) -> None:
@@ -61,12 +65,13 @@ def never(_scope: Any, _body: bytes, _exchange: Exchange) -> bool:
 
 
 class Request:
-    """One request and its response."""
+    """One request and its response. line: in which it waits until it may begin, if its caller has no account."""
 
-    __slots__ = ("_arrived", "_awaits_consent", "_parts", "_protocol", "_room", "_stream", "_task")
+    __slots__ = ("_arrived", "_awaits_consent", "_head_bytes", "_line", "_parts", "_protocol", "_room", "_stream", "_task")
 
-    def __init__(self, protocol: Http2Protocol, stream: Stream[RequestHead], ended: bool) -> None:
+    def __init__(self, protocol: Http2Protocol, stream: Stream[RequestHead], ended: bool, line: Line | None = None) -> None:
         self._protocol = protocol
+        self._line = line
         self._stream = stream
         self._parts: deque[tuple[bytes, bool]] = deque()
         if ended:
@@ -76,7 +81,22 @@ class Request:
         self._arrived: asyncio.Event | None = None
         self._room: asyncio.Event | None = None
         self._task: asyncio.Task[None] | None = None
-        protocol.loop.call_soon(self._begin)  # the body may have come with the headers
+        self._head_bytes = 0
+        if line is None:
+            protocol.loop.call_soon(self.begin)  # the body may have come with the headers
+        else:
+            self._head_bytes = len(stream.head.path) + sum([len(name) + len(value) for name, value in stream.head.headers])
+            line.join(self)
+
+    @property
+    def held_bytes(self) -> int:
+        """See `Waiting`."""
+        return REQUEST_BYTES + self._head_bytes + self._stream.unread
+
+    def refuse(self) -> None:
+        """See `Waiting`."""
+        self._protocol.connection.reset(self._stream, ErrorCode.REFUSED_STREAM)
+        self._protocol.wants_to_write()
 
     def take(self, data: bytes, ended: bool) -> None:
         """A part of the body."""
@@ -109,7 +129,8 @@ class Request:
             self._task.cancel()
         return self._task
 
-    def _begin(self) -> None:
+    def begin(self) -> None:
+        """See `Waiting`."""
         if self._stream.closed:
             return
         if self._parts and self._parts[-1][1]:
@@ -159,7 +180,10 @@ class Request:
         while not self._parts:
             self._arrived = self._arrived or asyncio.Event()
             self._arrived.clear()
+            self._step_aside()
             await self._arrived.wait()
+            if self._line is not None and not self._stream.closed:
+                self._line.come_back(self)
         data, ended = self._parts.popleft()
         self._protocol.connection.consumed(self._stream, len(data))
         self._protocol.wants_to_write()
@@ -173,13 +197,21 @@ class Request:
             connection.send_headers(stream, _header_block(message["status"], message.get("headers", ())))
         else:
             connection.send_data(stream, message.get("body", b""))
-            if not message.get("more_body", False):
+            if message.get("more_body", False):
+                self._step_aside()
+            else:
                 connection.finish(stream, None)
         self._protocol.wants_to_write()
         if stream.unsent_bytes and stream.last is None:  # nobody is told when the last part has left
             self._room = self._room or asyncio.Event()
             self._room.clear()
             await self._room.wait()
+
+    def _step_aside(self) -> None:
+        """This may take for ever, and others need not wait for it."""
+        if self._line is not None:
+            self._line.leave(self)
+            self._protocol.wants_to_write()
 
 
 def _header_block(status: int, headers: Iterable[tuple[bytes, bytes]]) -> bytes:

@@ -14,6 +14,7 @@ from cluster.http2.connection import Connection
 from cluster.http2.endpoint import DataReceived, Event, RequestReceived, Stream, StreamDrained
 from cluster.http2.frames import PREFACE
 from cluster.http2.headers import RequestHead
+from cluster.http2.line import Line
 from cluster.http2.link import Link
 from cluster.http2.messages import ENCODINGS, CallFailed, metadata_of, timeout_s
 from cluster.http2.status import StatusCode
@@ -33,6 +34,12 @@ TOLD_APART_BYTES = 4
 
 TURN_BYTES_MAX = 256 * 1024
 """With more than this unread, a connection is read once in a turn of the loop."""
+STRANGERS_BUFFER_BYTES: Final = 64 * 1024
+"""In place of `link.WRITE_BUFFER_BYTES`, which would be much of what such callers may cost."""
+UNTAKEN_BYTES_MAX: Final = 256 * 1024
+"""Headers and resets have no window, so they are written also while the socket takes nothing. After so many bytes of them the
+connection is not read either.
+"""
 
 
 class FirstBytes(asyncio.Protocol):
@@ -171,6 +178,10 @@ class Http2Protocol(Link):
         """Calls of which a part of a message is missing, and since when."""
         self._requests = 0
         """Streams that are no calls."""
+        self._line: Line | None = None
+        """Of callers without an account, once one has come."""
+        self._paused_at: int | None = None
+        """How much had been written when the socket took no more; None while it takes."""
         self._counted = 0
         self._counted_bytes = 0
 
@@ -189,8 +200,24 @@ class Http2Protocol(Link):
             self.loop.call_soon(self._read_on)
 
     def _read_on(self) -> None:
-        if not self._transport.is_closing():
+        if not self._transport.is_closing() and not self._is_clogged:
             self._transport.resume_reading()
+
+    @property
+    def _is_clogged(self) -> bool:
+        return self._paused_at is not None and self._written_bytes - self._paused_at > UNTAKEN_BYTES_MAX
+
+    def pause_writing(self) -> None:
+        """See asyncio.Protocol."""
+        super().pause_writing()
+        self._paused_at = self._written_bytes
+
+    def resume_writing(self) -> None:
+        """See asyncio.Protocol."""
+        was_clogged, self._paused_at = self._is_clogged, None
+        super().resume_writing()
+        if was_clogged:
+            self._read_on()
 
     def connection_lost(self, exc: Exception | None) -> None:
         """See asyncio.Protocol."""
@@ -217,6 +244,10 @@ class Http2Protocol(Link):
 
     def _write(self) -> None:
         super()._write()
+        if self._is_clogged and not self._transport.is_closing():
+            self._transport.pause_reading()
+        if self._line is not None:
+            self._line.go_on(socket_takes=self._paused_at is None)
         self._count()
 
     def _count(self) -> None:
@@ -253,6 +284,13 @@ class Http2Protocol(Link):
             self._requests += 1
             stream.at_end = self._request_ended
             stream.owner = asgi.Request(self, stream, ended)
+        elif route is asgi.PLAIN_OF_STRANGER:
+            self._requests += 1
+            if self._line is None:
+                self._line = Line()
+                self._transport.set_write_buffer_limits(high=STRANGERS_BUFFER_BYTES)
+            stream.owner = request = asgi.Request(self, stream, ended, self._line)
+            stream.at_end = partial(self._request_ended, request)
         elif isinstance(route, CallFailed):
             refuse(self, stream, route)
         elif (refusal := self._refusal(stream, route)) is not None:
@@ -279,14 +317,17 @@ class Http2Protocol(Link):
         stream.at_end = partial(server.unfinished.leave, client)
         return None
 
-    def _request_ended(self) -> None:
+    def _request_ended(self, in_line: asgi.Request | None = None) -> None:
         self._requests -= 1
+        if self._line is not None and in_line is not None:
+            self._line.leave(in_line)
 
     def _route(self, head: RequestHead) -> object:
-        """What a request with these headers is: a `Route` to a handler, why there is none, or `asgi.PLAIN`."""
+        """What a request with these headers is: a `Route` to a handler, why there is none, or a plain request."""
         named = dict(head.headers)
         if not _IS_GRPC.match(named.get(b"content-type", b"")):
-            return asgi.PLAIN
+            shown = tuple([(name.decode("latin-1"), value.decode("latin-1")) for name, value in head.headers])
+            return asgi.PLAIN if self.server.doubt(self.peer, shown) is None else asgi.PLAIN_OF_STRANGER
         try:
             metadata = metadata_of(head.headers)
             method = self.server.method(head.path.decode("latin-1"), metadata)

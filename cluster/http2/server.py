@@ -43,8 +43,8 @@ class Http2Server:
     http1: see `Http1`. Without it a connection that speaks HTTP/1.1 is closed.
     app: answers requests over HTTP/2 that are no gRPC calls. direct: is asked before, see `DirectApp`.
     explain: gives the trailers of a call that the server ends itself.
-    doubt: looks at the headers of a call. If they do not prove that the caller has an account, it returns what is answered to
-    a message that is too large for such callers.
+    doubt: looks at the headers of a call or a request. If they do not prove that the caller has an account, it returns what is
+    answered to a message that is too large for such callers.
     introducing: the path of a method whose messages say who calls. Its handler has to call `Call.prove`.
     first: the path of a method that is served also when there are too many calls, if its connection has no other.
     overflow: answers connections beyond connections_max, to say that there are too many. It has a bound of its own, beyond

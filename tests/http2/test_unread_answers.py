@@ -1,0 +1,170 @@
+"""Whoever asks without an account and reads nothing makes a server hold few answers. Who reads gets all of them."""
+
+from __future__ import annotations
+
+import asyncio
+import struct
+from typing import Any
+
+import pytest
+
+from cluster.http2 import frames
+from cluster.http2.frames import ErrorCode, frame
+from cluster.http2.headers import literal
+from cluster.http2.messages import CallFailed
+from cluster.http2.protocol import Http2Protocol
+from cluster.http2.server import Http2Server
+from cluster.http2.status import StatusCode
+
+ANSWER = bytes(200_000)
+AT_A_TIME = 8
+"""As docs/security.md says."""
+TOKEN = literal(b"authorization", b"good")
+WIDE = frames.settings({frames.INITIAL_WINDOW_SIZE: 1 << 30}) + frames.window_update(0, 1 << 30)
+SHUT = frames.settings({frames.INITIAL_WINDOW_SIZE: 0})
+
+
+class Socket:
+    """One connection to a server, whose client reads only in `read`. begun: requests that the application has seen."""
+
+    def __init__(self, windows: bytes) -> None:
+        self.begun = 0
+        self.unread = bytearray()
+        self.is_read = True
+        """Whether the server reads."""
+        self._high = 0
+        self._paused = False
+        self._number = -1
+        stranger = CallFailed(StatusCode.UNAUTHENTICATED, "who?")
+        server = Http2Server(app=self._app, doubt=lambda _, given: None if ("authorization", "good") in given else stranger)
+        server.loop = asyncio.get_running_loop()
+        self.protocol = Http2Protocol(server)
+        self.protocol.connection_made(self)  # type: ignore[arg-type]
+        self.protocol.data_received(frames.PREFACE + windows)
+
+    async def _app(self, scope: Any, receive: Any, send: Any) -> None:
+        self.begun += 1
+        while (await receive())["more_body"]:
+            pass
+        await send({"type": "http.response.start", "status": 200})
+        await send({"type": "http.response.body", "body": ANSWER, "more_body": scope["path"] == "/events"})
+        if scope["path"] == "/events":
+            await asyncio.Event().wait()
+
+    async def ask(self, count: int, path: bytes = b"/", more: bytes = b"", *, whole: bool = True) -> list[int]:
+        """Send requests. Returns their streams."""
+        named = {b":method": b"GET" if whole else b"POST", b":scheme": b"https", b":path": path, b":authority": b"here"}
+        block = b"".join(literal(*each) for each in named.items()) + more
+        numbers = list(range(self._number + 2, self._number + 2 + 2 * count, 2))
+        self._number = numbers[-1]
+        flags = frames.END_HEADERS | (frames.END_STREAM if whole else 0)
+        await self.send(b"".join(frame(frames.HEADERS, flags, number, block) for number in numbers))
+        return numbers
+
+    async def send(self, data: bytes) -> None:
+        """Returns when the server has done all that it can: it waits for no time and no other socket."""
+        self.protocol.data_received(data)
+        for _ in range(500):
+            await asyncio.sleep(0)
+
+    async def read(self) -> list[tuple[int, int, bytes]]:
+        """Type, flags and payload of all frames, until no more come."""
+        found = []
+        while self.unread:
+            data, self.unread, at = bytes(self.unread), bytearray(), 0
+            while at < len(data):
+                end = at + frames.HEAD_BYTES + int.from_bytes(data[at : at + 3])
+                found.append((data[at + 3], data[at + 4], data[at + frames.HEAD_BYTES : end][:4]))
+                at = end
+            if self._paused:
+                self._paused = False
+                self.protocol.resume_writing()
+            await self.send(b"")
+        return found
+
+    def write(self, data: bytes) -> None:
+        self.unread += data
+        if len(self.unread) > self._high and not self._paused:
+            self._paused = True
+            self.protocol.pause_writing()
+
+    def set_write_buffer_limits(self, high: int) -> None:
+        self._high = high
+
+    def pause_reading(self) -> None:
+        self.is_read = False
+
+    def resume_reading(self) -> None:
+        self.is_read = True
+
+    def is_closing(self) -> bool:
+        return False
+
+    def get_extra_info(self, name: str) -> None:
+        return None
+
+
+def answers(found: list[tuple[int, int, bytes]]) -> int:
+    return sum(kind == frames.DATA and flags & frames.END_STREAM for kind, flags, _ in found)
+
+
+@pytest.mark.parametrize("windows", [WIDE, SHUT], ids=["the socket is not read", "the windows are shut"])
+async def test_few_answers_are_made_for_a_stranger_who_reads_none(windows: bytes) -> None:
+    socket = Socket(windows)
+    await socket.ask(100)
+    assert socket.begun == AT_A_TIME
+    await socket.send(frames.settings({frames.INITIAL_WINDOW_SIZE: 1 << 30}) + frames.window_update(0, 1 << 29))
+    assert answers(await socket.read()) == 100
+
+
+async def test_users_do_not_wait_for_strangers_on_their_connection() -> None:
+    socket = Socket(SHUT)
+    await socket.ask(100)
+    await socket.ask(100, more=TOKEN)
+    assert socket.begun == AT_A_TIME + 100
+
+
+@pytest.mark.parametrize(("path", "whole"), [(b"/events", True), (b"/", False)], ids=["event streams", "bodies"])
+async def test_what_may_take_for_ever_holds_up_no_other_request(path: bytes, whole: bool) -> None:
+    socket = Socket(SHUT)
+    await socket.ask(2 * AT_A_TIME, path, whole=whole)
+    await socket.ask(1)
+    assert socket.begun == 2 * AT_A_TIME + 1
+    socket.protocol.connection_lost(None)
+
+
+async def test_the_answer_to_a_body_that_came_late_counts_too() -> None:
+    socket = Socket(SHUT)
+    late = await socket.ask(AT_A_TIME, whole=False)
+    await socket.send(b"".join(frame(frames.DATA, frames.END_STREAM, number, b"x") for number in late))
+    await socket.ask(1)
+    assert socket.begun == AT_A_TIME
+
+
+@pytest.mark.parametrize("large", ["headers", "bodies"])
+async def test_requests_that_wait_take_little_memory_and_others_are_told_to_come_again(large: str) -> None:
+    socket = Socket(SHUT)
+    await socket.ask(AT_A_TIME)
+    if large == "headers":
+        await socket.ask(100, more=literal(b"cookie", b"x" * 10_000))
+    else:
+        numbers = await socket.ask(100, whole=False)
+        await socket.send(b"".join(frame(frames.DATA, 0, number, bytes(10_000)) for number in numbers))
+    waiting = len(socket.protocol.connection.streams) - AT_A_TIME
+    assert 40 < waiting < 52
+    refusal = (frames.RST_STREAM, 0, struct.pack(">L", ErrorCode.REFUSED_STREAM))
+    assert (await socket.read()).count(refusal) == 100 - waiting
+
+
+async def test_a_connection_that_takes_no_refusals_is_not_read_until_it_does() -> None:
+    """A refusal is headers alone, and no window holds those back."""
+    socket = Socket(WIDE)
+    await socket.ask(AT_A_TIME)
+    before = len(socket.unread)
+    for _ in range(20):
+        if socket.is_read:
+            await socket.ask(500, b"/no/method", literal(b"content-type", b"application/grpc"))
+    assert not socket.is_read
+    assert len(socket.unread) - before < 400_000
+    await socket.read()
+    assert socket.is_read
