@@ -7,16 +7,17 @@ Invariants
 - A caller whom the gate refuses gets the same failure as for a document that was deleted or never created. Operators and
   owners of the space get the true one.
 - Whoever was let in is told why that ends.
+- Callers without an account do not decide what is traced: they could crowd out the spans of others, or hide their own.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from msgspec.structs import replace
 
-from cluster.access import Access, Role
+from cluster.access import Role
 from cluster.errors import AskClosed, DocumentDeleted, DocumentFrozen, PermissionDenied, UnknownChannel, UnknownDocument
 from cluster.gateway import audit
 from cluster.gateway.backend import Backend, Deliver, Stream
@@ -45,15 +46,16 @@ Asked = tuple[int, str, str, str]
 
 def discreet(backend: Backend, identity: Identity) -> Backend:
     """What every port for clients serves. In a plain cluster everybody is an operator, and nothing is hidden."""
-    return DiscreetBackend(backend, identity.access) if isinstance(identity, TokenIdentity) else backend
+    return DiscreetBackend(backend, identity) if isinstance(identity, TokenIdentity) else backend
 
 
 class DiscreetBackend:
-    """See `Backend`. access: the newest decisions about access that the node knows."""
+    """See `Backend`."""
 
-    def __init__(self, backend: Backend, access: Callable[[], Access]) -> None:
+    def __init__(self, backend: Backend, identity: TokenIdentity) -> None:
         self._backend = backend
-        self._access = access
+        self._access = identity.access
+        self.is_anyone = identity.is_anyone
 
     def open(self, deliver: Deliver, principal: str = "") -> Stream:
         """See `Backend`."""
@@ -95,7 +97,9 @@ class _DiscreetStream:
         """The operations that wait for their reply."""
         self._deliver = deliver
         self._stream = stream = backend.open(self._answered)
-        self.follow = stream.follow
+        self._parents: Mapping[int, str] = {}
+        """What callers say of the traces of the next operations."""
+        self.follow = None if stream.follow is None else self._follow
         self.submit_to = stream.submit_to
         self.grant = stream.grant
         self.connection = stream.connection
@@ -104,7 +108,14 @@ class _DiscreetStream:
     def submit(self, operations: list[Operation]) -> None:
         """See `Stream`."""
         self._asked.update([(each.id, (each.kind, each.space, each.key, each.principal)) for each in operations])
+        if self._parents and self._stream.follow is not None:
+            parents, self._parents = self._parents, {}
+            heard = [each.id for each in operations if each.id in parents and not self._discreet.is_anyone(each.principal)]
+            self._stream.follow({operation: parents[operation] for operation in heard})
         self._stream.submit(operations)
+
+    def _follow(self, parents: Mapping[int, str]) -> None:
+        self._parents = parents
 
     def _answered(self, batch: list[Reply | Delta]) -> None:
         take = self._asked.pop

@@ -71,7 +71,7 @@ from cluster.gateway.http_watch import PATH as WATCH_PATH
 from cluster.gateway.identity import PLAIN_TOKEN, PRINCIPAL_METADATA, key_of_call, principals_of
 from cluster.gateway.limits import IDEMPOTENCY_KEY_BYTES_MAX
 from cluster.gateway.stream_proof import StreamProof
-from cluster.gateway.token_identity import MISSING, SCHEME, TOKEN_METADATA, TokenIdentity
+from cluster.gateway.token_identity import MISSING, NOBODY, SCHEME, TOKEN_METADATA, TokenIdentity
 from cluster.gateway.websocket_sessions import PATH as SESSION_PATH
 from cluster.http2.protocol import peer_name
 from cluster.http2.unfinished import Unfinished
@@ -91,8 +91,6 @@ ADD_PATH: Final = f"/{ADD}/"
 ABOUT_PAGES: Final = frozenset(Question.__struct_fields__) - {"where"}
 """Parameters of a question for a page. All others name fields of the index."""
 STATIC_PATH: Final = f"/{STATIC}/"
-NOBODY: Final = "nobody@moot"
-"""Asks for files that are for everybody. No document admits it, because none is asked."""
 TOKEN_PATH: Final = f"/{TOKEN}"
 """Below a document: gives its pages a token for their space."""
 IF_KNOWN: Final = b"if-known"
@@ -242,7 +240,7 @@ class HttpEdge:
 
     def knows(self, principal: str) -> bool:
         """Whether this is somebody, and not all who have no token."""
-        return not (isinstance(self._identity, TokenIdentity) and (principal == NOBODY or self._identity.is_anyone(principal)))
+        return not (isinstance(self._identity, TokenIdentity) and self._identity.is_anyone(principal))
 
     async def run(self, steps: Steps, outcome: Outcome | None = None, parent: str = "") -> Answer:
         """Run the operations of a request. outcome: of its first one, if that was run already. parent: see `UnaryCalls`."""

@@ -24,6 +24,8 @@ TOKEN_METADATA: Final = "authorization"
 SCHEME: Final = "bearer"
 MISSING: Final = "missing"
 """The cause of a refusal when no proof was given."""
+NOBODY: Final = "nobody@moot"
+"""Asks for files that are for everybody. No document admits it, because none is asked."""
 PAGE_TOKEN_S: Final = 3_600
 """The longest life of the token that a page gets from a node."""
 VISIT_S: Final = 30 * 86_400
@@ -89,7 +91,7 @@ class TokenIdentity:
 
     def is_anyone(self, principal: str) -> bool:
         """Whether this stands for all who have no token."""
-        return principal == self._anyone
+        return principal in (self._anyone, NOBODY)
 
     def check_account(self, peer: str, metadata: Metadata) -> None:
         """Raises what `authenticate` raises, and Unauthenticated for `anyone`. The audit log has no line of it."""

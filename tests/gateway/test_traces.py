@@ -6,9 +6,16 @@ from typing import Any
 
 import pytest
 
+from cluster.gateway.session import Surroundings
+from cluster.gateway.token_identity import TokenIdentity
+from cluster.security.tokens import TokenVerifier
 from cluster.v1 import documents_pb2 as wire
 from tests.gateway.echo_backend import EchoStream
+from tests.gateway.http_serving import MemoryBackend, MemoryStream
+from tests.gateway.secure import CLUSTER, SIGNER, TOKEN_KEY, serving_securely
 from tests.gateway.serving import ALICE, ask, operation, serving
+from tests.gateway.test_http_secure import SecureBrowser, opened_to
+from tests.gateway.test_public_pages import album
 
 PARENT = f"00-{'11' * 16}-{'22' * 8}-01"
 
@@ -45,3 +52,21 @@ async def test_a_single_call_has_its_trace_in_the_metadata(followed: list[Any]) 
         await caller.unary("Create", wire.CreateRequest(document=document), wire.CreateResponse, metadata=traced)
         await caller.unary("Read", wire.ReadRequest(document=document), wire.ReadResponse)
     assert followed == [{1: PARENT}, [1], [2]]
+
+
+async def test_callers_without_an_account_do_not_decide_what_is_traced(monkeypatch: pytest.MonkeyPatch) -> None:
+    told: list[str] = []
+    monkeypatch.setattr(MemoryStream, "follow", lambda stream, parents: told.extend(parents.values()))
+    backend, known = MemoryBackend(), opened_to("album")
+    backend.deploy("album", album())
+    identity = TokenIdentity(TokenVerifier([TOKEN_KEY.public_key()], CLUSTER), lambda: known, signer=SIGNER)
+    around = Surroundings(has_page=lambda space: True)
+    async with serving_securely(backend, identity=identity, access=lambda: known, surroundings=lambda: around) as caller:
+        browser = SecureBrowser(caller.port)
+        browser.who = ""
+        assert (await browser.get("/album/none/", traceparent=PARENT)).status == 200
+        assert (await browser.get("/album/none/feed", traceparent=PARENT)).status == 404
+        assert told == []
+        browser.who = "alice@staff"
+        await browser.get("/album/none/feed", traceparent=PARENT)
+        assert told == [PARENT]
