@@ -13,7 +13,7 @@ gets have everything that was acknowledged before.
 from __future__ import annotations
 
 import math
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from heapq import heappop, heappush
@@ -37,7 +37,8 @@ from cluster.shard.reads.fanout import CREDIT_DEFAULT_BYTES
 from cluster.shard.reads.reader import failure_for_clients
 
 QUESTIONS_MAX: Final = 4_096
-"""Different questions that clients of one node watch."""
+QUESTIONS_OF_ONE_MAX: Final = 1_024
+"""Different questions that clients of one node watch, and those that one principal was the first to ask."""
 LOOKED_AT_ONCE: Final = 64
 """Questions that are looked at in one turn. Each merges parts, which takes up to a millisecond."""
 SERVED_AT_ONCE: Final = 256
@@ -77,7 +78,8 @@ class _Watcher:
 
 @dataclass(slots=True, eq=False)
 class _Live:
-    """One question. arrived: answers of shards. coming: watchers for whom a round runs. next: those who wait for the one after.
+    """One question. first: who has asked it first. arrived: answers of shards. coming: watchers for whom a round runs. next:
+    those who wait for the one after.
 
     answer, about, state: what is shown, what `LiveParts.merge` says of it, and its number. at: the last position that anybody
     was given. patch: makes it of the state before; empty if everybody gets the whole. view: the whole, once it is needed. late:
@@ -88,6 +90,7 @@ class _Live:
     question: Question
     number: int
     parts: LiveParts
+    first: str
     code_hash: bytes = b""
     arrived: list[Reply] = field(default_factory=list)
     watchers: dict[Asker, _Watcher] = field(default_factory=dict)
@@ -124,6 +127,8 @@ class LiveQueries:
         self._aggregates = aggregates
         self._close = close
         self._lives: dict[Question, _Live] = {}
+        self._begun: Counter[str] = Counter()
+        """How many of them each principal has asked first."""
         self._by_number: dict[int, _Live] = {}
         """By the numbers of the streams on which shards are asked."""
         self._watched: dict[int, dict[int, _Live | None]] = {}
@@ -237,8 +242,12 @@ class LiveQueries:
         if live is None:
             if len(self._lives) >= QUESTIONS_MAX:
                 raise Overloaded(f"{QUESTIONS_MAX} questions are watched at this node", retry_after_ms=1_000)
+            if self._begun[operation.principal] >= QUESTIONS_OF_ONE_MAX:
+                told = f"{operation.principal} has begun {QUESTIONS_OF_ONE_MAX} questions that are watched at this node"
+                raise Overloaded(told, retry_after_ms=1_000)
+            self._begun[operation.principal] += 1
             stream = self._streams.open(self._keep)
-            live = _Live(question, stream, LiveParts(question, stream, self._streams))
+            live = _Live(question, stream, LiveParts(question, stream, self._streams), operation.principal)
             self._lives[question] = self._by_number[stream] = live
         code_hash = self._directory.space(operation.space).code_hash
         credit, answer_by_ms = operation.credit or CREDIT_DEFAULT_BYTES, now_ms + REMOTE_OPERATION_TIMEOUT_MS
@@ -269,6 +278,9 @@ class LiveQueries:
         del live.watchers[asker]
         if not live.watchers:
             del self._lives[live.question], self._by_number[live.number]
+            self._begun[live.first] -= 1
+            if not self._begun[live.first]:
+                del self._begun[live.first]
             self._stirred.pop(live, None)
             self._close(live.number)
 

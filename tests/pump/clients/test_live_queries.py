@@ -246,6 +246,22 @@ def test_a_node_has_a_bound_for_different_questions(monkeypatch: pytest.MonkeyPa
     agree(world, page)  # shards that keep no question are asked again and again
 
 
+def test_one_user_does_not_take_all_questions_of_a_node(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(live_queries, "QUESTIONS_OF_ONE_MAX", 1, raising=False)
+    world, client = started(nodes=1)
+    page = Page(client, limit=3)
+
+    def refusal(limit: int, **who: str) -> str:
+        failure = client.call(Kind.WATCH, "", "Scores.ranked", {"limit": limit}, credit=1 << 20, **who, **SCORE).failure
+        return "" if failure is None else failure.reason
+
+    assert refusal(4) == "OVERLOADED"
+    assert refusal(4, principal="eve@acme") == refusal(4) == "", "a question that is watched costs nothing more"
+    page.end()
+    world.run(100)
+    assert refusal(5) == ""
+
+
 def test_what_cannot_be_asked_is_refused_with_the_reason() -> None:
     _, client = started(nodes=1)
     for query, page, reason in (
