@@ -81,7 +81,7 @@ class _Output(Console):
         """See Console."""
         if len(objects) == 1 and isinstance(objects[0], Rows) and objects[0].is_long:
             for lines in objects[0].lines(self.width):
-                self.file.write(lines)
+                self.file.write(visible(lines))
             return
         super().print(*objects, **options)
 

@@ -13,6 +13,7 @@ from cluster.cli.output import AsJson, Exit, WrongUsage, command, print_json, sa
 from cluster.cli.reach import DEFAULT_FOLDER, Addresses, Folder, run
 from cluster.cli.target_cluster import way_to
 from cluster.overview.support import support_files
+from cluster.own_folders import private
 
 app = typer.Typer(no_args_is_help=True, help="Collect what a bug report needs.")
 
@@ -46,7 +47,7 @@ def bundle(
     files = run(support_files(way.places, way.local))
     missing = sorted(name.partition("/")[0] for name in files if name.endswith("/missing.txt"))
     try:
-        with zipfile.ZipFile(target, "x", zipfile.ZIP_DEFLATED) as written:
+        with open(target, "xb", opener=private) as opened, zipfile.ZipFile(opened, "w", zipfile.ZIP_DEFLATED) as written:
             for name, text in files.items():
                 written.writestr(name, text)
     except FileExistsError:

@@ -316,6 +316,14 @@ def test_a_table_of_any_length_has_all_its_rows(rows: int, capsys: pytest.Captur
     assert {line.index(r"\u001b") for line in others[: LONG_ROWS - 1]} == {first.index("茶")}
 
 
+def test_a_long_table_shows_control_characters_of_cells_with_styles(capsys: pytest.CaptureFixture[str]) -> None:
+    made = table("what")
+    for _ in range(2 * LONG_ROWS):
+        add_row(made, output.styled("said: ", "dim") + "\x1b[2J")
+    out.print(made)
+    assert set(capsys.readouterr().out.splitlines()[1:]) == {r"said: \u001b[2J"}
+
+
 def test_a_long_table_cuts_only_what_may_be_cut(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("COLUMNS", "60")
     made = table("document", "answer", "what")

@@ -52,6 +52,7 @@ async def test_a_bundle_has_neither_secrets_nor_contents(tmp_path):
         written = tmp_path / "bundle.zip"
         told = (await asyncio.to_thread(called, "support", "bundle", str(written), *data, cwd=tmp_path)).json
         assert told["nodes_missing"] == []
+        assert written.stat().st_mode & 0o777 == 0o600, "it has names of people"
         with zipfile.ZipFile(written) as bundle:
             files = {name: bundle.read(name).decode() for name in bundle.namelist()}
         for node in live.nodes:
