@@ -195,6 +195,12 @@ def test_image_runs_as_an_ordinary_user_without_the_checkout() -> None:
     assert "COPY cluster" not in runtime
 
 
+def test_image_takes_its_base_and_its_packages_by_their_hashes() -> None:
+    assert [each for each in instructions("ARG") if re.fullmatch(r"PYTHON=\S+@sha256:[0-9a-f]{64}", each)]
+    assert {each.split()[0] for each in instructions("FROM")} == {"${PYTHON}"}
+    assert any("--require-hashes -r requirements.lock" in each for each in instructions("RUN"))
+
+
 def test_image_copies_only_what_exists() -> None:
     for arguments in instructions("COPY"):
         if arguments.startswith("--from"):

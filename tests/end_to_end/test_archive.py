@@ -7,13 +7,15 @@ import hashlib
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from chaos.live.load import LEDGER
 from chaos.live.processes import LiveCluster, until
 from cluster.archive.logs import decode_log
 from cluster.archive.names import FILES, LOGS
 from cluster.cli.local_commands import example
 from cluster.node.object_store import ObjectStore
-from cluster.security.archive_keys import ArchiveKeys
+from cluster.security.archive_keys import ArchiveKeys, KeyMissing
 from tests.cli.terminal import called
 from tests.end_to_end.clusters import run_moot
 
@@ -64,6 +66,9 @@ async def test_commands_reach_the_archive_wait_for_nothing_and_come_back(tmp_pat
         parts = [piece for name in store.names(LOGS) for piece in decode_log(name, store.read(name), cluster)]
         payloads = [payload for _, runs in parts for run in runs for payload in run.payloads]
         assert any(b"4711" in payload for payload in payloads)
+        for name in store.names(LOGS):
+            with pytest.raises(KeyMissing):
+                ObjectStore(str(folder), cluster).read(name)
 
         await live.kill_all()
         first = live.nodes[0]

@@ -69,6 +69,18 @@ def test_roles(method: str) -> None:
     assert allowed(OWNER, method, "chat") == (needs in (Needs.ANY_ROLE, Needs.ANY_OWNER)), "a space of somebody else"
 
 
+def test_roles_allow_what_the_manual_says_and_nothing_else() -> None:
+    """Written out, so that a mistake in `NEEDS` shows."""
+    of_both = {"GetStatus", "ListNodes", "Where", "GetSpace", "GetSpaceSettings"}
+    nodes = {"GetCounters", "ExplainNode", "ExplainPlacement"}
+    shards = {"ListShards", "GetShardConfiguration", "SurveyReplicas", "ListRecoveries", "ListHalted", "ListDivergences"}
+    code = {"DeploySpace", "RollbackSpace", "RetryUpgrades", "GetBundle", "ListSpaceErrors", "ConfigureSpace", "GetUsage"}
+    documents = {"ReadHistory", "InspectDocument", "RepairDocument", "ThawDocument", "ForkDocument", "EraseDocument"}
+    assert {each for each in METHODS if allowed(OBSERVER, each)} == of_both | nodes | shards | {"ListSpaces", "ListAccess"}
+    assert {each for each in METHODS if allowed(OWNER, each)} == of_both | code | documents
+    assert {each for each in METHODS if allowed(OWNER, each, "chat")} == {"GetStatus", "ListNodes", "GetBundle"}
+
+
 def test_a_refusal_names_the_role_and_how_to_get_it() -> None:
     with pytest.raises(PermissionDenied, match=r"lacks the role observer .* moot access grant alice@staff observer") as raised:
         check_role(ACCESS, NOBODY, "ListShards", {})

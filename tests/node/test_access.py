@@ -94,7 +94,10 @@ async def test_roles_count_from_the_moment_they_are_decided_and_secrets_stay_whe
                 assert (known.settings[0].value, known.changes[0].by) == ("5000", "owen@staff")
                 with pytest.raises(InvalidSetting, match=r"steps_max = 5 is not legal: 1000\.\.2000000"):
                     await owner.admin("ConfigureSpace", space="counter", settings={"history_days": "5", "steps_max": "5"})
+                others = [{"path": "chat.py", "content": example("chat").read_bytes()}]
+                foreign = (await operator.admin("DeploySpace", space="chat", files=others)).space.code_hash
                 for method, fields in (
+                    ("GetBundle", {"code_hash": foreign}),
                     ("DeploySpace", {"space": "chat", "files": files}),
                     ("ReadHistory", {"document": {"space": "chat", "key": "a"}}),
                     ("ConfigureSpace", {"space": "chat", "settings": {"steps_max": "5000"}}),

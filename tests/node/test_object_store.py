@@ -165,6 +165,11 @@ def test_an_encrypted_object_is_known_again_and_read_in_part(url):
     assert 0 < len(store.start("log/2", 40_000)) < 40_000
 
 
+def test_the_store_has_nothing_of_an_encrypted_object_but_its_name_and_size(tmp_path):
+    ObjectStore(str(tmp_path), "c1", keys=ArchiveKeys([b"1" * 32])).create("log/1", b"dear diary" * 100)
+    assert b"dear diary" not in (tmp_path / "c1" / "log" / "1").read_bytes()
+
+
 def test_what_was_stored_before_encryption_began_counts_and_stays_readable(tmp_path):
     ObjectStore(str(tmp_path), "c1").create("code/1", b"bundle")
     store = ObjectStore(str(tmp_path), "c1", keys=ArchiveKeys([b"1" * 32]))
