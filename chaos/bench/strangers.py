@@ -11,6 +11,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
+import os
 import ssl
 import struct
 import time
@@ -18,9 +20,10 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from http.client import HTTPException, HTTPSConnection
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, cast
 
 import psutil
+from websockets.frames import Frame, Opcode
 
 from chaos.bench.send import Say
 from chaos.live.processes import LiveCluster
@@ -32,11 +35,28 @@ from cluster.http2.endpoint import DataReceived, Event, Stream
 from cluster.http2.headers import ResponseHead, literal
 from cluster.http2.limits import OF_CLIENTS
 from cluster.http2.link import Link
+from cluster.session.identity import RANDOM_BYTES, new_identity
 
 SPACE: Final = "visitors"
 PAGE: Final = f"/{SPACE}/book/"
 LARGEST_FILE: Final = "/-/moot.min.js.map"
 """Of those that every node gives to everybody."""
+LARGE: Final = "large"
+"""A space with a public file of 1 MiB, and a view that is nearly as large."""
+LARGE_FILE: Final = f"/{LARGE}/one/static/file.bin"
+LARGE_SOURCE: Final = '''"""Gives everybody as much as it may."""
+from moot import Command, Document, anyone, field, on
+
+
+class Large(Document, on_missing="create", page="static/index.html"):
+    gate = anyone
+
+    texts: list[str] = field.public([])
+
+    @on.message
+    def write(self, ctx: Command, text: str) -> None:
+        self.texts.append(text)
+'''
 HOST: Final = "localhost"
 GROWTH_MIB_MAX: Final = 32
 """What strangers may cost a node."""
@@ -142,6 +162,38 @@ def _answers(stranger: Stranger) -> None:
         stranger.begin(b"GET", LARGEST_FILE, whole=True)
 
 
+def _files(stranger: Stranger) -> None:
+    stranger.stop_reading()
+    for _ in range(AT_ONCE):
+        stranger.begin(b"GET", LARGE_FILE, whole=True)
+
+
+def _views(stranger: Stranger) -> None:
+    stranger.stop_reading()
+    for _ in range(AT_ONCE):
+        stranger.begin(b"GET", f"/{LARGE}/one/-watch", whole=True)
+
+
+def _files_in_a_row(port: int) -> bytes:
+    return f"GET {LARGE_FILE} HTTP/1.1\r\nhost: {HOST}:{port}\r\n\r\n".encode() * AT_ONCE
+
+
+def _views_of_a_session(port: int) -> bytes:
+    head = (
+        f"GET /-/session HTTP/1.1\r\nhost: {HOST}:{port}\r\nconnection: upgrade\r\nupgrade: websocket\r\n"
+        f"sec-websocket-version: 13\r\nsec-websocket-key: {'A' * 22}==\r\nsec-websocket-protocol: moot.v1\r\n\r\n"
+    )
+    session = new_identity(time.time_ns() // 1_000_000, os.urandom(RANDOM_BYTES))
+    reads = [{"id": 1 + each, "document": {"space": LARGE, "key": "one"}, "read": {}} for each in range(AT_ONCE)]
+    text = json.dumps({"open": {"session": session.hex()}, "operations": reads}).encode()
+    return head.encode() + Frame(Opcode.TEXT, text).serialize(mask=True)
+
+
+OVER_HTTP1: Final[dict[str, Callable[[int], bytes]]] = {
+    "large files, over HTTP/1.1": _files_in_a_row,
+    "large views, of sessions": _views_of_a_session,
+}
+"""All that such a stranger sends to a port."""
 KINDS: Final[dict[str, Callable[[Stranger], None]]] = {
     "nothing": _nothing,
     "requests without their body": _requests,
@@ -151,6 +203,8 @@ KINDS: Final[dict[str, Callable[[Stranger], None]]] = {
     "header blocks": _headers,
     "event streams": _streams,
     "answers": _answers,
+    "large files": _files,
+    "large views, of event streams": _views,
 }
 
 
@@ -158,8 +212,11 @@ async def bench_strangers(folder: Path, say: Say, *, connections: int = 10, seco
     """Run the benchmark in an empty folder. Returns the figures of each kind."""
     async with LiveCluster(folder, 1, shards=1, secure=True) as live:
         await live.deploy(SPACE, example(SPACE))
+        await live.deploy(LARGE, _large_package(folder))
         async with live.client() as operator:
-            await operator.admin("AddAuthority", name="public", anonymous=True, spaces=[SPACE], reason="a benchmark")
+            await operator.admin("AddAuthority", name="public", anonymous=True, spaces=[SPACE, LARGE], reason="a benchmark")
+            for letter in "abcde":
+                await operator.send(LARGE, "one", "write", {"text": letter * 200_000})
         secrets, port = FolderSecrets(live.local), int(live.addresses[0].rpartition(":")[2])
         trusted = ssl.create_default_context(cadata=secrets.authority)
         visitors = Visitors(port, trusted, secrets.token("")())
@@ -167,16 +224,43 @@ async def bench_strangers(folder: Path, say: Say, *, connections: int = 10, seco
         node = psutil.Process(live.nodes[0].pid)
         before = node.memory_info().rss
         found = {}
-        for name, kind in KINDS.items():
+        for name in (*KINDS, *OVER_HTTP1):
             say(f"{connections} connections leave unfinished: {name}")
             visitors = Visitors(port, trusted, secrets.token("")())
-            opened = await asyncio.gather(*(stranger_at(port) for _ in range(connections)))
+            if name in KINDS:
+                opened = await asyncio.gather(*(stranger_at(port) for _ in range(connections)))
+                strangers = partial(_strangers, KINDS[name], port, opened)
+            else:
+                streams = await asyncio.gather(*(asyncio.open_connection(HOST, port, ssl=trusted) for _ in range(connections)))
+                strangers = partial(_over_http1, OVER_HTTP1[name], port, streams)
             until_s = time.monotonic() + seconds
-            grown, begun, _ = await asyncio.gather(
-                _most(node, until_s), _strangers(kind, port, opened, until_s), visitors.come(until_s)
-            )
+            grown, begun, _ = await asyncio.gather(_most(node, until_s), strangers(until_s), visitors.come(until_s))
             found[name] = {"begun": begun, "mib": round((grown - before) / 2**20, 1), **visitors.report()}
         return {"connections": connections, "kinds": found}
+
+
+def _large_package(folder: Path) -> Path:
+    package = folder / LARGE
+    (package / "static").mkdir(parents=True)
+    (package / "__init__.py").write_text(LARGE_SOURCE)
+    (package / "static" / "index.html").write_text("<!doctype html>")
+    (package / "static" / "file.bin").write_bytes(os.urandom(1024 * 1024))
+    return package
+
+
+async def _over_http1(
+    kind: Callable[[int], bytes], port: int, opened: Sequence[tuple[asyncio.StreamReader, asyncio.StreamWriter]], until_s: float
+) -> int:
+    """Ask over these connections, and read only enough to know that it is no refusal. Returns how many requests they began."""
+    for _, writer in opened:
+        writer.write(kind(port))
+    for reader, writer in opened:
+        await asyncio.wait_for(reader.readexactly(len(BODY)), PATIENCE_S)
+        cast("asyncio.Transport", writer.transport).pause_reading()
+    await asyncio.sleep(until_s - time.monotonic())
+    for _, writer in opened:
+        writer.transport.abort()
+    return AT_ONCE * len(opened)
 
 
 async def _most(node: psutil.Process, until_s: float) -> int:
@@ -238,6 +322,7 @@ class Visitors:
             ("GET", PAGE, "", self._token),
             ("GET", f"{PAGE}-watch", "", self._token),
             ("GET", "/-/live", "", {}),
+            ("GET", LARGE_FILE, "", {}),
         ]
         while time.monotonic() < until_s:
             for each in asked:
@@ -249,7 +334,7 @@ class Visitors:
         try:
             connection.request(method, path, body or None, headers)
             answer = connection.getresponse()
-            answer.read(1)
+            answer.read(None if path == LARGE_FILE else 1)
             if answer.status >= 400:
                 self.unanswered.append(f"{method} {path}: {answer.status}")
         except (OSError, HTTPException) as error:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import AsyncGenerator
 from typing import Final
 
@@ -20,7 +21,7 @@ async def follow(backend: Backend, operation: Operation) -> AsyncGenerator[Delta
     """
     operation.id = _WATCH_ID
     arrived = asyncio.Event()
-    waiting: list[Reply | Delta] = []
+    waiting: deque[Reply | Delta] = deque()
 
     def deliver(batch: list[Reply | Delta]) -> None:
         waiting.extend(batch)
@@ -32,15 +33,15 @@ async def follow(backend: Backend, operation: Operation) -> AsyncGenerator[Delta
         while True:
             await arrived.wait()
             arrived.clear()
-            batch = waiting[:]
-            waiting.clear()
             written = 0
-            for event in batch:
+            for _ in range(len(waiting)):
+                event = waiting.popleft()
                 if event.failure is not None:
                     raise FailedCall(event.failure)
                 if isinstance(event, Delta):
                     yield event
                     written += event.credit_bytes
+                del event  # or a whole view would stay until the next change
             if written:
                 stream.grant(_WATCH_ID, written)
     finally:

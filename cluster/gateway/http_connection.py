@@ -14,6 +14,7 @@ from urllib.parse import unquote
 import h11
 from uvicorn.protocols.http.h11_impl import STATUS_PHRASES, H11Protocol
 
+from cluster.gateway.http_errors import Headers
 from cluster.gateway.http_whole import WholeRequest, whole_request
 from cluster.http2.asgi import DirectApp, never
 from cluster.logs import log_event
@@ -90,6 +91,7 @@ class DirectConnection(H11Protocol):
         if len(body) <= JOINED_BYTES_MAX:
             self.transport.write(b"%b\r\n%b" % (head, body))
         else:
+            self.before_much(request.headers)
             self.transport.write(head + b"\r\n")
             self.transport.write(body)
         if self._closes or not request.stays_open:
@@ -102,6 +104,9 @@ class DirectConnection(H11Protocol):
             early, self._early = self._early, b""
             self.flow.resume_reading()
             self.data_received(early)
+
+    def before_much(self, asked: Headers) -> None:
+        """A large answer is about to be written to `transport`. asked: the headers of its request."""
 
     def go_on(self, rest: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """See `cluster.http2.asgi.Exchange`."""

@@ -23,6 +23,7 @@ from cluster.gateway.grpc_errors import FailedCall
 from cluster.gateway.guard import Receive, Send, crowded
 from cluster.gateway.http_errors import Answer, Headers
 from cluster.http2.unfinished import Client, Unfinished
+from cluster.http2.untaken import HELD
 from cluster.ids import DocumentId
 from cluster.session.operations import Consistency, Failure, Kind, Operation, Reply
 from cluster.session.trace_context import Fields
@@ -129,6 +130,7 @@ class HttpFiles:
             first = await anext(parts, b"")
             await send({"type": "http.response.start", "status": answer[0], "headers": answer[1]})
             await _send_on(first, send)
+            del first
             async for part in parts:
                 await _send_on(part, send)
             await send({"type": "http.response.body", "body": b""})
@@ -161,7 +163,8 @@ class HttpFiles:
 async def _send_on(data: bytes, send: Send) -> None:
     for start in range(0, len(data), SENT_BYTES):
         async with asyncio.timeout(PART_TIMEOUT_S):
-            await send({"type": "http.response.body", "body": data[start : start + SENT_BYTES], "more_body": True})
+            piece = data[start : start + SENT_BYTES]
+            await send({"type": "http.response.body", "body": piece, "more_body": True, HELD: len(data)})
 
 
 def _named(value: dict[str, Any]) -> Answer:

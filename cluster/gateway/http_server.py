@@ -22,16 +22,16 @@ from uvicorn.server import ServerState
 
 from cluster.errors import ClusterError, Unavailable
 from cluster.gateway.backend import Backend
-from cluster.gateway.calls import Identity
+from cluster.gateway.calls import Identity, doubt_of
 from cluster.gateway.client_files import ClientFiles
 from cluster.gateway.discretion import discreet
 from cluster.gateway.fairness import FairBackend
-from cluster.gateway.guard import App, Guard, Rules, Scope, Site
+from cluster.gateway.guard import App, Guard, Message, Rules, Scope, Site
 from cluster.gateway.http import RULES, HttpEdge
-from cluster.gateway.http_connection import DirectConnection
+from cluster.gateway.http_connection import JOINED_BYTES_MAX, DirectConnection
 from cluster.gateway.http_date import Dated
 from cluster.gateway.http_direct import DirectAnswers
-from cluster.gateway.http_errors import error_answer
+from cluster.gateway.http_errors import Headers, error_answer
 from cluster.gateway.http_health import HealthPaths
 from cluster.gateway.http_watch import Watches
 from cluster.gateway.identity import InsecureHeader
@@ -39,11 +39,14 @@ from cluster.gateway.limits import Limits
 from cluster.gateway.login_path import LoginPath
 from cluster.gateway.logins import allowed
 from cluster.gateway.session import STOPPING, Clock, Surroundings
+from cluster.gateway.token_identity import TokenIdentity
 from cluster.gateway.unary import UnaryCalls
 from cluster.gateway.websocket_sessions import WebSocketConnection, WebSocketSessions
 from cluster.http2 import spare_files
 from cluster.http2.asgi import DirectApp, never
+from cluster.http2.protocol import peer_name
 from cluster.http2.unfinished import Unfinished
+from cluster.http2.untaken import HELD, Backlog
 from cluster.session.failures import failure_of
 
 HOST: Final = "127.0.0.1"
@@ -88,6 +91,42 @@ class Connection(DirectConnection):
         self._upgraded: WebSocketConnection | None = None
         self._answered = False
         """Whether a request for a WebSocket was refused; nothing more is read then."""
+        self._backlog: Backlog | None = None
+        """Once a caller without an account has had a large answer."""
+        if live is not None and isinstance(live.identity, TokenIdentity):
+            self.app = self._serve
+
+    async def _serve(self, scope: Any, receive: Any, send: Any) -> None:
+        """Run the application when the answer before has left, and count what it holds for the client."""
+
+        async def sending(message: Message) -> None:
+            held = message.get(HELD, 0)
+            if max(held, len(message.get("body", b""))) > JOINED_BYTES_MAX:
+                self.before_much(scope["headers"])
+            if self._backlog is None:
+                await send(message)
+                return
+            self._backlog.hold(self, held)
+            try:
+                await send(message)
+            finally:
+                self._backlog.hold(self, 0)
+
+        if self.flow.write_paused:
+            await self.flow.drain()
+        await self.config.loaded_app(scope, receive, sending)
+
+    def before_much(self, asked: Headers) -> None:
+        """See `DirectConnection`."""
+        live = self._live
+        if self._backlog is not None or live is None or not isinstance(live.identity, TokenIdentity):
+            return
+        shown = tuple([(name.decode("latin-1"), value.decode("latin-1")) for name, value in asked])
+        if not self.transport.is_closing() and doubt_of(live.identity, peer_name(self.client), shown) is not None:
+            self._backlog = Backlog(live.unfinished.untaken, self.transport, is_paused=self.flow.write_paused)
+            self.transport = self._backlog.transport
+            if self.cycle is not None:
+                self.cycle.transport = self.transport
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         """See asyncio.Protocol."""
@@ -133,6 +172,8 @@ class Connection(DirectConnection):
 
     def pause_writing(self) -> None:
         """See asyncio.Protocol."""
+        if self._backlog is not None:
+            self._backlog.transport.pause()
         if self._upgraded is not None:
             self._upgraded.pause_writing()
         else:
@@ -140,6 +181,8 @@ class Connection(DirectConnection):
 
     def resume_writing(self) -> None:
         """See asyncio.Protocol."""
+        if self._backlog is not None and not self._backlog.transport.resume():
+            return
         if self._upgraded is not None:
             self._upgraded.resume_writing()
         else:
@@ -148,6 +191,9 @@ class Connection(DirectConnection):
     def connection_lost(self, exc: Exception | None) -> None:
         """See asyncio.Protocol."""
         self._stop_waiting()
+        self.app = self.config.loaded_app  # or this would keep itself, and the buffers of TLS
+        if self._backlog is not None:
+            self._backlog.close()
         if self._upgraded is not None:
             self._upgraded.connection_lost()
         super().connection_lost(exc)
@@ -168,6 +214,8 @@ class Connection(DirectConnection):
             self.transport.write(b"HTTP/1.1 %d Refused\r\nconnection: close\r\n%b\r\n%b" % (status, named, body))
             self.transport.close()
             return
+        if self.flow.write_paused:
+            self._upgraded.pause_writing()
         early, _ = self.conn.trailing_data
         if early:
             self._upgraded.data_received(early)

@@ -41,6 +41,7 @@ from cluster.gateway.http_errors import EVENT_HEADERS, EVENTS
 from cluster.gateway.limits import NUMBER_MAX, Limits
 from cluster.gateway.stream_proof import Lost, StreamProof
 from cluster.http2.unfinished import Client, Unfinished
+from cluster.http2.untaken import HELD
 from cluster.session.operations import Delta, Operation
 from cluster.v1 import documents_pb2 as wire
 
@@ -131,13 +132,13 @@ class Watches:
                 if over.done():
                     break
                 arrived = following.done()
-                text = encoded(following.result()) if arrived else b":\n\n"
+                delta = following.result() if arrived else None
                 if arrived and not begun:
                     begun = True
                     await send({"type": "http.response.start", "status": 200, "headers": EVENT_HEADERS})
-                for start in range(0, len(text) if begun else 0, PART_BYTES):
-                    async with asyncio.timeout(self._limits.write_timeout_ms / 1000):
-                        await send({"type": "http.response.body", "body": text[start : start + PART_BYTES], "more_body": True})
+                if begun:
+                    await self._send([b":\n\n"] if delta is None else encoded(delta), send)
+                del delta  # or a whole view would stay until the next change
                 if arrived:
                     following = asyncio.ensure_future(anext(deltas))
         except FailedCall:
@@ -158,6 +159,15 @@ class Watches:
         if not begun:
             raise Unavailable("this stream ended before it began")
         await send({"type": "http.response.body", "body": b""})
+
+    async def _send(self, texts: list[bytes], send: Send) -> None:
+        """Raises TimeoutError if the client does not read."""
+        held = sum(map(len, texts))
+        for text in texts if held > PART_BYTES else [b"".join(texts)]:
+            for start in range(0, len(text), PART_BYTES):
+                async with asyncio.timeout(self._limits.write_timeout_ms / 1000):
+                    part = text[start : start + PART_BYTES]
+                    await send({"type": "http.response.body", "body": part, "more_body": True, HELD: held})
 
     def leave(self) -> None:
         """End all streams. Their clients come back elsewhere."""
@@ -185,15 +195,17 @@ def _position(text: str) -> wire.Position | None:
     return wire.Position(epoch=epoch, index=index) if max(epoch, index) <= NUMBER_MAX else None
 
 
-def encoded(delta: Delta) -> bytes:
-    """The events of a delta. One that changed nothing for this viewer only moves its position."""
+def encoded(delta: Delta) -> list[bytes]:
+    """The events of a delta, in pieces, so that its body is not copied. One that changed nothing for this viewer only moves
+    its position.
+    """
     position = b"id: %d.%d\n" % (delta.epoch, delta.index)
     if delta.reset:
-        text = b"%bevent: view\ndata: %b\n\n" % (position, delta.body)
+        texts = [position, b"event: view\ndata: ", delta.body, b"\n\n"]
     elif delta.body != b"[]":
-        text = b"%bevent: patch\ndata: %b\n\n" % (position, delta.body)
+        texts = [position, b"event: patch\ndata: ", delta.body, b"\n\n"]
     else:
-        text = b"%b\n" % position
+        texts = [position, b"\n"]
     for event in delta.emitted or ():
-        text += b'event: event\ndata: {"name":%b,"payload":%b}\n\n' % (_encode(event.name), event.payload)
-    return text
+        texts.append(b'event: event\ndata: {"name":%b,"payload":%b}\n\n' % (_encode(event.name), event.payload))
+    return texts

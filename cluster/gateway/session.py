@@ -383,6 +383,10 @@ class Session:
         """Whether nothing is open or waits to be written."""
         return not self._open and not self._watches and not self._outgoing
 
+    def awaits(self, identifier: int) -> bool:
+        """Whether the reply to this operation has not been taken yet."""
+        return identifier in self._open
+
     @property
     def outgoing_bytes(self) -> int:
         """How much waits to be written."""

@@ -38,12 +38,14 @@ from cluster.gateway.grpc_errors import internal_failure
 from cluster.gateway.guard import Headers, Site, crowded, note_refusal
 from cluster.gateway.identity import Caller, host_of
 from cluster.gateway.limits import Limits
+from cluster.gateway.rations import Rations
 from cluster.gateway.session import MOVING_S, Clock, Session, Surroundings, goaway
 from cluster.gateway.stream_proof import StreamProof, proven
 from cluster.gateway.token_identity import MISSING, TokenIdentity
 from cluster.http2.link import taken_since
 from cluster.http2.protocol import peer_name
 from cluster.http2.unfinished import NO_ADDRESS, Client, Unfinished
+from cluster.http2.untaken import Backlog
 from cluster.session.failures import failure_of
 from cluster.session.operations import Delta, Failure, Reply
 from cluster.session.spreading import BALANCING
@@ -229,6 +231,9 @@ class WebSocketConnection:
         """None once the client has shown that it has an account. See `Unfinished`."""
         self._held_bytes = 0
         """Counted there, of a message that is not whole."""
+        self._backlog: Backlog | None = None
+        self._rations: Rations | None = None
+        """Once a client without an account has a session."""
         self._session: Session | None = None
         self._caller: Caller | None = None
         """Who has opened the session."""
@@ -258,6 +263,8 @@ class WebSocketConnection:
         try:
             for text in self._incoming.receive(data):
                 self._take(text)
+            if self._rations is not None and not self._over:
+                self._ration(self._rations)
             if self._incoming.held_bytes != self._held_bytes:
                 self._hold(self._incoming.held_bytes)
             if answers := self._incoming.answers():
@@ -278,6 +285,18 @@ class WebSocketConnection:
             self._taking = False
         self._flush()
 
+    def _ration(self, rations: Rations) -> None:
+        rations.go_on()
+        if rations.is_full:
+            self._transport.pause_reading()
+        elif self._writable and not self._transport.is_closing():
+            self._transport.resume_reading()
+
+    def _count(self) -> None:
+        """Go on with what waits for room, if there is some now. That is as if it had just come."""
+        if self._rations is not None and not self._over and self._rations.count():
+            self._loop.call_soon(self.data_received, b"")
+
     def _hold(self, size: int) -> None:
         """Count what the gateway holds for this client. Raises Overloaded if there is no room for more."""
         unfinished, more = self._sessions.unfinished, size - self._held_bytes
@@ -290,19 +309,26 @@ class WebSocketConnection:
     def pause_writing(self) -> None:
         """The socket takes nothing at the moment."""
         self._writable = False
+        if self._backlog is not None:
+            self._backlog.transport.pause()
         self._transport.pause_reading()
 
     def resume_writing(self) -> None:
         """It takes more."""
+        if self._backlog is not None and not self._backlog.transport.resume():
+            return
         self._writable = True
         if not self._transport.is_closing():
-            self._transport.resume_reading()
+            if self._rations is None or not self._rations.is_full:
+                self._transport.resume_reading()
             self._flush()
 
     def connection_lost(self) -> None:
         """The socket is gone. Unless the client has said goodbye, it may come back."""
         self._timer.cancel()
         self._hold(0)
+        if self._backlog is not None:
+            self._backlog.close()
         self._end(returning=True)
         if self._session is None:
             self._gone()
@@ -344,7 +370,9 @@ class WebSocketConnection:
             self._greet(self._session.opened(self._surroundings(), self._proof.expires_ms))
         elif text == frames.HELLO:
             self._write(Opcode.TEXT, frames.HELLO)
-        if self._session is not None:
+        if self._rations is not None:
+            self._rations.put(request)
+        elif self._session is not None:
             self._session.take(request)
 
     def _open(self, first: wire.SessionRequest, metadata: dict[str, str]) -> None:
@@ -358,6 +386,10 @@ class WebSocketConnection:
             self._hold(0)
             self._stranger = None
         session = self._session = earlier or Session(sessions.backend, self._limits, caller, sessions.clock_ms)
+        if self._stranger is not None:
+            self._backlog = Backlog(sessions.unfinished.untaken, self._transport, is_paused=not self._writable)
+            self._backlog.wake = self._count
+            self._transport, self._rations = self._backlog.transport, Rations(session, self._backlog)
         expires_ms = self._proof.expires_ms if self._proof is not None else 0
         self._greet(session.open(first, self._surroundings(), self._arrived, self._fail_soon, expires_ms))
         if name:
@@ -395,6 +427,8 @@ class WebSocketConnection:
             events, size = session.take_events()
             self._send(frame_of([staying(event) for event in events] if self.stays else events))
             session.written(size)
+        if self._rations is not None:
+            self._count()
 
     def _write(self, opcode: Opcode, payload: bytes) -> None:
         self._send(websocket_protocol.frame(opcode, payload))
@@ -489,6 +523,7 @@ class WebSocketConnection:
     def _end(self, *, returning: bool = False) -> None:
         """Nothing more is written or taken. returning: the session stays, if its client can come back."""
         self._over = True
+        self._rations = None
         if self._proof is not None:
             self._proof.close()
         if self._session is None:

@@ -22,7 +22,9 @@ brings is handled at once, and everything that is answered in one turn of the lo
     tls.py         accepts connections on a port with TLS
     listening.py   ends a listening socket without losing who was just accepted
     unfinished.py  how much callers may leave unfinished, above all those without an account
-    line.py        requests of these are served few at a time
+    untaken.py     how much these may leave unread
+    line.py        their requests are served few at a time
+    paced.py       their sockets are given little at a time
     spare_files.py keeps some of the files that a process may open from connections
     server.py      listens, and takes the handlers that `grpc.aio.server` takes
 """

@@ -14,6 +14,7 @@ from cluster.http2.endpoint import Stream
 from cluster.http2.frames import ErrorCode
 from cluster.http2.headers import RequestHead, literal
 from cluster.http2.line import Line
+from cluster.http2.untaken import HELD, READ_BYTES, WRITE_BYTES
 from cluster.logs import log_event
 
 if TYPE_CHECKING:
@@ -67,7 +68,7 @@ def never(_scope: Any, _body: bytes, _exchange: Exchange) -> bool:
 class Request:
     """One request and its response. line: in which it waits until it may begin, if its caller has no account."""
 
-    __slots__ = ("_arrived", "_awaits_consent", "_head_bytes", "_line", "_parts", "_protocol", "_room", "_stream", "_task")
+    __slots__ = ("_arrived", "_awaits_consent", "_kept_bytes", "_line", "_parts", "_protocol", "_room", "_stream", "_task")
 
     def __init__(self, protocol: Http2Protocol, stream: Stream[RequestHead], ended: bool, line: Line | None = None) -> None:
         self._protocol = protocol
@@ -81,17 +82,28 @@ class Request:
         self._arrived: asyncio.Event | None = None
         self._room: asyncio.Event | None = None
         self._task: asyncio.Task[None] | None = None
-        self._head_bytes = 0
+        self._kept_bytes = 0
+        """Of the answer, by the application."""
         if line is None:
             protocol.loop.call_soon(self.begin)  # the body may have come with the headers
         else:
-            self._head_bytes = len(stream.head.path) + sum([len(name) + len(value) for name, value in stream.head.headers])
             line.join(self)
 
     @property
     def held_bytes(self) -> int:
         """See `Waiting`."""
-        return REQUEST_BYTES + self._head_bytes + self._stream.unread
+        head = self._stream.head
+        return REQUEST_BYTES + len(head.path) + sum([len(name + value) for name, value in head.headers]) + self._stream.unread
+
+    @property
+    def answer_bytes(self) -> int:
+        """See `Waiting`."""
+        return READ_BYTES if self._stream.head.method in (b"GET", b"HEAD") else WRITE_BYTES
+
+    @property
+    def untaken_bytes(self) -> int:
+        """See `Waiting`."""
+        return max(self._kept_bytes, self._stream.unsent_bytes)
 
     def refuse(self) -> None:
         """See `Waiting`."""
@@ -101,6 +113,8 @@ class Request:
     def take(self, data: bytes, ended: bool) -> None:
         """A part of the body."""
         self._parts.append((data, ended))
+        if self._line is not None:
+            self._line.weigh(self)
         if self._arrived is not None:
             self._arrived.set()
 
@@ -120,11 +134,13 @@ class Request:
         connection.send_headers(stream, _header_block(status, headers))
         connection.send_data(stream, body)
         connection.finish(stream, None)
-        self._protocol.wants_to_write()
+        self._made()
 
     def go_on(self, rest: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """See `Exchange`."""
         self._task = self._protocol.loop.create_task(rest)
+        if self._line is not None:
+            self._task.add_done_callback(lambda _: self._made())
         if self._stream.closed:
             self._task.cancel()
         return self._task
@@ -133,12 +149,15 @@ class Request:
         """See `Waiting`."""
         if self._stream.closed:
             return
+        if self._arrived is not None:  # it is back with its body
+            self._arrived.set()
+            return
         if self._parts and self._parts[-1][1]:
             body = b"".join([data for data, _ in self._parts])
             if self._protocol.server.direct(self._scope(), body, self):
                 self._protocol.connection.consumed(self._stream, len(body))
                 return
-        self._task = self._protocol.loop.create_task(self._run())
+        self.go_on(self._run())
 
     async def _run(self) -> None:
         try:
@@ -182,35 +201,47 @@ class Request:
             self._arrived.clear()
             self._step_aside()
             await self._arrived.wait()
-            if self._line is not None and not self._stream.closed:
-                self._line.come_back(self)
         data, ended = self._parts.popleft()
         self._protocol.connection.consumed(self._stream, len(data))
         self._protocol.wants_to_write()
         if ended:
             self._parts.append((b"", True))  # asked again, the answer is the same
+            if self._line is not None and self._arrived is not None:  # it has stepped aside, and waits for its turn again
+                self._arrived.clear()
+                self._line.come_back(self)
+                await self._arrived.wait()
+                self._arrived = None
         return {"type": "http.request", "body": data, "more_body": not ended}
 
     async def _send(self, message: Message) -> None:
         connection, stream = self._protocol.connection, self._stream
         if message["type"] == "http.response.start":
             connection.send_headers(stream, _header_block(message["status"], message.get("headers", ())))
+            self._protocol.wants_to_write()
         else:
             connection.send_data(stream, message.get("body", b""))
             if message.get("more_body", False):
                 self._step_aside()
             else:
                 connection.finish(stream, None)
-        self._protocol.wants_to_write()
+            self._made()
         if stream.unsent_bytes and stream.last is None:  # nobody is told when the last part has left
             self._room = self._room or asyncio.Event()
             self._room.clear()
+            self._kept_bytes = message.get(HELD, 0)
             await self._room.wait()
+            self._kept_bytes = 0
+            self._made()
+
+    def _made(self) -> None:
+        if self._line is not None:
+            self._line.made(self, is_wanted=not self._stream.closed)
+        self._protocol.wants_to_write()
 
     def _step_aside(self) -> None:
         """This may take for ever, and others need not wait for it."""
         if self._line is not None:
-            self._line.leave(self)
+            self._line.step_aside(self)
             self._protocol.wants_to_write()
 
 

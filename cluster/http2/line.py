@@ -1,27 +1,38 @@
-"""The plain requests that callers without an account send over one connection: few are served at a time, and the others wait.
+"""The requests that callers without an account send over one connection: few are served at a time, and the others wait.
 
-A request of some bytes can have an answer of a megabyte, and nobody has to read it. To refuse what is too many would break
-pages, which ask for all their files at once.
+To refuse what is too many would break pages, which ask for all their files at once.
 
-Invariant: no request begins while `SERVED_MAX` answers are being made or wait to be sent, or while the socket takes nothing.
-Requests that wait for their body, and answers without an end, step aside: `Unfinished` bounds those.
+Invariant: a request begins only while the socket takes data, and the connection's `Backlog` has room for the answer. Requests
+that wait for their body, and answers without an end, leave their place to others: `Unfinished` bounds those.
 """
 
 from __future__ import annotations
 
 from typing import Final, Protocol
 
+from cluster.http2.untaken import Backlog
+
 SERVED_MAX: Final = 8
 WAITING_BYTES_MAX: Final = 512 * 1024
-"""Of the requests that wait. The newest ones beyond it are refused, and clients send them again."""
+"""Of the requests that have not begun. The newest ones beyond it are refused, and clients send them again."""
 
 
 class Waiting(Protocol):
-    """A request that has not begun."""
+    """A request."""
 
     @property
     def held_bytes(self) -> int:
-        """How much memory it takes."""
+        """How much memory it takes before it begins."""
+        ...
+
+    @property
+    def answer_bytes(self) -> int:
+        """What its answer counts until it is made."""
+        ...
+
+    @property
+    def untaken_bytes(self) -> int:
+        """How much of its answer waits for the client."""
         ...
 
     def begin(self) -> None:
@@ -34,37 +45,67 @@ class Waiting(Protocol):
 
 
 class Line:
-    """Of one connection."""
+    """Of one connection. `go_on` must follow each change."""
 
-    __slots__ = ("_served", "_waiting")
+    __slots__ = ("_answered", "_back", "_backlog", "_served", "_waiting", "_waiting_bytes")
 
-    def __init__(self) -> None:
+    def __init__(self, backlog: Backlog) -> None:
+        self._backlog = backlog
         self._served: set[Waiting] = set()
-        self._waiting: dict[Waiting, None] = {}
+        self._answered: set[Waiting] = set()
+        self._waiting: dict[Waiting, int] = {}
+        self._waiting_bytes = 0
+        self._back: dict[Waiting, None] = {}
+        """Those that have begun before. They come first, and cannot be refused any more."""
 
     def join(self, request: Waiting) -> None:
-        """A request has come. `go_on` must follow."""
-        self._waiting[request] = None
+        """A request has come."""
+        self._waiting[request] = 0
+        self.weigh(request)
 
-    def leave(self, request: Waiting) -> None:
-        """A request is over, or steps aside. `go_on` must follow."""
+    def weigh(self, request: Waiting) -> None:
+        """More of a request has come."""
+        if request in self._waiting:
+            self._waiting_bytes += request.held_bytes - self._waiting[request]
+            self._waiting[request] = request.held_bytes
+
+    def step_aside(self, request: Waiting) -> None:
+        """A request waits for its body, or has an answer without an end."""
         self._served.discard(request)
-        self._waiting.pop(request, None)
+        self._backlog.hold(request, 0)
 
     def come_back(self, request: Waiting) -> None:
-        """A request that has stepped aside goes on."""
-        self._served.add(request)
+        """The body has come. The request begins once more."""
+        self._back[request] = None
+
+    def made(self, request: Waiting, *, is_wanted: bool) -> None:
+        """Its answer is there, or a part of it; or there will be none."""
+        self._backlog.hold(request, 0)
+        if is_wanted:
+            self._answered.add(request)
+
+    def leave(self, request: Waiting) -> None:
+        """The stream of a request is closed. An answer that is being made counts on, or to reset would be a way around."""
+        self._served.discard(request)
+        self._answered.discard(request)
+        self._back.pop(request, None)
+        self._waiting_bytes -= self._waiting.pop(request, 0)
 
     def go_on(self, *, socket_takes: bool) -> None:
         """Begin the requests for which there is room now."""
-        waiting = self._waiting
-        while waiting and socket_takes and len(self._served) < SERVED_MAX:
-            request = next(iter(waiting))
-            del waiting[request]
+        backlog = self._backlog
+        while True:
+            backlog.hold(self, sum([request.untaken_bytes for request in self._answered]))
+            request = next(iter(self._back or self._waiting), None)
+            if request is None or not socket_takes or len(self._served) >= SERVED_MAX:
+                break
+            if not backlog.has_room(request.answer_bytes):
+                break
+            self.leave(request)
             self._served.add(request)
+            backlog.expect(request, request.answer_bytes)
             request.begin()
-        held = sum([request.held_bytes for request in waiting])
-        while held > WAITING_BYTES_MAX:
-            newest, _ = waiting.popitem()
-            held -= newest.held_bytes
+        while self._waiting_bytes > WAITING_BYTES_MAX:
+            newest = next(reversed(self._waiting))
+            self.leave(newest)
             newest.refuse()

@@ -19,6 +19,7 @@ from cluster.http2.link import Link
 from cluster.http2.messages import ENCODINGS, CallFailed, metadata_of, timeout_s
 from cluster.http2.status import StatusCode
 from cluster.http2.unfinished import NO_ADDRESS
+from cluster.http2.untaken import Backlog
 from cluster.logs import log_event
 
 if TYPE_CHECKING:
@@ -34,8 +35,6 @@ TOLD_APART_BYTES = 4
 
 TURN_BYTES_MAX = 256 * 1024
 """With more than this unread, a connection is read once in a turn of the loop."""
-STRANGERS_BUFFER_BYTES: Final = 64 * 1024
-"""In place of `link.WRITE_BUFFER_BYTES`, which would be much of what such callers may cost."""
 UNTAKEN_BYTES_MAX: Final = 256 * 1024
 """Headers and resets have no window, so they are written also while the socket takes nothing. After so many bytes of them the
 connection is not read either.
@@ -178,6 +177,7 @@ class Http2Protocol(Link):
         """Calls of which a part of a message is missing, and since when."""
         self._requests = 0
         """Streams that are no calls."""
+        self._backlog: Backlog | None = None
         self._line: Line | None = None
         """Of callers without an account, once one has come."""
         self._paused_at: int | None = None
@@ -210,10 +210,15 @@ class Http2Protocol(Link):
     def pause_writing(self) -> None:
         """See asyncio.Protocol."""
         super().pause_writing()
-        self._paused_at = self._written_bytes
+        if self._backlog is not None:
+            self._backlog.transport.pause()
+        if self._paused_at is None:
+            self._paused_at = self._written_bytes
 
     def resume_writing(self) -> None:
         """See asyncio.Protocol."""
+        if self._backlog is not None and not self._backlog.transport.resume():
+            return
         was_clogged, self._paused_at = self._is_clogged, None
         super().resume_writing()
         if was_clogged:
@@ -227,6 +232,8 @@ class Http2Protocol(Link):
                 stream.owner.cancel()
                 stream.owner = None
         self.incomplete.clear()
+        if self._backlog is not None:
+            self._backlog.close()
         self._count()
 
     def tick(self) -> None:
@@ -286,10 +293,7 @@ class Http2Protocol(Link):
             stream.owner = asgi.Request(self, stream, ended)
         elif route is asgi.PLAIN_OF_STRANGER:
             self._requests += 1
-            if self._line is None:
-                self._line = Line()
-                self._transport.set_write_buffer_limits(high=STRANGERS_BUFFER_BYTES)
-            stream.owner = request = asgi.Request(self, stream, ended, self._line)
+            stream.owner = request = asgi.Request(self, stream, ended, self._line or self._new_line())
             stream.at_end = partial(self._request_ended, request)
         elif isinstance(route, CallFailed):
             refuse(self, stream, route)
@@ -301,6 +305,13 @@ class Http2Protocol(Link):
                 self.incomplete[call] = self.loop.time()
             if ended or route.method.handler.request_streaming:
                 call.begin(ended)
+
+    def _new_line(self) -> Line:
+        is_paused = self._paused_at is not None
+        backlog = self._backlog = Backlog(self.server.unfinished.untaken, self._transport, is_paused=is_paused)
+        backlog.wake = self.wants_to_write
+        self._transport, self._line = backlog.transport, Line(backlog)
+        return self._line
 
     def _refusal(self, stream: Stream[RequestHead], route: Route) -> CallFailed | None:
         """Why there is no room for one more call. Callers without an account have their part of it, and always one call."""

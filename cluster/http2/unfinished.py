@@ -10,6 +10,8 @@ from __future__ import annotations
 from collections import Counter
 from typing import Final
 
+from cluster.http2.untaken import Untaken
+
 Client = tuple[str, int]
 """The address and the port of a caller: its connection."""
 NO_ADDRESS: Final = ("", 0)
@@ -54,7 +56,7 @@ class Shares:
 class Unfinished:
     """For each caller `stranger` is its connection if it has no account, else None.
 
-    bytes_max: of the unfinished input of all callers together. held_bytes: what there is.
+    bytes_max: of the unfinished input of all callers together. held_bytes: what there is. untaken: the same for answers.
     """
 
     def __init__(self, bytes_max: int = 256 * MIB) -> None:
@@ -62,6 +64,7 @@ class Unfinished:
         self.held_bytes = 0
         self.requests = Shares(16, 256, 512)
         self.bytes = Shares(MIB // 2, 8 * MIB, 16 * MIB)
+        self.untaken = Untaken()
 
     @property
     def is_full(self) -> bool:

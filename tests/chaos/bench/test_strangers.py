@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from chaos.bench.strangers import GROWTH_MIB_MAX, KINDS, bench_strangers
+from chaos.bench.strangers import GROWTH_MIB_MAX, KINDS, OVER_HTTP1, bench_strangers
 
 
 async def test_strangers_cost_little_and_no_visitor_an_answer(tmp_path: Path) -> None:
     kinds = (await bench_strangers(tmp_path, lambda text: None, seconds=2.0))["kinds"]
-    assert list(kinds) == list(KINDS)
+    assert list(kinds) == [*KINDS, *OVER_HTTP1]
     for name, row in kinds.items():
         assert row["begun"] or name == "nothing"
         assert row["visits"], name

@@ -1,0 +1,127 @@
+"""Large answers for callers without an account are made as fast as they are taken, whatever carries them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from socket import SO_RCVBUF, SO_SNDBUF, SOL_SOCKET
+from typing import Any, NamedTuple
+
+import pytest
+
+from chaos.bench.strangers import stranger_at
+from cluster.gateway.token_identity import TokenIdentity
+from cluster.http2.untaken import SHARED_BYTES, Untaken
+from cluster.security.tokens import TokenVerifier
+from tests.gateway.http_serving import MemoryBackend
+from tests.gateway.live_serving import socket
+from tests.gateway.secure import CLUSTER, SIGNER, TOKEN_KEY, serving_securely, token_of
+from tests.gateway.serving import SESSION, eventually
+from tests.gateway.test_http_secure import TRUSTING, opened_to
+
+SOURCE = '''"""Shows much."""
+from cluster import Document, anyone, field, read
+
+
+class Large(Document):
+    gate = anyone
+
+    texts: list[str] = field.public(["x" * 200_000] * 5)
+
+    @read.http("/")
+    def show(self) -> str:
+        return self.texts[0]
+'''
+ASKED = 30
+READS = [{"id": 1 + each, "document": {"space": "pages", "key": "a"}, "read": {}} for each in range(ASKED)]
+
+
+class Served(NamedTuple):
+    port: int
+    backend: MemoryBackend
+    untaken: Untaken
+
+
+@asynccontextmanager
+async def serving() -> AsyncIterator[Served]:
+    """A secure gateway whose space `pages` is open to all. The kernel takes little of what it sends."""
+    known, backend = opened_to("pages"), MemoryBackend()
+    backend.deploy("pages", SOURCE)
+    backend.create("pages", "a", "alice@staff")
+    backend.seen.clear()
+    identity = TokenIdentity(TokenVerifier([TOKEN_KEY.public_key()], CLUSTER), lambda: known, signer=SIGNER)
+    async with serving_securely(backend, identity=identity, access=lambda: known) as caller:
+        server: Any = caller.gateway._server
+        for listening in server._listening._sockets:
+            listening.setsockopt(SOL_SOCKET, SO_SNDBUF, 65_536)
+        yield Served(caller.port, backend, server.unfinished.untaken)
+
+
+def stop_reading(writer: Any) -> None:
+    writer.get_extra_info("socket").setsockopt(SOL_SOCKET, SO_RCVBUF, 65_536)
+    writer.transport.pause_reading()
+
+
+async def stalled(served: Served) -> None:
+    """Wait until the gateway has seen that a client takes nothing."""
+
+    def is_seen() -> bool:
+        served.untaken.look()
+        return any(backlog.stalled > 3 for backlog in served.untaken._backlogs)
+
+    await eventually(is_seen, 10_000)
+
+
+async def test_a_session_is_given_views_as_it_takes_them() -> None:
+    async with serving() as served, socket(served.port, tls=TRUSTING, host="localhost") as page:
+        stop_reading(page.writer)
+        page.send({"open": {"session": SESSION.hex()}, "operations": READS})
+        await stalled(served)
+        assert len(served.backend.seen) <= 5
+        page.writer.transport.resume_reading()  # type: ignore[attr-defined]
+        for read in READS:
+            assert len((await page.reply(read["id"]))["payload"]["texts"]) == 5
+        await eventually(lambda: served.untaken.bytes == 0)
+
+
+async def test_the_session_of_a_user_is_not_counted() -> None:
+    async with serving() as served, socket(served.port, tls=TRUSTING, host="localhost") as page:
+        stop_reading(page.writer)
+        proof = {"authorization": f"Bearer {token_of('alice@staff')}"}
+        page.send({"open": {"session": SESSION.hex()}, "metadata": proof, "operations": READS[:8]})
+        await eventually(lambda: len(served.backend.seen) == 8)
+        assert served.untaken.bytes == 0
+        page.writer.transport.abort()
+
+
+@pytest.mark.parametrize("path", ["/", "/-watch"])
+async def test_what_waits_over_http1_counts_until_its_connection_ends(path: str) -> None:
+    async with serving() as served:
+        _, writer = await asyncio.open_connection("localhost", served.port, ssl=TRUSTING)
+        stop_reading(writer)
+        writer.write(f"GET /pages/a{path} HTTP/1.1\r\nhost: localhost\r\n\r\n".encode() * ASKED)
+        await stalled(served)
+        assert len(served.backend.seen) < ASKED
+        writer.transport.abort()
+        await eventually(lambda: served.untaken.bytes == 0)
+
+
+async def test_a_visitor_gets_all_answers_over_http1_before_the_connection_closes() -> None:
+    async with serving() as served:
+        reader, writer = await asyncio.open_connection("localhost", served.port, ssl=TRUSTING)
+        asked = b"GET /pages/a/ HTTP/1.1\r\nhost: localhost\r\n"
+        writer.write((asked + b"\r\n") * 9 + asked + b"connection: close\r\n\r\n")
+        assert (await asyncio.wait_for(reader.read(), 20)).count(b"x" * 200_000) == 10
+        writer.close()
+
+
+async def test_event_streams_begin_as_their_views_are_taken() -> None:
+    async with serving() as served:
+        stranger = await stranger_at(served.port)
+        stranger.stop_reading()
+        for _ in range(16):
+            stranger.begin(b"GET", "/pages/a/-watch", whole=True)
+        await stalled(served)
+        assert len(served.backend.seen) <= SHARED_BYTES // 1_000_000
+        stranger.leave()
