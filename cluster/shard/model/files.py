@@ -106,6 +106,11 @@ class Files:
         """The files that are promised for a document, and their sizes."""
         return {hold.hash: hold.size for hold in self._of.get(name, NO_ENTRIES).values()}
 
+    def unnamed_in(self, name: Name, who: str) -> int:
+        """How many bytes a principal has uploaded for a document that it has not named."""
+        holds = self._of.get(name, NO_ENTRIES).values()
+        return sum({hold.hash: hold.size for hold in holds if hold.who == who and hold.upload not in self._named}.values())
+
     def keep(self, hold: Hold, batch: Batch) -> None:
         """Promise to keep the bytes of an upload."""
         if hold.upload not in self.holds:

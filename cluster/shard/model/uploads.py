@@ -4,7 +4,7 @@ Everything that can refuse a file is asked before the first byte is taken: the g
 its space and of the uploader here. A client that stops is forgotten, and so are its bytes.
 
 Invariant: at most UPLOADS_MAX files arrive at a time, and nobody has more than UNNAMED_BYTES_MAX of bytes here that no document
-names. So a stranger cannot fill a disk.
+names. So a stranger cannot fill a disk. Nobody's second file takes the last places of a node, or the last room of a document.
 """
 
 from __future__ import annotations
@@ -26,6 +26,10 @@ UNNAMED_BYTES_MAX: Final = 256 * 1024 * 1024
 """Of one principal, at one node. Without a token all strangers are one."""
 UPLOADS_MAX: Final = 64
 UPLOADS_OF_ONE_MAX: Final = 8
+FIRST_PLACES: Final = 32
+"""The last so many are for principals who have no other."""
+STALLED_MS: Final = 10_000.0
+"""An upload of which nothing came for so long gives its place to one that finds none."""
 PAUSE_MS_MAX: Final = 30_000.0
 """An upload of which nothing came for so long has ended."""
 RETRY_MS: Final = 500
@@ -76,19 +80,37 @@ class Uploads:
         files_max = FILES_BYTES if set_by is None or set_by.files_bytes_max is None else set_by.files_bytes_max
         promised = self._files.promised(name)
         arriving = sum(upload.size for (document, _), upload in self._open.items() if document == name)
-        if sum({**named, **promised}.values()) + arriving + size > files_max:
+        free = files_max - sum({**named, **promised}.values()) - arriving - size
+        if free < 0:
             raise TooLarge(f"the files of a document have at most {files_max} bytes together", limit="files_bytes_max")
         own = [upload.size for upload in self._open.values() if upload.who == who]
-        if len(self._open) >= UPLOADS_MAX or len(own) >= UPLOADS_OF_ONE_MAX:
-            raise Overloaded("too many files are being uploaded", retry_after_ms=RETRY_MS, bound="uploads_max")
+        unnamed = self._files.unnamed_in(name, who)
+        unnamed += sum(upload.size for (document, _), upload in self._open.items() if document == name and upload.who == who)
+        if unnamed and unnamed + size > free:
+            raise TooLarge(
+                f"the document does not name {unnamed} bytes that {who} has uploaded for it: use them first",
+                limit="unnamed_bytes_max",
+            )
         if self._files.unnamed[who] + sum(own) + size > UNNAMED_BYTES_MAX:
             raise TooLarge(
                 f"no document names {self._files.unnamed[who]} bytes that {who} has uploaded in the last hour: use them first",
                 limit="unnamed_bytes_max",
             )
+        if len(own) >= UPLOADS_OF_ONE_MAX or not self._find_place(batch, now_ms, is_first=not own):
+            raise Overloaded("too many files are being uploaded", retry_after_ms=RETRY_MS, bound="uploads_max")
         receipt = self._files.new_receipt()
         self._files.store.begin(batch, receipt)
         self._open[(name, operation.upload)] = _Upload(who, size, receipt, now_ms)
+
+    def _find_place(self, batch: Batch, now_ms: float, *, is_first: bool) -> bool:
+        """Whether one more upload may begin. is_first: whether its principal has no other."""
+        if len(self._open) < (UPLOADS_MAX if is_first else UPLOADS_MAX - FIRST_PLACES):
+            return True
+        key = min(self._open, key=lambda each: self._open[each].heard_ms)
+        if not is_first or now_ms < self._open[key].heard_ms + STALLED_MS:
+            return False
+        self._files.store.give_up(batch, self._open.pop(key).receipt)
+        return True
 
     def take(self, operation: Operation, batch: Batch, now_ms: float) -> Hold | None:
         """Take the next part, or a repeated one. Returns the promise once the file is whole. Raises

@@ -3,20 +3,22 @@
 from __future__ import annotations
 
 import hashlib
+import itertools
 
 import pytest
 
-from cluster.errors import InvalidPayload, PermissionDenied, TooLarge, UploadLost
+from cluster.errors import InvalidPayload, Overloaded, PermissionDenied, TooLarge, UploadLost
 from cluster.ids import NodeId
 from cluster.placement.move import Action
-from cluster.session.operations import Kind
+from cluster.session.operations import Kind, Operation
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.model import uploads
-from cluster.shard.model.files import HOLD_MS
+from cluster.shard.model.files import HOLD_MS, Files
 from cluster.shard.model.settings import FILE_BYTES
 from cluster.shard.model.uploads import PAUSE_MS_MAX
-from cluster.storage.engine import Family
+from cluster.storage.engine import Batch, Family
 from cluster.storage.files import PART_BYTES
+from cluster.storage.memory import MemoryEngine
 from tests.pump.files.album import ALBUM, begin, bring, film, hang, has, opened, read, uploaded
 from tests.pump.world import World
 
@@ -157,6 +159,39 @@ def test_nobody_fills_a_disk_with_files_that_no_document_names(monkeypatch: pyte
     assert hang(client, "wall", "b", second).failure is None
     _, accepted = begin(client, "wall", 3 * PART_BYTES, principal="anyone@public")
     assert accepted.failure is None
+
+
+def test_files_that_nothing_names_leave_others_room_in_the_document(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(uploads, "FILES_BYTES", 7 * PART_BYTES)
+    _, client = opened()
+    first = uploaded(client, "wall", film(1), principal="mallory@acme")
+    assert begin(client, "wall", len(film(2)), principal="mallory@acme")[1].failure is None
+    _, refused = begin(client, "wall", len(film(3)), principal="mallory@acme")
+    assert refused.failure is not None
+    assert refused.failure.details["limit"] == "unnamed_bytes_max"
+    assert begin(client, "other", 7 * PART_BYTES, principal="mallory@acme")[1].failure is None, "one file may take all"
+    assert begin(client, "wall", 4 * PART_BYTES, principal="ben@acme")[1].failure is None
+    assert hang(client, "wall", "a", first).failure is None
+
+
+def test_few_principals_do_not_take_all_places_and_a_stalled_upload_gives_way() -> None:
+    engine = MemoryEngine()
+    arriving, numbers = uploads.Uploads(Files(engine)), itertools.count()
+
+    def begins(who: str, now_ms: float = 0.0) -> bool:
+        operation = Operation(0, Kind.UPLOAD.value, "album", who, who, f"{next(numbers):032x}")
+        operation.size = 2 * PART_BYTES
+        try:
+            arriving.begin(operation, {}, None, Batch(), now_ms)
+        except Overloaded:
+            return False
+        return True
+
+    assert [sum(begins(f"u{user}@acme") for _ in range(9)) for user in range(8)] == [8, 8, 8, 8, 1, 1, 1, 1]
+    assert sum(begins(f"v{user}@acme") for user in range(30)) == 28
+    assert not begins("ann@acme", 9_999)
+    assert begins("ann@acme", 10_000)
+    assert len(arriving) == 64
 
 
 def test_an_upload_that_pauses_is_forgotten_with_its_bytes() -> None:
