@@ -87,8 +87,9 @@ class Stranger(Link):
     ) -> Stream[ResponseHead]:
         """Begin a request. more: further headers. whole: whether it ends at once."""
         named = {b":method": method, b":scheme": b"https", b":path": path.encode(), b":authority": self._authority}
-        stream = self.connection.request(b"".join(literal(*each) for each in named.items()) + more, b"" if whole else None)
-        self.connection.send_data(stream, body)
+        stream = self.connection.request(b"".join(literal(*each) for each in named.items()) + more, body if whole else None)
+        if not whole:
+            self.connection.send_data(stream, body)
         self.begun += 1
         self.wants_to_write()
         return stream
@@ -288,7 +289,7 @@ async def _strangers(kind: Callable[[Stranger], None], port: int, opened: Sequen
         while time.monotonic() < until_s and stranger.connection.takes_requests:
             if len(stranger.connection.streams) < AT_ONCE:
                 kind(stranger)
-            await asyncio.sleep(AGAIN_S)
+            await asyncio.sleep(min(AGAIN_S, until_s - time.monotonic()))
         stranger.leave()
         return stranger.begun
 

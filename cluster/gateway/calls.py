@@ -152,6 +152,7 @@ def stream_method(
             async with while_proven(identity, context), contextlib.aclosing(responses):
                 async for response in responses:
                     await context.write(response)
+                    del response  # the next one may take long
         except Exception as error:
             await end(context, error, name)
 

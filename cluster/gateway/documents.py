@@ -155,6 +155,7 @@ class DocumentService:
         async with contextlib.aclosing(follow(self._backend, operation)) as deltas:
             async for delta in deltas:
                 yield codec.watch_response(delta)
+                del delta  # or a whole view would stay until the next change
 
     async def session(self, caller: Caller, context: Context, proof: StreamProof | None) -> None:
         """Serve a session until its end. Raises ClusterError."""

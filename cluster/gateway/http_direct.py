@@ -65,6 +65,7 @@ class DirectAnswers:
             try:
                 steps.send(reply)
             except StopIteration as end:
+                reply.payload = b""  # or it stays beside its body until all replies of this turn are answered
                 self._answer(scope, exchange, end.value)
             except Exception as error:
                 self._answer(scope, exchange, answer_to_error(scope, error))

@@ -14,8 +14,10 @@ from cluster.gateway.codec import encode_events
 from cluster.gateway.grpc_stream import GrpcStream, nobody_reads
 from cluster.gateway.identity import Caller
 from cluster.gateway.limits import Limits
+from cluster.gateway.rations import Rations
 from cluster.gateway.session import MOVING_S, Clock, Session, Surroundings, goaway
 from cluster.gateway.stream_proof import StreamProof
+from cluster.http2.untaken import Backlog
 from cluster.session.spreading import BALANCING
 from cluster.v1 import documents_pb2 as wire
 
@@ -41,6 +43,9 @@ class GrpcSession(GrpcStream):
         self._arrived = asyncio.Event()
         self._drained = asyncio.Event()
         self._session = Session(backend, limits, caller, clock_ms)
+        self._backlog: Backlog | None = getattr(context, "backlog", None)
+        """If the caller has no account."""
+        self._rations = None if self._backlog is None else Rations(self._session, self._backlog)
         self._reading_done = False
         self._goodbye: wire.SessionResponse | None = None
         """Sends the client elsewhere, and is not written yet."""
@@ -70,6 +75,8 @@ class GrpcSession(GrpcStream):
 
     async def _serve(self, first: wire.SessionRequest) -> None:
         tasks = [asyncio.ensure_future(self._read(first)), asyncio.ensure_future(self._write())]
+        if self._backlog is not None:
+            self._backlog.wakes.add(self._drained.set)
         try:
             await asyncio.wait([*tasks, self._ended], return_when=asyncio.FIRST_COMPLETED)
             if not self._ended.done() and tasks[0].done() and tasks[0].exception() is None:
@@ -78,6 +85,9 @@ class GrpcSession(GrpcStream):
         finally:
             for task in tasks:
                 task.cancel()
+            if self._backlog is not None and self._rations is not None:
+                self._backlog.wakes.discard(self._drained.set)
+                self._rations.close()
         self._raise_error_of(tasks)
 
     def leave(self, reason: str) -> None:
@@ -116,12 +126,23 @@ class GrpcSession(GrpcStream):
                 self._proof.renew(frame.token)
                 self._renewed = True
                 self._arrived.set()
-            self._session.take(frame)
+            if self._rations is None:
+                self._session.take(frame)
+            else:
+                await self._ration(self._rations, frame)
             frame = await self._context.read()
         if isinstance(frame, ClusterError):
             raise frame
         self._reading_done = True
         self._arrived.set()
+
+    async def _ration(self, rations: Rations, frame: wire.SessionRequest) -> None:
+        rations.put(frame)
+        rations.go_on()
+        while not rations.is_empty:
+            self._drained.clear()
+            await self._drained.wait()
+            rations.go_on()
 
     async def _write(self) -> None:
         session = self._session
@@ -134,8 +155,14 @@ class GrpcSession(GrpcStream):
                     break
                 frame = wire.SessionResponse()
                 encode_events(frame, events, runs=session.takes_runs)
+                del events  # or a large view is here three times while the client does not read
+                if self._rations is not None:
+                    self._rations.count()
                 await self._write_frame(frame)
+                del frame
                 session.written(size)
+                if self._rations is not None:
+                    self._rations.count()
                 if not session.crowded:
                     self._drained.set()
             if self._renewed and self._proof is not None:

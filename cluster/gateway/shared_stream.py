@@ -22,7 +22,7 @@ from typing import Final, TypeVar
 
 from google.protobuf.message import Message
 
-from cluster.errors import ClusterError, InvalidRequest, Overloaded, Unauthenticated, Unavailable
+from cluster.errors import ClusterError, InvalidRequest, Overloaded, PermissionDenied, Unauthenticated, Unavailable
 from cluster.gateway import audit
 from cluster.gateway.backend import Backend
 from cluster.gateway.calls import Context, Identity, has_account
@@ -98,8 +98,9 @@ class SharedUser:
         stream = self._stream
         shown = ((TOKEN_METADATA, part.authorization), (PRINCIPAL_METADATA, part.principal))
         caller, self._proof = proven(stream.identity, self.peer, [each for each in shown if each[1]], self.end)
-        if has_account(stream.identity, caller):
-            stream.prove()
+        if not has_account(stream.identity, caller):
+            raise PermissionDenied("only users with an account share a stream: call `Session`")
+        stream.prove()
         session = self._session = Session(stream.backend, stream.limits_of_users, caller, stream.clock_ms)
         expires_ms = self._proof.expires_ms if self._proof is not None else 0
         self._greet(session.open(part.request, stream.surroundings(), self._arrived, self.end, expires_ms))

@@ -388,7 +388,7 @@ class WebSocketConnection:
         session = self._session = earlier or Session(sessions.backend, self._limits, caller, sessions.clock_ms)
         if self._stranger is not None:
             self._backlog = Backlog(sessions.unfinished.untaken, self._transport, is_paused=not self._writable)
-            self._backlog.wake = self._count
+            self._backlog.wakes.add(self._count)
             self._transport, self._rations = self._backlog.transport, Rations(session, self._backlog)
         expires_ms = self._proof.expires_ms if self._proof is not None else 0
         self._greet(session.open(first, self._surroundings(), self._arrived, self._fail_soon, expires_ms))

@@ -24,6 +24,7 @@ brings is handled at once, and everything that is answered in one turn of the lo
     unfinished.py  how much callers may leave unfinished, above all those without an account
     untaken.py     how much these may leave unread
     line.py        their requests are served few at a time
+    lined_call.py  and so are their calls
     paced.py       their sockets are given little at a time
     spare_files.py keeps some of the files that a process may open from connections
     server.py      listens, and takes the handlers that `grpc.aio.server` takes

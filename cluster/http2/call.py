@@ -59,18 +59,28 @@ class Method:
 
 
 class Route:
-    """What the headers of a call mean. Calls with the same headers share it. has_account: whether the caller has."""
+    """What the headers of a call mean. Calls with the same headers share it. has_account: whether the caller has. is_lined:
+    whether it has none, and shows a token. Without any, the answers are short.
+    """
 
-    __slots__ = ("has_account", "metadata", "method", "timeout_s", "window_bits")
+    __slots__ = ("has_account", "is_lined", "metadata", "method", "timeout_s", "window_bits")
 
     def __init__(
-        self, method: Method, metadata: Metadata, timeout_s: float | None, window_bits: int, *, has_account: bool
+        self,
+        method: Method,
+        metadata: Metadata,
+        timeout_s: float | None,
+        window_bits: int,
+        *,
+        has_account: bool,
+        is_lined: bool,
     ) -> None:
         self.method = method
         self.metadata = metadata
         self.timeout_s = timeout_s
         self.window_bits = window_bits
         self.has_account = has_account
+        self.is_lined = is_lined
 
 
 class Call:

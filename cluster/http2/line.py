@@ -8,7 +8,7 @@ that wait for their body, and answers without an end, leave their place to other
 
 from __future__ import annotations
 
-from typing import Final, Protocol
+from typing import Any, Final, Protocol
 
 from cluster.http2.untaken import Backlog
 
@@ -17,13 +17,8 @@ WAITING_BYTES_MAX: Final = 512 * 1024
 """Of the requests that have not begun. The newest ones beyond it are refused, and clients send them again."""
 
 
-class Waiting(Protocol):
-    """A request."""
-
-    @property
-    def held_bytes(self) -> int:
-        """How much memory it takes before it begins."""
-        ...
+class Served(Protocol):
+    """A request, or a call."""
 
     @property
     def answer_bytes(self) -> int:
@@ -39,6 +34,15 @@ class Waiting(Protocol):
         """It is served now."""
         ...
 
+
+class Waiting(Served, Protocol):
+    """A request that has not begun."""
+
+    @property
+    def held_bytes(self) -> int:
+        """How much memory it takes."""
+        ...
+
     def refuse(self) -> None:
         """It will not be served."""
         ...
@@ -47,16 +51,16 @@ class Waiting(Protocol):
 class Line:
     """Of one connection. `go_on` must follow each change."""
 
-    __slots__ = ("_answered", "_back", "_backlog", "_served", "_waiting", "_waiting_bytes")
+    __slots__ = ("_answered", "_back", "_served", "_waiting", "_waiting_bytes", "backlog")
 
     def __init__(self, backlog: Backlog) -> None:
-        self._backlog = backlog
-        self._served: set[Waiting] = set()
-        self._answered: set[Waiting] = set()
-        self._waiting: dict[Waiting, int] = {}
+        self.backlog = backlog
+        self._served: set[Served] = set()
+        self._answered: set[Served] = set()
+        self._waiting: dict[Any, int] = {}
         self._waiting_bytes = 0
-        self._back: dict[Waiting, None] = {}
-        """Those that have begun before. They come first, and cannot be refused any more."""
+        self._back: dict[Served, None] = {}
+        """Those that have a place of `Unfinished`. They come first, and are not refused."""
 
     def join(self, request: Waiting) -> None:
         """A request has come."""
@@ -69,22 +73,22 @@ class Line:
             self._waiting_bytes += request.held_bytes - self._waiting[request]
             self._waiting[request] = request.held_bytes
 
-    def step_aside(self, request: Waiting) -> None:
+    def step_aside(self, request: Served) -> None:
         """A request waits for its body, or has an answer without an end."""
         self._served.discard(request)
-        self._backlog.hold(request, 0)
+        self.backlog.hold(request, 0)
 
-    def come_back(self, request: Waiting) -> None:
-        """The body has come. The request begins once more."""
+    def come_back(self, request: Served) -> None:
+        """A request has its body now, or a call its message."""
         self._back[request] = None
 
-    def made(self, request: Waiting, *, is_wanted: bool) -> None:
+    def made(self, request: Served, *, is_wanted: bool) -> None:
         """Its answer is there, or a part of it; or there will be none."""
-        self._backlog.hold(request, 0)
+        self.backlog.hold(request, 0)
         if is_wanted:
             self._answered.add(request)
 
-    def leave(self, request: Waiting) -> None:
+    def leave(self, request: Served) -> None:
         """The stream of a request is closed. An answer that is being made counts on, or to reset would be a way around."""
         self._served.discard(request)
         self._answered.discard(request)
@@ -93,7 +97,7 @@ class Line:
 
     def go_on(self, *, socket_takes: bool) -> None:
         """Begin the requests for which there is room now."""
-        backlog = self._backlog
+        backlog = self.backlog
         while True:
             backlog.hold(self, sum([request.untaken_bytes for request in self._answered]))
             request = next(iter(self._back or self._waiting), None)

@@ -9,12 +9,13 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from cluster.http2 import asgi, spare_files
-from cluster.http2.call import Call, Route, refuse
+from cluster.http2.call import Call, Method, Route, refuse
 from cluster.http2.connection import Connection
 from cluster.http2.endpoint import DataReceived, Event, RequestReceived, Stream, StreamDrained
 from cluster.http2.frames import PREFACE
 from cluster.http2.headers import RequestHead
 from cluster.http2.line import Line
+from cluster.http2.lined_call import LinedCall
 from cluster.http2.link import Link
 from cluster.http2.messages import ENCODINGS, CallFailed, metadata_of, timeout_s
 from cluster.http2.status import StatusCode
@@ -286,7 +287,10 @@ class Http2Protocol(Link):
         head = stream.head
         route = head.context
         if route is None:
-            route = head.context = self._route(head)
+            route = self._route(head)
+            is_doubted = route is asgi.PLAIN_OF_STRANGER or (isinstance(route, Route) and route.is_lined)
+            if not (is_doubted and any(name == b"authorization" for name, _ in head.headers)):
+                head.context = route  # a token may count later, as when the keys of its provider have come
         if route is asgi.PLAIN:
             self._requests += 1
             stream.at_end = self._request_ended
@@ -300,7 +304,11 @@ class Http2Protocol(Link):
         elif (refusal := self._refusal(stream, route)) is not None:
             refuse(self, stream, refusal)
         else:
-            stream.owner = call = Call(self, stream, route)
+            if route.is_lined:
+                call: Call = LinedCall(self, stream, route, self._line or self._new_line())
+            else:
+                call = Call(self, stream, route)
+            stream.owner = call
             if not route.has_account:
                 self.incomplete[call] = self.loop.time()
             if ended or route.method.handler.request_streaming:
@@ -309,7 +317,7 @@ class Http2Protocol(Link):
     def _new_line(self) -> Line:
         is_paused = self._paused_at is not None
         backlog = self._backlog = Backlog(self.server.unfinished.untaken, self._transport, is_paused=is_paused)
-        backlog.wake = self.wants_to_write
+        backlog.wakes.add(self.wants_to_write)
         self._transport, self._line = backlog.transport, Line(backlog)
         return self._line
 
@@ -350,7 +358,10 @@ class Http2Protocol(Link):
             given = named.get(b"grpc-timeout")
             has_account = self.server.doubt(self.peer, metadata) is None
             limit_s = None if given is None else timeout_s(given)
-            return Route(method, metadata, limit_s, ENCODINGS[encoding], has_account=has_account)
+            is_lined = not has_account and b"authorization" in named and head.path != self.server.introducing
+            if is_lined:
+                method = Method(method.handler, None)
+            return Route(method, metadata, limit_s, ENCODINGS[encoding], has_account=has_account, is_lined=is_lined)
         except CallFailed as failed:
             return failed
 

@@ -74,8 +74,8 @@ class Untaken:
 class Backlog:
     """Of one connection, which writes to `transport` from now on. is_paused: whether its socket takes nothing at the moment.
 
-    bytes: what it counts. stalled: for how many looks nothing was taken of what waits. wake: is called when there may be room
-    that nobody has told of.
+    bytes: what it counts. stalled: for how many looks nothing was taken of what waits. wakes: are called when there may be
+    room that nobody has told of.
     """
 
     def __init__(self, untaken: Untaken, transport: asyncio.Transport, *, is_paused: bool = False) -> None:
@@ -87,12 +87,12 @@ class Backlog:
         self._closed = False
         self.bytes = 0
         self.stalled = 0
-        self.wake: Callable[[], None] = _nobody
+        self.wakes: set[Callable[[], object]] = set()
         self.transport = PacedTransport(transport, partial(self.hold, PacedTransport), is_paused=is_paused)
 
     def has_room(self, size: int) -> bool:
         """Whether an answer may be made that can be so large."""
-        return self.bytes + size <= OWN_BYTES or self._untaken.bytes + size <= SHARED_BYTES
+        return not self._closed and (self.bytes + size <= OWN_BYTES or self._untaken.bytes + size <= SHARED_BYTES)
 
     def expect(self, holder: object, size: int) -> None:
         """An answer is being made. `hold` follows when it is."""
@@ -122,7 +122,8 @@ class Backlog:
             self._taken_bytes, self.stalled = taken, 0
         else:
             self.stalled += 1
-        self.wake()
+        for wake in list(self.wakes):
+            wake()
 
     def close(self) -> None:
         """The connection has ended."""
@@ -130,9 +131,5 @@ class Backlog:
             self.hold(holder, 0)
         self._closed = True
         self.stalled = 0
-        self.wake = _nobody
+        self.wakes.clear()
         self.transport.lost()
-
-
-def _nobody() -> None:
-    """Nothing waits for room."""

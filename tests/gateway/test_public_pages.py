@@ -9,9 +9,13 @@ import pytest
 
 from cluster.documents.deploy import bundle
 from cluster.documents.deploy.bundle import Bundle
+from cluster.documents.http.requests import Request, payload_of
+from cluster.documents.runtime import PAGE_CHANNEL
 from cluster.documents.state.blob import Blob, as_sent
 from cluster.errors import InvalidBundle
 from cluster.gateway.session import Surroundings
+from cluster.gateway.token_identity import NOBODY
+from cluster.session.operations import Kind, Operation
 from cluster.simulate.node import SimulatedNode
 from tests.gateway.http_serving import MemoryBackend
 from tests.gateway.secure import serving_securely
@@ -65,6 +69,16 @@ async def test_the_answer_is_the_same_whether_there_is_a_document(stranger: Secu
     assert without_time(ours.headers.items()) == without_time(
         (name, value.replace("/none/", "/ours/")) for name, value in none.headers.items()
     )
+
+
+def test_those_who_ask_for_a_file_together_share_its_bytes() -> None:
+    node, replies = MemoryBackend(), []
+    node.deploy("album", album())
+    asked = payload_of(Request("GET", "/static/page.js", {}))
+    reads = [Operation(number, Kind.READ.value, "album", "ours", NOBODY, PAGE_CHANNEL, asked) for number in (1, 2)]
+    node.open(replies.extend).submit(reads)
+    assert replies[0].payload
+    assert replies[0].payload is replies[1].payload
 
 
 async def test_only_files_of_the_code_are_for_everybody(stranger: SecureBrowser) -> None:

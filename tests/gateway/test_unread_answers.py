@@ -3,25 +3,31 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from socket import SO_RCVBUF, SO_SNDBUF, SOL_SOCKET
 from typing import Any, NamedTuple
 
 import pytest
+from google.protobuf.message import Message
+from grpc import aio
 
 from chaos.bench.strangers import stranger_at
 from cluster.gateway.token_identity import TokenIdentity
+from cluster.http2.headers import literal
+from cluster.http2.messages import framed
 from cluster.http2.untaken import SHARED_BYTES, Untaken
 from cluster.security.tokens import TokenVerifier
+from cluster.v1 import documents_pb2 as wire
 from tests.gateway.http_serving import MemoryBackend
 from tests.gateway.live_serving import socket
-from tests.gateway.secure import CLUSTER, SIGNER, TOKEN_KEY, serving_securely, token_of
+from tests.gateway.secure import CLUSTER, SIGNER, TOKEN_KEY, bearer, serving_securely, token_of
 from tests.gateway.serving import SESSION, eventually
 from tests.gateway.test_http_secure import TRUSTING, opened_to
 
 SOURCE = '''"""Shows much."""
-from cluster import Document, anyone, field, read
+from cluster import Command, Document, anyone, field, on, read
 
 
 class Large(Document):
@@ -32,15 +38,26 @@ class Large(Document):
     @read.http("/")
     def show(self) -> str:
         return self.texts[0]
+
+    @on.message
+    def echo(self, ctx: Command, number: int) -> int:
+        return number
 '''
-ASKED = 30
+ASKED = 12
 READS = [{"id": 1 + each, "document": {"space": "pages", "key": "a"}, "read": {}} for each in range(ASKED)]
+DOCUMENT = wire.Document(space="pages", key="a")
+OPENING = wire.SessionRequest(
+    open=wire.Open(session=SESSION),
+    operations=[wire.Operation(id=1 + each, document=DOCUMENT, read=wire.Read()) for each in range(ASKED)],
+)
+SERVICE = "/cluster.v1.DocumentService/"
 
 
 class Served(NamedTuple):
     port: int
     backend: MemoryBackend
     untaken: Untaken
+    channel: aio.Channel
 
 
 @asynccontextmanager
@@ -55,7 +72,7 @@ async def serving() -> AsyncIterator[Served]:
         server: Any = caller.gateway._server
         for listening in server._listening._sockets:
             listening.setsockopt(SOL_SOCKET, SO_SNDBUF, 65_536)
-        yield Served(caller.port, backend, server.unfinished.untaken)
+        yield Served(caller.port, backend, server.unfinished.untaken, caller.channel)
 
 
 def stop_reading(writer: Any) -> None:
@@ -125,3 +142,54 @@ async def test_event_streams_begin_as_their_views_are_taken() -> None:
         await stalled(served)
         assert len(served.backend.seen) <= SHARED_BYTES // 1_000_000
         stranger.leave()
+
+
+@pytest.mark.parametrize(
+    ("method", "message", "calls"),
+    [
+        ("Read", wire.ReadRequest(document=DOCUMENT), ASKED),
+        ("Watch", wire.WatchRequest(document=DOCUMENT), ASKED),
+        ("Session", OPENING, 1),
+    ],
+    ids=["Read", "Watch", "Session"],
+)
+async def test_the_token_that_everybody_gets_is_no_way_around_over_grpc(method: str, message: Message, calls: int) -> None:
+    headers = literal(b"content-type", b"application/grpc") + literal(b"authorization", bearer("anyone@public")[0][1].encode())
+    async with serving() as served:
+        stranger = await stranger_at(served.port)
+        stranger.stop_reading()
+        for _ in range(calls):
+            stranger.begin(b"POST", SERVICE + method, framed(message.SerializeToString()), headers, whole=True)
+        await stalled(served)
+        assert 0 < len(served.backend.seen) <= 5
+        stranger.leave()
+        await eventually(lambda: served.untaken.bytes == 0)
+
+
+async def test_a_visitor_over_grpc_gets_all_answers_in_their_order() -> None:
+    proof = bearer("anyone@public")
+    numbers = [json.dumps({"number": each}).encode() for each in range(40)]
+    run = wire.SendRun(document=DOCUMENT, channel="echo", first_id=1 + ASKED, first_sequence=1, payloads=numbers)
+    async with serving() as served:
+        read = served.channel.unary_unary(f"{SERVICE}Read", wire.ReadRequest.SerializeToString, wire.ReadResponse.FromString)
+        views = await asyncio.gather(*(read(wire.ReadRequest(document=DOCUMENT), metadata=proof) for _ in range(ASKED)))
+        assert all(len(each.view) > 1_000_000 for each in views)
+        session = served.channel.stream_stream(
+            f"{SERVICE}Session", wire.SessionRequest.SerializeToString, wire.SessionResponse.FromString
+        )
+        told = session(iter([OPENING, wire.SessionRequest(sends=[run])]), metadata=proof, timeout=20)
+        replies = [event.reply async for frame in told for event in frame.events]
+        assert [reply.id for reply in replies] == list(range(1, 1 + ASKED + 40))
+        assert [int(reply.payload) for reply in replies[ASKED:]] == list(range(40))
+
+
+async def test_callers_without_an_account_share_no_stream() -> None:
+    async with serving() as served:
+        shared = served.channel.stream_stream(
+            f"{SERVICE}Sessions", wire.SessionsRequest.SerializeToString, wire.SessionsResponse.FromString
+        )()
+        user = wire.UserRequest(user=1, authorization=bearer("anyone@public")[0][1], request=OPENING)
+        await shared.write(wire.SessionsRequest(users=[user]))
+        assert (await shared.read()).users[0].error.reason == "PERMISSION_DENIED"
+        assert not served.backend.seen
+        shared.cancel()

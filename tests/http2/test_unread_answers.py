@@ -173,7 +173,7 @@ async def test_beyond_the_budget_those_end_who_have_taken_nothing_for_longest() 
     strangers = []
     for _ in range(6):
         strangers.append(Socket(SHUT, slow))
-        await strangers[-1].ask(1, b"/large")
+        await strangers[-1].ask(2, b"/large")
         slow.sip()
         slow.untaken.look()
     for _ in range(STALLED_LOOKS):
@@ -181,6 +181,8 @@ async def test_beyond_the_budget_those_end_who_have_taken_nothing_for_longest() 
         slow.untaken.look()
     assert [each.is_aborted for each in (slow, *strangers)] == [False, True, True, False, False, False, False]
     assert slow.untaken.bytes <= BYTES_MAX
+    await slow.send(b"")
+    assert [each.begun for each in strangers] == 6 * [1], "who is ended has no room"
 
 
 async def test_to_reset_requests_makes_no_room_while_their_answers_are_being_made() -> None:
@@ -213,6 +215,14 @@ async def test_requests_whose_bodies_end_together_are_not_answered_together() ->
     assert socket.answered == AT_A_TIME
     await socket.send(WIDE)
     assert answers(await socket.read()) == 2 * AT_A_TIME
+
+
+async def test_a_token_that_was_doubted_is_looked_at_again() -> None:
+    socket, late = Socket(SHUT), literal(b"authorization", b"of a new key")
+    await socket.ask(AT_A_TIME, more=late)
+    socket.protocol.server.doubt = lambda peer, given: None
+    await socket.ask(20, more=late)
+    assert socket.begun == AT_A_TIME + 20
 
 
 async def test_users_do_not_wait_for_strangers_on_their_connection() -> None:

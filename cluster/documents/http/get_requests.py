@@ -9,6 +9,7 @@ Invariant: a read changes no state, and nothing of it is stored.
 from __future__ import annotations
 
 import base64
+from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final
 
 from cluster.documents import canonical_json
@@ -29,6 +30,8 @@ if TYPE_CHECKING:
     from cluster.documents.views.evaluator import Evaluator
 
 NOT_MODIFIED: Final = 304
+FILES_KEPT_MAX: Final = 2
+"""Answers with a file that are remembered, so that many who ask for it at once share its bytes."""
 
 
 def respond(evaluator: Evaluator, routes: Routes, settings: Settings, who: Principal, payload: bytes) -> bytes:
@@ -101,10 +104,17 @@ def _run(evaluator: Evaluator, route: Route, settings: Settings, who: Principal,
 
 def _file(file: StaticFile, request: Request) -> bytes:
     """A static file. A client that asks for it by its tag (`?v=`) may cache it forever."""
-    tag = f'"{file.tag}"'
-    forever = request.query.get("v") == file.tag
-    headers = {"cache-control": "private, max-age=31536000, immutable" if forever else "private, no-cache", "etag": tag}
-    if has_content(request.headers.get("if-none-match", ""), tag):
-        return canonical_json.encode({"status": NOT_MODIFIED, "headers": headers})
-    content = base64.b64encode(file.content).decode()
+    caching = "private, max-age=31536000, immutable" if request.query.get("v") == file.tag else "private, no-cache"
+    if has_content(request.headers.get("if-none-match", ""), f'"{file.tag}"'):
+        return canonical_json.encode({"status": NOT_MODIFIED, "headers": _headers_of(file, caching)})
+    return _whole(file, caching)
+
+
+def _headers_of(file: StaticFile, caching: str) -> dict[str, str]:
+    return {"cache-control": caching, "etag": f'"{file.tag}"'}
+
+
+@lru_cache(FILES_KEPT_MAX)
+def _whole(file: StaticFile, caching: str) -> bytes:
+    headers, content = _headers_of(file, caching), base64.b64encode(file.content).decode()
     return canonical_json.encode({"status": 200, "media_type": file.media_type, "headers": headers, "bytes": content})

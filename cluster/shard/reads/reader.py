@@ -9,10 +9,12 @@ from __future__ import annotations
 
 import base64
 from collections.abc import Collection, Iterable
+from functools import lru_cache
 
 import msgspec
 from msgspec import Struct
 
+from cluster.documents.http.get_requests import FILES_KEPT_MAX
 from cluster.documents.runtime import HTTP_CHANNEL, PAGE_CHANNEL
 from cluster.empty import NO_ENTRIES, NO_ITEMS
 from cluster.errors import (
@@ -72,6 +74,9 @@ def compared() -> Unavailable:
 def _with_code(answer: bytes, code_hash: bytes) -> bytes:
     """The answer to an HTTP request, which tells the page what code has made it."""
     return b'{"code":"%b",%b' % (code_name(code_hash).encode(), answer[1:])
+
+
+_file_with_code = lru_cache(FILES_KEPT_MAX)(_with_code)
 
 
 class Unanswered(Struct):
@@ -271,7 +276,7 @@ class Reader:
         """A file that the newest code shows to everybody. The answer is the same for a key that no document has."""
         directory = self._cache.directory
         program = directory.program(directory.code_for(operation.space, operation.key))
-        return Reply(operation.id, payload=_with_code(program.public_file(operation.payload), program.code_hash))
+        return Reply(operation.id, payload=_file_with_code(program.public_file(operation.payload), program.code_hash))
 
     def _with_part(self, shown: bytes, operation: Operation) -> bytes:
         """The blob that somebody sees, with the part of its file that is wanted. One whose bytes are in the state has them
