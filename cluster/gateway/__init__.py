@@ -12,6 +12,7 @@ The gateway knows nothing of shards or disks. All it uses of the node is the pro
 | `unary.py` | runs single operations, and retries them within the caller's deadline |
 | `session.py`, `session_grpc.py` | sessions: many operations and watches over one stream; that stream over gRPC |
 | `shared_stream.py` | sessions of many users over one stream of gRPC |
+| `rations.py` | the operations of a session without an account wait for room for their answers |
 | `grpc_stream.py` | what both share: finds out who does not read |
 | `websocket_sessions.py` | sessions of browsers over WebSockets; they outlive a lost connection |
 | `websocket_protocol.py`, `frames.py` | the protocol of WebSockets, and messages as JSON |

@@ -17,7 +17,7 @@ from chaos.bench.strangers import stranger_at
 from cluster.gateway.token_identity import TokenIdentity
 from cluster.http2.headers import literal
 from cluster.http2.messages import framed
-from cluster.http2.untaken import SHARED_BYTES, Untaken
+from cluster.http2.untaken import SHARED_BYTES, STALLED_LOOKS, Untaken
 from cluster.security.tokens import TokenVerifier
 from cluster.v1 import documents_pb2 as wire
 from tests.gateway.http_serving import MemoryBackend
@@ -82,12 +82,11 @@ def stop_reading(writer: Any) -> None:
 
 async def stalled(served: Served) -> None:
     """Wait until the gateway has seen that a client takes nothing."""
-
-    def is_seen() -> bool:
-        served.untaken.look()
-        return any(backlog.stalled > 3 for backlog in served.untaken._backlogs)
-
-    await eventually(is_seen, 10_000)
+    async with asyncio.timeout(20):
+        while not any(backlog.stalled > STALLED_LOOKS for backlog in served.untaken._backlogs):
+            for _ in range(100):  # what is being made is made by then, and does not count as late
+                await asyncio.sleep(0)
+            served.untaken.look()
 
 
 async def test_a_session_is_given_views_as_it_takes_them() -> None:
