@@ -9,15 +9,18 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from cluster.http2 import asgi, spare_files
-from cluster.http2.call import Call, Route, refuse
+from cluster.http2.call import Call, Method, Route, refuse
 from cluster.http2.connection import Connection
 from cluster.http2.endpoint import DataReceived, Event, RequestReceived, Stream, StreamDrained
 from cluster.http2.frames import PREFACE
 from cluster.http2.headers import RequestHead
+from cluster.http2.line import Line
+from cluster.http2.lined_call import LinedCall
 from cluster.http2.link import Link
 from cluster.http2.messages import ENCODINGS, CallFailed, metadata_of, timeout_s
 from cluster.http2.status import StatusCode
 from cluster.http2.unfinished import NO_ADDRESS
+from cluster.http2.untaken import Backlog
 from cluster.logs import log_event
 
 if TYPE_CHECKING:
@@ -33,6 +36,10 @@ TOLD_APART_BYTES = 4
 
 TURN_BYTES_MAX = 256 * 1024
 """With more than this unread, a connection is read once in a turn of the loop."""
+UNTAKEN_BYTES_MAX: Final = 256 * 1024
+"""Headers and resets have no window, so they are written also while the socket takes nothing. After so many bytes of them the
+connection is not read either.
+"""
 
 
 class FirstBytes(asyncio.Protocol):
@@ -171,6 +178,11 @@ class Http2Protocol(Link):
         """Calls of which a part of a message is missing, and since when."""
         self._requests = 0
         """Streams that are no calls."""
+        self._backlog: Backlog | None = None
+        self._line: Line | None = None
+        """Of callers without an account, once one has come."""
+        self._paused_at: int | None = None
+        """How much had been written when the socket took no more; None while it takes."""
         self._counted = 0
         self._counted_bytes = 0
 
@@ -189,8 +201,29 @@ class Http2Protocol(Link):
             self.loop.call_soon(self._read_on)
 
     def _read_on(self) -> None:
-        if not self._transport.is_closing():
+        if not self._transport.is_closing() and not self._is_clogged:
             self._transport.resume_reading()
+
+    @property
+    def _is_clogged(self) -> bool:
+        return self._paused_at is not None and self._written_bytes - self._paused_at > UNTAKEN_BYTES_MAX
+
+    def pause_writing(self) -> None:
+        """See asyncio.Protocol."""
+        super().pause_writing()
+        if self._backlog is not None:
+            self._backlog.transport.pause()
+        if self._paused_at is None:
+            self._paused_at = self._written_bytes
+
+    def resume_writing(self) -> None:
+        """See asyncio.Protocol."""
+        if self._backlog is not None and not self._backlog.transport.resume():
+            return
+        was_clogged, self._paused_at = self._is_clogged, None
+        super().resume_writing()
+        if was_clogged:
+            self._read_on()
 
     def connection_lost(self, exc: Exception | None) -> None:
         """See asyncio.Protocol."""
@@ -200,6 +233,8 @@ class Http2Protocol(Link):
                 stream.owner.cancel()
                 stream.owner = None
         self.incomplete.clear()
+        if self._backlog is not None:
+            self._backlog.close()
         self._count()
 
     def tick(self) -> None:
@@ -217,6 +252,10 @@ class Http2Protocol(Link):
 
     def _write(self) -> None:
         super()._write()
+        if self._is_clogged and not self._transport.is_closing():
+            self._transport.pause_reading()
+        if self._line is not None:
+            self._line.go_on(socket_takes=self._paused_at is None)
         self._count()
 
     def _count(self) -> None:
@@ -248,21 +287,39 @@ class Http2Protocol(Link):
         head = stream.head
         route = head.context
         if route is None:
-            route = head.context = self._route(head)
+            route = self._route(head)
+            is_doubted = route is asgi.PLAIN_OF_STRANGER or (isinstance(route, Route) and route.is_lined)
+            if not (is_doubted and any(name == b"authorization" for name, _ in head.headers)):
+                head.context = route  # a token may count later, as when the keys of its provider have come
         if route is asgi.PLAIN:
             self._requests += 1
             stream.at_end = self._request_ended
             stream.owner = asgi.Request(self, stream, ended)
+        elif route is asgi.PLAIN_OF_STRANGER:
+            self._requests += 1
+            stream.owner = request = asgi.Request(self, stream, ended, self._line or self._new_line())
+            stream.at_end = partial(self._request_ended, request)
         elif isinstance(route, CallFailed):
             refuse(self, stream, route)
         elif (refusal := self._refusal(stream, route)) is not None:
             refuse(self, stream, refusal)
         else:
-            stream.owner = call = Call(self, stream, route)
+            if route.is_lined:
+                call: Call = LinedCall(self, stream, route, self._line or self._new_line())
+            else:
+                call = Call(self, stream, route)
+            stream.owner = call
             if not route.has_account:
                 self.incomplete[call] = self.loop.time()
             if ended or route.method.handler.request_streaming:
                 call.begin(ended)
+
+    def _new_line(self) -> Line:
+        is_paused = self._paused_at is not None
+        backlog = self._backlog = Backlog(self.server.unfinished.untaken, self._transport, is_paused=is_paused)
+        backlog.wakes.add(self.wants_to_write)
+        self._transport, self._line = backlog.transport, Line(backlog)
+        return self._line
 
     def _refusal(self, stream: Stream[RequestHead], route: Route) -> CallFailed | None:
         """Why there is no room for one more call. Callers without an account have their part of it, and always one call."""
@@ -279,14 +336,17 @@ class Http2Protocol(Link):
         stream.at_end = partial(server.unfinished.leave, client)
         return None
 
-    def _request_ended(self) -> None:
+    def _request_ended(self, in_line: asgi.Request | None = None) -> None:
         self._requests -= 1
+        if self._line is not None and in_line is not None:
+            self._line.leave(in_line)
 
     def _route(self, head: RequestHead) -> object:
-        """What a request with these headers is: a `Route` to a handler, why there is none, or `asgi.PLAIN`."""
+        """What a request with these headers is: a `Route` to a handler, why there is none, or a plain request."""
         named = dict(head.headers)
         if not _IS_GRPC.match(named.get(b"content-type", b"")):
-            return asgi.PLAIN
+            shown = tuple([(name.decode("latin-1"), value.decode("latin-1")) for name, value in head.headers])
+            return asgi.PLAIN if self.server.doubt(self.peer, shown) is None else asgi.PLAIN_OF_STRANGER
         try:
             metadata = metadata_of(head.headers)
             method = self.server.method(head.path.decode("latin-1"), metadata)
@@ -298,7 +358,10 @@ class Http2Protocol(Link):
             given = named.get(b"grpc-timeout")
             has_account = self.server.doubt(self.peer, metadata) is None
             limit_s = None if given is None else timeout_s(given)
-            return Route(method, metadata, limit_s, ENCODINGS[encoding], has_account=has_account)
+            is_lined = not has_account and b"authorization" in named and head.path != self.server.introducing
+            if is_lined:
+                method = Method(method.handler, None)
+            return Route(method, metadata, limit_s, ENCODINGS[encoding], has_account=has_account, is_lined=is_lined)
         except CallFailed as failed:
             return failed
 
