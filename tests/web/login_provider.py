@@ -23,6 +23,7 @@ class LoginProvider:
     whether its tokens come with what renews them.
 
     codes: those that were given and not used yet, each with the challenge of its verifier. tokens: how often it gave some.
+    prompts: what pages have told it to ask, one for each visit. gives_up: whether they come back without a login.
     """
 
     def __init__(self) -> None:
@@ -32,6 +33,8 @@ class LoginProvider:
         self.renews = True
         self.codes: dict[str, str] = {}
         self.tokens: list[str] = []
+        self.prompts: list[str | None] = []
+        self.gives_up = False
 
     def start(self, base: str) -> None:
         self.made = auth0(base)
@@ -70,13 +73,20 @@ class LoginProvider:
             }
             if given["redirect_uri"] not in self.callbacks or wanted.items() - given.items():
                 return 403, {}, json.dumps({"error": "invalid_request", **given}).encode()
-            code = f"code-{len(self.tokens)}-{len(self.codes)}"
-            self.codes[code] = given["code_challenge"]
-            back = urlencode({"code": code, "state": given["state"]})
+            self.prompts.append(given.get("prompt"))
+            back = urlencode({**self.outcome(given["code_challenge"]), "state": given["state"]})
             return 302, {"location": f"{given['redirect_uri']}?{back}"}, b""
         if method == "POST" and path == "/oauth/token" and given["client_id"] == CLIENT:
             return self.exchange(given)
         return 404, {}, b"{}"
+
+    def outcome(self, challenge: str) -> dict[str, str]:
+        """With what somebody is sent back."""
+        if self.gives_up:
+            return {"error": "access_denied"}
+        code = f"code-{len(self.tokens)}-{len(self.codes)}"
+        self.codes[code] = challenge
+        return {"code": code}
 
     def exchange(self, given: dict[str, str]) -> tuple[int, dict[str, str], bytes]:
         """A code counts once, and so does a token for renewal, as where Auth0 rotates them."""

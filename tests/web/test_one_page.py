@@ -218,6 +218,29 @@ async def test_people_log_in_at_a_page_of_another_site_and_stay(tmp_path: Path) 
                 assert page.complaints == []
 
 
+async def test_after_a_logout_the_provider_asks_who_it_is_until_somebody_has_logged_in(tmp_path: Path) -> None:
+    """It still knows who was here, and would let the next one at this computer in under that name."""
+    async with logging_in() as (provider, port, keys):
+        provider.callbacks.append(f"https://127.0.0.1:{port}/-/login")
+        address = f"https://127.0.0.1:{port}/dev/main/"
+
+        async def comes_back(tab: Tab, status: str) -> None:
+            await tab.until("window.client?.status === 'login'")
+            await tab.run("window.isOld = true")
+            await logs_in(tab)
+            await tab.until(f"!window.isOld && window.client?.status === '{status}'")
+
+        async with browsing(address, tmp_path, "window.client", trusted_key=keys) as page:
+            await comes_back(page, "connected")
+            await page.run("void client.logout()")
+            provider.gives_up = True
+            await comes_back(page, "login")
+            provider.gives_up = False
+            await comes_back(await page.another(address), "connected")
+            await comes_back(page, "connected")
+        assert provider.prompts == [None, "login", "login", None]
+
+
 @pytest.mark.parametrize("offline", [False, True], ids=["in the page", "with an outbox"])
 async def test_what_was_written_before_the_login_runs_once(tmp_path: Path, offline: bool) -> None:
     async with secure_with_a_login() as place, browsing("about:blank", tmp_path, "true", trusted_key=place.keys) as page:

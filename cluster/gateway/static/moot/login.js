@@ -8,6 +8,7 @@ import { Written } from "./written.js";
 export { restore } from "./written.js";
 
 const LOGIN = "moot-login"; // in sessionStorage; client.js looks whether it is there
+const LOGGED_OUT = "moot-logged-out"; // in localStorage, until the next login: that may be in another tab, and days later
 const PATH = "/-/login"; // of nodes: says how people log in. Providers lead back there, and from there the node leads to the page
 const USED = 0.7; // a newer token is wanted after this part of its life, before client.js asks for one
 const LIFE_S = 3600; // of a token whose provider says nothing
@@ -56,17 +57,19 @@ export async function login(client, { authority, scope = "openid", callback } = 
   const code_challenge = text(await crypto.subtle.digest("SHA-256", new TextEncoder().encode(verifier)));
   const asked = { response_type: "code", client_id, redirect_uri, scope, state, code_challenge, code_challenge_method: "S256" };
   if (audience !== client_id) asked.audience = audience; // without it Auth0 gives a token that only Auth0 can read
+  if (LOGGED_OUT in localStorage) asked.prompt = "login"; // or the provider lets the next one in as whoever has left
   for (const [name, value] of Object.entries(asked)) address.searchParams.set(name, value);
   Written.keep(client);
   location.assign(address);
 }
 
-/** Forgets who it was, and what pages have kept. The provider may still know, and then asks for no password at the next login. */
+/** Forgets who it was, and what pages have kept. The provider may still know, so the next login tells it to ask again. */
 export async function logout(client) {
   forget();
   Written.forget(client);
   await client.forget();
   openAs("");
+  localStorage.setItem(LOGGED_OUT, ""); // last, because a storage that is full throws
 }
 
 /** Whether it is worth asking again. */
@@ -88,6 +91,7 @@ async function tokenOf(login, isRefused) {
     if (!code) console.warn(`moot: the provider says ${answer.get("error")}: ${answer.get("error_description") ?? ""}`);
     const grant = { grant_type: "authorization_code", code, code_verifier: verifier, redirect_uri };
     const given = code ? await exchange(login, grant) : forget();
+    if (given) localStorage.removeItem(LOGGED_OUT);
     if (from !== location.origin + location.pathname) {
       location.replace(from); // the page has read its address already, and this was not its own
       return new Promise(() => {}); // so only the next one connects
