@@ -19,8 +19,8 @@ from cluster.cli.compilers import source_of
 from cluster.cli.local import environment_of_children
 from cluster.cli.output import CommandFailed, Exit
 from cluster.cli.wasm import module_of
-from cluster.documents.deploy.bundle import IGNORED_DIRECTORIES, MANIFEST, document_path, source_in_typescript
-from cluster.documents.wasm.source_map import BUILD
+from cluster.documents.deploy.bundle import MANIFEST, document_path, source_in_typescript
+from cluster.documents.deploy.project_files import saved_files
 from cluster.errors import ClusterError
 from cluster.other_name import PACKAGE
 from cluster.typescript.building import build_command as typescript_command
@@ -41,8 +41,8 @@ class ModuleBuilder:
     def __init__(self, node: DevelopmentNode, told: Callable[[str], None]) -> None:
         self._node = node
         self._told = told
-        self._built: dict[str, int] | None = None
-        """The source of the last build. See `_saved`."""
+        self._built: dict[Path, int] | None = None
+        """The source of the last build. See `_Source.saved`."""
         self._building: subprocess.Popen[bytes] | None = None
         self._failure = ""
 
@@ -90,8 +90,7 @@ class ModuleBuilder:
             return
         if source is None:
             return
-        product = source.product
-        if self._built is None and product.is_file() and product.stat().st_mtime_ns + TOGETHER_NS >= max(source.saved.values()):
+        if self._built is None and source.looks_built():
             self._built = source.saved
         if source.saved == self._built:
             return
@@ -110,35 +109,31 @@ class ModuleBuilder:
 
 
 class _Source(NamedTuple):
-    """What is built. command: builds it. product: what that writes. saved: when each file was saved, in nanoseconds."""
+    """What is built. command: builds it. saved: when each file was saved, in nanoseconds; a source may include others beside it
+    and below. product: what the command writes, if that is slow or needs a compiler that not everybody has.
+    """
 
     name: str
     command: list[str]
-    product: Path
-    saved: dict[str, int]
+    saved: dict[Path, int]
+    product: Path | None = None
+
+    def looks_built(self) -> bool:
+        """By the times of the files, which may be wrong: a file that comes back from a backup has its old one."""
+        if self.product is None or not self.product.is_file():
+            return False
+        return self.product.stat().st_mtime_ns + TOGETHER_NS >= max(self.saved.values(), default=0)
 
 
 def _source_of(path: Path) -> _Source | None:
     """The source of the document at a path. None if it needs no building. Raises ClusterError, CommandFailed or OSError."""
     typescript = source_in_typescript(path)
     if typescript is not None:
-        return _Source(typescript.name, typescript_command(path), path / BUILD / MANIFEST, _saved(path))
+        return _Source(typescript.name, typescript_command(path), saved_files(path))
     manifest = document_path(path)
     if manifest.name != MANIFEST:
         return None
     module = module_of(manifest)
     source = source_of(module)
     command = [sys.executable, "-P", "-m", PACKAGE, "wasm", "build", str(manifest)]
-    return _Source(source.name, command, module, _saved(source.parent, (source.suffix, HEADERS)))
-
-
-def _saved(root: Path, suffixes: str | tuple[str, ...] = "") -> dict[str, int]:
-    """When the files below a folder were saved: a source may include others beside it and below."""
-    found = {}
-    for folder, folders, names in os.walk(root):
-        folders[:] = [name for name in folders if not name.startswith(".") and name not in IGNORED_DIRECTORIES]
-        for name in names:
-            if name.endswith(suffixes):
-                path = os.path.join(folder, name)
-                found[path] = os.stat(path).st_mtime_ns
-    return found
+    return _Source(source.name, command, saved_files(source.parent, (source.suffix, HEADERS)), module)

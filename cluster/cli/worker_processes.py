@@ -15,7 +15,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from cluster.workers.loading import python_files
+from cluster.documents.deploy.project_files import saved_files
 
 LOOK_S: Final = 0.4
 AGAIN_S: Final = 1.0
@@ -98,12 +98,8 @@ class Supervisor:
             os.waitpid(pid, 0)
         self._running = {}
 
-    def _files(self) -> dict[str, int]:
+    def _files(self) -> dict[Path, int]:
         """When the Python files of the project were changed."""
         if self._watched is None:
             return {}
-        found = {}
-        for file in python_files(self._watched if self._watched.is_dir() else self._watched.parent):
-            with contextlib.suppress(OSError):
-                found[str(file)] = file.stat().st_mtime_ns
-        return found
+        return saved_files(self._watched if self._watched.is_dir() else self._watched.parent, ".py")

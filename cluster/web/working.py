@@ -16,6 +16,7 @@ from typing import Any, Final
 import msgspec
 
 from cluster.documents.deploy.bundle import split_class
+from cluster.documents.deploy.project_files import saved_files
 from cluster.documents.handlers.context import EPOCH
 from cluster.errors import ClusterError
 from cluster.ids import DocumentId
@@ -25,7 +26,7 @@ from cluster.web.development_node import DevelopmentNode
 from cluster.workers.attempts import Question, attempt, traceback_of
 from cluster.workers.functions import Ask, Function
 from cluster.workers.in_memory import NodeDesk
-from cluster.workers.loading import forget, load, python_files, worker_files
+from cluster.workers.loading import forget, load, worker_files
 
 CONCURRENCY: Final = 50
 
@@ -59,16 +60,16 @@ class DevelopmentWorkers(NodeDesk):
 
     def look_at_files(self) -> None:
         """Load the functions anew if a file has changed."""
-        seen = {file: file.stat().st_mtime_ns for file in python_files(self._root, below=self._below)}
+        seen = saved_files(self._root, ".py", below=self._below)
         if seen == self._seen:
             return
         self._seen = seen
-        found = worker_files(self._root, below=self._below)
-        if not found and not self._functions:
-            return
-        self._functions = {}
-        forget(self._root)
+        before, self._functions = self._functions, {}
         try:
+            found = worker_files(self._root, below=self._below)
+            if not found and not before:
+                return
+            forget(self._root)
             project = load(self._root, found)
         except Exception as error:
             self.told(f"no function runs: {traceback_of(error)}")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import os
+import re
 import sys
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
@@ -12,13 +12,15 @@ from types import ModuleType
 from typing import Any, Final
 
 from cluster.documents.declaration.document import Document
-from cluster.documents.deploy.bundle import IGNORED_DIRECTORIES, has_workers
+from cluster.documents.deploy.bundle import has_workers
+from cluster.documents.deploy.project_files import saved_files
+from cluster.documents.source import parsed
 from cluster.errors import InvalidName
 from cluster.ids import check_space
+from cluster.text_files import UTF_16_MARKS
 from cluster.workers.functions import Function, check
 
-_ENVIRONMENT: Final = "pyvenv.cfg"
-"""The file that makes a folder a virtual environment."""
+_LOOKS_LIKE_WORKERS: Final = re.compile(rb"\b(?:moot|cluster)(?:\.|[ ]import[ ])workers\b")
 _OWN_NAMES: Final = frozenset(("moot", "cluster", "chaos"))
 
 
@@ -31,30 +33,33 @@ class Project:
 
 
 def worker_files(path: Path, *, below: bool = True) -> list[Path]:
-    """The file, or those of a folder that import `moot.workers`. below: also in the folders there."""
+    """The file, or those of a folder that import `moot.workers`. below: also in the folders there. Raises OSError."""
     if path.is_file():
         return [path]
-    return [file for file in sorted(python_files(path, below=below)) if has_workers(file.read_bytes())]
+    return [file for file in sorted(saved_files(path, ".py", below=below)) if _imports_workers(file.read_bytes())]
 
 
-def python_files(root: Path, *, below: bool = True) -> Iterator[Path]:
-    """The Python files of a project, without those of others."""
-    if not below:
-        yield from (file for file in root.glob("*.py") if file.is_file())
-        return
-    for folder, folders, files in os.walk(root):
-        if _ENVIRONMENT in files:
-            folders.clear()
-            continue
-        folders[:] = [name for name in folders if name[0] != "." and name not in IGNORED_DIRECTORIES]
-        yield from (Path(folder, name) for name in files if name.endswith(".py") and name[0] != ".")
+def _imports_workers(source: bytes) -> bool:
+    """A file that Python cannot read counts by its looks, so that the import tells its author what is wrong with it."""
+    if has_workers(source):
+        return True
+    if not _LOOKS_LIKE_WORKERS.search(source.replace(b"\0", b"")):  # UTF-16 has those
+        return False
+    try:
+        parsed(source)
+    except (SyntaxError, ValueError):
+        return True
+    return False
 
 
 def load(path: Path, files: Iterable[Path] | None = None) -> Project:
     """Import the functions of a file or a folder. files: those that have some, if that is known. Raises ValueError if two of
-    them may take the same question, and whatever the modules raise.
+    them may take the same question or a file cannot be imported, and whatever the modules raise.
     """
-    modules = [_module(file.resolve()) for file in (worker_files(path) if files is None else files)]
+    root = _root(path)
+    if not (root / "__init__.py").is_file() and str(root) not in sys.path:
+        sys.path.insert(0, str(root))  # files in folders below import those at the top
+    modules = [_module(file) for file in (worker_files(path) if files is None else files)]
     functions = {
         id(value): value
         for module in modules
@@ -62,31 +67,42 @@ def load(path: Path, files: Iterable[Path] | None = None) -> Project:
         if isinstance(value, Function) and value.__module__ == module.__name__
     }
     check(tuple(functions.values()))
-    return Project(tuple(functions.values()), tuple(_spaces((path if path.is_dir() else path.parent).resolve())))
+    return Project(tuple(functions.values()), tuple(_spaces(root)))
 
 
 def forget(path: Path) -> None:
     """Forget the modules of a project, so that `load` reads them anew."""
-    root = path.resolve() if path.is_dir() else path.resolve().parent
-    for (
-        name,
-        module,
-    ) in sys.modules.copy().items():  # a loop over the original may meet the garbage collector, which unloads old code
+    root = _root(path)
+    # A loop over the original may meet the garbage collector, which unloads old code.
+    for name, module in sys.modules.copy().items():
         if _is_below(module, root) and name.partition(".")[0] not in _OWN_NAMES and "site-packages" not in str(module.__file__):
             del sys.modules[name]
     invalidate_caches()
 
 
+def _root(path: Path) -> Path:
+    """The folder, or that of a file. A file that is a link belongs where the link is: Kubernetes mounts files so."""
+    return (path if path.is_dir() else path.parent).resolve()
+
+
 def _module(file: Path) -> ModuleType:
-    """Import a file by the name that it has for the modules around it."""
+    """Import a file by the name that it has for the modules around it. Raises ValueError if it has none."""
+    if file.read_bytes().startswith(UTF_16_MARKS):
+        raise ValueError(f"{file} is in UTF-16, which Python cannot import: save it as UTF-8")
     parts = [] if file.name == "__init__.py" else [file.stem]
-    folder = file.parent
+    folder = _root(file)
     while (folder / "__init__.py").is_file():
         parts.insert(0, folder.name)
         folder = folder.parent
+    if any("." in part for part in parts):
+        raise ValueError(f"{file} cannot be imported, because a name in its path has a dot: rename it, or delete a copy")
     if str(folder) not in sys.path:
         sys.path.insert(0, str(folder))
-    return import_module(".".join(parts))
+    module = import_module(".".join(parts))
+    origin = getattr(module, "__file__", None)
+    if origin is None or not file.samefile(origin):
+        raise ValueError(f"{file} has the name of another module, {origin or module.__name__}: rename it")
+    return module
 
 
 def _is_below(module: ModuleType, root: Path) -> bool:

@@ -74,6 +74,8 @@ async def test_functions_answer_and_are_loaded_anew(tmp_path: Path) -> None:
     assert told[0] == "till.charge answers int for payments@acme"
     assert "ConnectionError: down" in told[1]
 
+    (tmp_path / "gone.py").symlink_to("nowhere.py")
+    (tmp_path / ".#till.py").write_text(WORKERS)
     workers.write_text(WORKERS.replace("WORD", "thank you:"))
     working.look_at_files()
     buy(6)

@@ -1,6 +1,7 @@
 """From files to a loaded program, and every reason why a bundle is refused.
 
 bundle.py             packs files into canonical bytes, named by their hash
+project_files.py      tells the files of an author from those of editors and tools
 vendoring.py          copies pure-Python dependencies into a bundle
 loader.py             bytes in, program out: runs the steps below
 analysis.py           the steps that only read the source, which a node does in a thread

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import os
 import re
 import sys
 import tomllib
@@ -21,6 +22,7 @@ import msgspec
 
 from cluster.decoding import UNDECODABLE
 from cluster.documents.deploy import vendoring
+from cluster.documents.deploy.project_files import is_authors
 from cluster.documents.deploy.vendoring import module_name
 from cluster.documents.http.static_files import STATIC, is_static
 from cluster.documents.meter import SEMANTICS
@@ -41,8 +43,6 @@ CODE_HASH_BYTES: Final = 32
 MANIFEST: Final = "document.json"
 """The file that makes a folder a document whose handlers are in WebAssembly."""
 PACKAGE_JSON: Final = "package.json"
-IGNORED_DIRECTORIES: Final = frozenset({"__pycache__", "tests", "build", "dist", "node_modules"})
-"""Directories of a project that have none of the document's code."""
 
 _PYTHON_PATH = re.compile(r"(?:[A-Za-z_][A-Za-z0-9_]*/)*[A-Za-z_][A-Za-z0-9_]*\.py\Z")
 _NEVER_BESIDE: Final = sys.stdlib_module_names | {"", "cluster"}
@@ -192,14 +192,19 @@ def _with_module(manifest: Path) -> dict[str, bytes]:
 
 
 def _files(folder: Path, place: PurePosixPath) -> dict[str, bytes]:
-    """Everything in a folder that belongs to a document. place: of the folder in the bundle."""
+    """Everything in a folder that belongs to a document. place: of the folder in the bundle.
+
+    Links are left out, because they may lead to anything on the machine. But Kubernetes and Bazel make packages of links alone.
+    """
     found = {}
-    for file in sorted(folder.rglob("*")):
-        inside = file.relative_to(folder)
-        if file.is_file() and not file.is_symlink() and _belongs(inside.parts):
-            content = _read(file)
-            if file.suffix.lower() != ".py" or not has_workers(content):
-                found[_named(place.joinpath(*inside.parts))] = content
+    of_links = (folder / "__init__.py").is_symlink()
+    for here, folders, names in os.walk(folder, followlinks=of_links):
+        folders[:] = sorted(filter(is_authors, folders))
+        for file in [Path(here, name) for name in sorted(names) if is_authors(name)]:
+            if file.is_file() and (of_links or not file.is_symlink()):
+                content = _read(file)
+                if file.suffix.lower() != ".py" or not has_workers(content):
+                    found[_named(place.joinpath(*file.relative_to(folder).parts))] = content
     return found
 
 
@@ -271,6 +276,7 @@ def _named_document(folder: Path) -> Path:
     if not folder.exists():
         raise InvalidBundle(f"there is no {folder}")
     if named is None:
+        _check_json(folder / PACKAGE_JSON)
         raise InvalidBundle(
             f"{folder} is neither a Python file nor a package with an __init__.py, and has no pyproject.toml that names one: "
             '[tool.moot] document = "FILE.py"'
@@ -281,6 +287,15 @@ def _named_document(folder: Path) -> Path:
     if not plain or not (place.is_file() or any((place / name).is_file() for name in (MANIFEST, "__init__.py"))):
         raise InvalidBundle(f"{file}: [tool.moot] document is a Python file or a package in {folder}, not {named!r}")
     return found
+
+
+def _check_json(file: Path) -> None:
+    """Raises InvalidBundle if a file is there and is no JSON."""
+    try:
+        with suppress(FileNotFoundError):
+            json.loads(text_of(file.read_bytes()))
+    except (ValueError, RecursionError) as error:
+        raise InvalidBundle(f"{file} cannot be read: {error}") from None
 
 
 def origins(data: bytes, root: Path) -> dict[str, str]:
@@ -300,10 +315,6 @@ def has_workers(source: bytes) -> bool:
     return b"workers" in source and not {"moot.workers", "cluster.workers"}.isdisjoint(
         vendoring.imported(source, "", package=False)
     )
-
-
-def _belongs(parts: tuple[str, ...]) -> bool:
-    return not any(part.startswith(".") or part in IGNORED_DIRECTORIES for part in parts)
 
 
 def _read(file: Path, bytes_max: int = FILE_BYTES_MAX) -> bytes:

@@ -34,6 +34,8 @@ def package(path: Path) -> Path:
         "shop/deep/inner.py": "from ..prices import PRICES\n\ndef doubled(n: int) -> int:\n    return n * len(PRICES)\n",
         "shop/static/index.html": "<p>",
         "shop/.hidden": "x",
+        "shop/static/index.html~": "x",
+        "shop/#goods.py#": "x",
         "shop/__pycache__/x.pyc": "x",
         "shop/tests/test_shop.py": "x = (",
     }
@@ -57,6 +59,25 @@ def test_equal_content_has_equal_bytes_wherever_it_lies(tmp_path: Path) -> None:
         "shop/prices.py",
         "shop/static/index.html",
     ]
+
+
+def test_links_count_only_in_a_package_of_links(tmp_path: Path) -> None:
+    shop = package(tmp_path)
+    plain = bundle.from_path(shop)
+    mounted = tmp_path / "mounted" / "shop"
+    package(mounted).rename(mounted / "..data")
+    for each in (mounted / "..data").iterdir():
+        (mounted / each.name).symlink_to(f"..data/{each.name}")
+    assert bundle.from_path(mounted) == plain
+    (shop / "static" / "outside.py").symlink_to(__file__)
+    (shop / "elsewhere").symlink_to(mounted)
+    assert bundle.from_path(shop) == plain
+
+
+def test_a_broken_package_json_is_named(tmp_path: Path) -> None:
+    (tmp_path / "package.json").write_text('{"moot": {"document": "it.ts"},\n}')
+    with pytest.raises(InvalidBundle, match=r"package\.json cannot be read: .* line \d"):
+        bundle.from_path(tmp_path)
 
 
 def test_code_keeps_the_rules_that_it_was_deployed_with() -> None:
