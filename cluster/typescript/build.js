@@ -5,13 +5,14 @@
 // build/ then has what is deployed: the program, its manifest, maps that lead from lines of both to the author's files, and static/,
 // in which the scripts of pages are built too. Several tests may build at once, so each file is replaced as a whole.
 
+import buffer from "node:buffer";
 import { existsSync, mkdirSync, readFileSync, readdirSync, realpathSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { createRequire } from "node:module";
-import { basename, dirname, extname, join } from "node:path";
+import { basename, dirname, extname, join, relative } from "node:path";
 import { pathToFileURL } from "node:url";
 import vm from "node:vm";
 
-import { Description } from "./describe.js";
+import { Description, Wrong } from "./describe.js";
 import { Places } from "./places.js";
 
 const LIBRARY = import.meta.dirname;
@@ -22,11 +23,9 @@ const BEGIN_MS_MAX = 10_000;
 /** What nodes can run, and what browsers can. */
 const NODE = "es2023", BROWSER = "es2022";
 
-/** Something is wrong with the author's files. The message says all. */
-class Wrong extends Error {}
-
 async function build(folder) {
-  const named = JSON.parse(readFileSync(join(folder, "package.json"), "utf8")).moot?.document;
+  if (LIBRARY === undefined) throw new Wrong(`documents in TypeScript need Node.js 20.11 or later, and this is ${process.version}`);
+  const named = packageOf(folder).moot?.document;
   if (typeof named !== "string") throw new Wrong('package.json: it names no document, as "moot": {"document": "tally.ts"} does');
   if (!existsSync(join(folder, named))) throw new Wrong(`package.json: there is no ${named}`);
   const bundle = await bundler(folder), stem = basename(named, extname(named)), program = `${stem}.js`;
@@ -53,6 +52,24 @@ async function build(folder) {
   ]));
 }
 
+function packageOf(folder) {
+  try {
+    return JSON.parse(new TextDecoder().decode(readFileSync(join(folder, "package.json")))); // this drops the mark that Windows writes
+  } catch (error) {
+    throw error instanceof SyntaxError ? new Wrong("package.json: it is no JSON in UTF-8") : error;
+  }
+}
+
+/** A plugin that refuses the author's sources in other encodings. esbuild would put other letters into their texts, and say nothing. */
+const onlyUtf8 = {
+  name: "encoding",
+  setup: (build) =>
+    build.onLoad({ filter: /\.[cm]?[jt]sx?$/, namespace: "file" }, ({ path }) => {
+      if (path.includes("/node_modules/") || buffer.isUtf8(readFileSync(path))) return undefined;
+      return { errors: [{ text: `${relative(build.initialOptions.absWorkingDir, path)} is not in UTF-8: save it so` }] };
+    }),
+};
+
 /** The function `build` of the project's esbuild. What that refuses is printed by itself. */
 async function bundler(folder) {
   let found;
@@ -64,7 +81,7 @@ async function bundler(folder) {
   const esbuild = await import(pathToFileURL(found));
   const always = { bundle: true, write: false, sourcesContent: false, charset: "utf8", logLevel: "error", absWorkingDir: folder };
   return (options) =>
-    esbuild.build({ ...always, ...options }).catch((error) => {
+    esbuild.build({ ...always, ...options, plugins: [onlyUtf8, ...(options.plugins ?? [])] }).catch((error) => {
       throw error.errors === undefined ? error : new Wrong("");
     });
 }
@@ -130,7 +147,8 @@ function described(module, others, places, file) {
 async function staticFiles(bundle, folder) {
   const root = join(folder, "static"), isSource = (name) => /\.tsx?$|^tsconfig.*\.json$/.test(name);
   const entries = existsSync(root) ? readdirSync(root, { recursive: true, withFileTypes: true }).filter((entry) => entry.isFile()) : [];
-  const paths = entries.map((entry) => join(entry.parentPath ?? entry.path, entry.name));
+  const isLeftByTools = (path) => /(^|\/)\.|~$|#$/.test(relative(root, path));
+  const paths = entries.map((entry) => join(entry.parentPath ?? entry.path, entry.name)).filter((path) => !isLeftByTools(path));
   const plain = paths.filter((path) => !isSource(basename(path))).map((path) => [path.slice(folder.length + 1), readFileSync(path)]);
   const entryPoints = paths.filter((path) => dirname(path) === root && /(?<!\.d)\.tsx?$/.test(path));
   if (entryPoints.length === 0) return plain;
@@ -165,7 +183,8 @@ function replace(target, files) {
 try {
   await build(realpathSync(process.argv[2] ?? "."));
 } catch (error) {
-  if (!(error instanceof Wrong)) throw error;
-  if (error.message) console.error(error.message);
+  if (error.syscall !== undefined) console.error(`the build must read the project, and write to ${TARGET}/ there: ${error.message}`);
+  else if (!(error instanceof Wrong)) throw error;
+  else if (error.message) console.error(error.message);
   process.exitCode = 1;
 }

@@ -33,6 +33,6 @@ def build(path: Path) -> None:
     """Build the project at a path, if it is one in TypeScript. Raises InvalidBundle with everything that is wrong."""
     if not is_typescript(path):
         return
-    done = subprocess.run(build_command(path), stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
-    if done.returncode:
-        raise InvalidBundle(done.stderr.strip() or f"the build ended with {done.returncode}")
+    done = subprocess.run(build_command(path), stdin=subprocess.DEVNULL, capture_output=True, check=False)
+    if done.returncode:  # Node.js writes UTF-8 in every locale, but esbuild quotes lines as they are
+        raise InvalidBundle(done.stderr.decode(errors="replace").strip() or f"the build ended with {done.returncode}")

@@ -29,7 +29,7 @@ export class Description {
   constructor(module, others, file, refuse) {
     this.#refuse = refuse;
     const documents = Object.values(module).filter((part) => part?.kind === "document");
-    if (documents.length !== 1) throw new TypeError(`a document's file exports one document(), and this one ${documents.length}`);
+    if (documents.length !== 1) throw new Wrong(`a document's file exports one document(), and this one ${documents.length}`);
     [this.document] = documents;
     const { state, visible, add, gate, listing, version = 1, onMissing = "refuse", space } = this.document;
     this.manifest = { ...file, version, on_missing: onMissing, ...(space && { space }), records: {}, policies: {}, fields: {} };
@@ -124,3 +124,6 @@ export class Description {
     this.#records.set(type.spelt, type);
   }
 }
+
+/** Something is wrong with the author's files. The message says all. */
+export class Wrong extends Error {}
