@@ -106,12 +106,13 @@ def root(
 def main() -> None:
     """Entry point of the installed command.
 
-    SIGTERM ends a command as Ctrl-C does, so that a command stops the processes that it started.
+    SIGTERM and a closed terminal end a command as Ctrl-C does, so that a command stops the processes that it started.
     """
     _keep_assertions()
     standard_streams.prepare()
     os.environ.setdefault("GRPC_VERBOSITY", "ERROR")  # gRPC writes a line to stderr for each handshake that fails
     signal.signal(signal.SIGTERM, _interrupt)
+    standard_streams.end_with_terminal()
     app()
 
 

@@ -15,6 +15,7 @@ from typing import Final
 from cluster.cli.local import LocalCluster, environment_of_children
 from cluster.cli.worker import GRACE_S
 from cluster.other_name import PACKAGE
+from cluster.text_files import text_of
 from cluster.workers.loading import worker_files
 
 END_S: Final = GRACE_S + 5
@@ -23,7 +24,7 @@ END_S: Final = GRACE_S + 5
 def has_workers(folder: Path) -> bool:
     """Whether a folder is a project, by its pyproject.toml, and has functions with @worker. Other folders may be large."""
     try:
-        tool = tomllib.loads((folder / "pyproject.toml").read_text(encoding="utf-8")).get("tool", {})
+        tool = tomllib.loads(text_of((folder / "pyproject.toml").read_bytes())).get("tool", {})
     except (OSError, ValueError):
         return False
     return "moot" in tool and bool(worker_files(folder))
@@ -40,9 +41,8 @@ async def project_workers(local: LocalCluster, told: Callable[[str], None]) -> A
     options = ["--reload", "--until-stdin-closes", "--data", str(local.folder)]
     environment = environment_of_children()
     environment["PYTHONPATH"] += os.pathsep + os.pathsep.join(filter(None, sys.path))
-    process = await asyncio.create_subprocess_exec(
-        sys.executable, "-m", PACKAGE, "worker", ".", *options, stdin=PIPE, stdout=PIPE, stderr=STDOUT, env=environment
-    )
+    command = (sys.executable, "-P", "-m", PACKAGE, "worker", ".", *options)  # -P: a file here may have the name of our modules
+    process = await asyncio.create_subprocess_exec(*command, stdin=PIPE, stdout=PIPE, stderr=STDOUT, env=environment)
     assert process.stdin is not None, "it is a pipe"
     assert process.stdout is not None, "it is, too"
     reading = asyncio.ensure_future(_pass_on(process.stdout, told))
@@ -58,5 +58,13 @@ async def project_workers(local: LocalCluster, told: Callable[[str], None]) -> A
 
 
 async def _pass_on(lines: asyncio.StreamReader, told: Callable[[str], None]) -> None:
-    while line := await lines.readline():
-        told(line.decode(errors="replace").rstrip("\n"))
+    """A line that is longer than the reader's buffer comes as several."""
+    while not lines.at_eof():
+        try:
+            line = await lines.readuntil()
+        except asyncio.LimitOverrunError as error:
+            line = await lines.read(error.consumed)
+        except asyncio.IncompleteReadError as error:
+            line = error.partial
+        if line:
+            told(line.decode(errors="replace").rstrip("\n"))

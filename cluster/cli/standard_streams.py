@@ -7,12 +7,17 @@ libraries that never close these numbers end the process.
 from __future__ import annotations
 
 import codecs
+import contextlib
 import io
 import os
+import select
+import signal
 import sys
+from collections.abc import Iterator
 from typing import Final
 
 NAMES: Final = ("stdin", "stdout", "stderr")
+OUTPUTS: Final = (1, 2)
 AS_JSON: Final = "as_json"
 
 
@@ -28,7 +33,41 @@ def prepare() -> None:
     codecs.register_error(AS_JSON, _escaped)
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):
-            stream.reconfigure(errors=AS_JSON)
+            # By lines, also into a pipe: else the log of a container lacks what functions with @worker print.
+            stream.reconfigure(errors=AS_JSON, line_buffering=True)
+
+
+def end_with_terminal() -> None:
+    """Let a terminal that is closed, or a lost SSH connection, act as SIGTERM. Not under `nohup`."""
+    terminals = [number for number in OUTPUTS if os.isatty(number)]
+
+    def hung_up(*_: object) -> None:
+        signal.signal(signal.SIGHUP, lambda *_: None)  # both the shell and the system tell it, and a second signal is impolite
+        _silence(terminals)  # writing there fails now, which would end the command before it has cleaned up
+        signal.raise_signal(signal.SIGTERM)
+
+    if signal.getsignal(signal.SIGHUP) is signal.SIG_DFL:
+        signal.signal(signal.SIGHUP, hung_up)
+
+
+@contextlib.contextmanager
+def lost_if_refused() -> Iterator[None]:
+    """For output of a command whose work matters more. The reader of a log may have ended, or its disk may be full."""
+    try:
+        yield
+    except OSError:
+        outputs = select.poll()
+        for number in OUTPUTS:
+            outputs.register(number, select.POLLOUT)
+        _silence([number for number, events in outputs.poll(0) if events & (select.POLLERR | select.POLLHUP)])
+
+
+def _silence(numbers: list[int]) -> None:
+    """Let what is written to these files from now on go nowhere."""
+    nowhere = os.open(os.devnull, os.O_WRONLY)
+    for number in numbers:
+        os.dup2(nowhere, number)
+    os.close(nowhere)
 
 
 def _escaped(error: UnicodeError) -> tuple[str, int]:

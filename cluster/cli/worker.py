@@ -16,6 +16,7 @@ import typer
 
 from cluster.cli.output import AsJson, CommandFailed, Exit, WrongUsage, command, err, failure_of, print_line, report, say
 from cluster.cli.reach import DEFAULT_FOLDER, Addresses, Folder, reached, run
+from cluster.cli.standard_streams import lost_if_refused
 from cluster.cli.target_cluster import NamedCluster, way_to
 from cluster.cli.worker_processes import LOOK_S, Supervisor
 from cluster.client import Client
@@ -128,13 +129,14 @@ async def _work(order: _Order) -> None:
     project, spaces = _loaded(order)
     stop = asyncio.Event()
     for number in (signal.SIGINT, signal.SIGTERM):
-        asyncio.get_running_loop().add_signal_handler(number, _stop, stop)
+        asyncio.get_running_loop().add_signal_handler(number, _stop, stop, number)
 
     def told(text: str) -> None:
-        if order.as_json:
-            print_line({"failed": text})
-        else:
-            err.print(text, soft_wrap=True)
+        with lost_if_refused():  # else the question would wait for the end of its lease
+            if order.as_json:
+                print_line({"failed": text})
+            else:
+                err.print(text, soft_wrap=True)
 
     principals: dict[str, list[Function[..., Any]]] = {}
     for function in project.functions:
@@ -153,9 +155,9 @@ async def _work(order: _Order) -> None:
         await working.stop(GRACE_S)
 
 
-def _stop(stop: asyncio.Event) -> None:
-    """The first signal ends this politely, the second one at once."""
-    if stop.is_set():
+def _stop(stop: asyncio.Event, number: int) -> None:
+    """A signal ends this politely, and Ctrl-C after it at once. SIGTERM may come twice: from systemd, and from the parent."""
+    if stop.is_set() and number == signal.SIGINT:
         os._exit(int(Exit.INTERRUPTED))
     stop.set()
 

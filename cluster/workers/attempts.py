@@ -111,6 +111,8 @@ async def attempt(functions: Sequence[Function[..., Any]], question: Question, d
         pause = function.pause(ask.attempt, age, desk.draw())
         last = pause is None or pause >= left
         again = "no more attempts" if pause is None or last else f"again in {pause.total_seconds():.1f} s"
+        if (late_s := (began - ask.deadline).total_seconds()) >= 1:
+            again += f": by the clock here the question had ended {late_s:.0f} s before. Is the clock of this machine ahead?"
         desk.told(f"{function.name} failed for {ask.document}, attempt {ask.attempt}, {again}\n{traceback_of(error)}")
         if pause is not None and not last:
             desk.give_back(ask, pause)

@@ -33,6 +33,10 @@ def test_signs_are_in_the_encoding_of_the_output(encoding: str, shown: str) -> N
     assert told.stdout.decode(encoding) == f"{shown}\n"
 
 
+def test_printed_lines_reach_a_pipe_at_once() -> None:
+    assert ran("import os; print('charging'); os._exit(0)", env=environment(PYTHONUNBUFFERED="")).stdout == b"charging\n"
+
+
 def test_closed_files_are_not_taken_by_sockets() -> None:
     def closed() -> None:
         os.close(0)
@@ -72,3 +76,32 @@ def test_commands_run_with_assertions_and_docstrings(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "cluster", "down", "--help"]
     shown = subprocess.run(command, cwd=tmp_path, env=environment(PYTHONOPTIMIZE="2"), stdout=subprocess.PIPE, text=True)
     assert "Stop all nodes of the cluster on this machine." in shown.stdout
+
+
+HUNG_UP = """
+import os, signal
+ours, theirs = os.openpty()
+result = os.dup(1)
+os.dup2(theirs, 1)
+signal.signal(signal.SIGHUP, signal.{before})
+signal.signal(signal.SIGTERM, lambda *_: (print('stopping', flush=True), os.write(result, b'stopped ')))
+standard_streams.end_with_terminal()
+os.close(ours)
+signal.raise_signal(signal.SIGHUP)
+signal.raise_signal(signal.SIGHUP)
+os.write(result, b'ended')
+"""
+
+
+@pytest.mark.parametrize(("before", "told"), [("SIG_DFL", b"stopped ended"), ("SIG_IGN", b"ended")], ids=["shell", "nohup"])
+def test_a_closed_terminal_asks_once_for_the_end(before: str, told: bytes) -> None:
+    assert ran(f"exec({HUNG_UP.format(before=before)!r})").stdout == told
+
+
+def test_work_goes_on_when_nobody_reads_its_log() -> None:
+    theirs, ours = os.pipe()
+    os.close(theirs)
+    work = "import os\nwith standard_streams.lost_if_refused(): os.write(2, b'lost')\nos.write(2, b'too'); print('on')"
+    shown = ran(work, stderr=ours, env=environment())
+    os.close(ours)
+    assert (shown.returncode, shown.stdout) == (0, b"on\n")

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
 import enum
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from typing import Any, Literal
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from moot import Record
-from moot.workers import Backoff, Function, worker
+from moot.workers import Ask, Backoff, Function, worker
 
 from cluster.errors import InvalidName
-from cluster.workers.attempts import chosen
+from cluster.ids import DocumentId
+from cluster.workers.attempts import Question, attempt, chosen
 from cluster.workers.functions import check
 
 
@@ -115,3 +118,15 @@ async def test_a_worker_can_be_called_as_the_function_that_it_is() -> None:
 
     assert await double(4) == 8
     assert (double.__name__, double.__doc__) == ("double", "Twice as much.")
+
+
+async def test_a_clock_that_is_ahead_is_named_as_the_reason_for_giving_up() -> None:
+    @worker("payments@acme")
+    async def charge(cents: int, ask: Ask) -> str:
+        await asyncio.Event().wait()
+        return "paid"
+
+    deadline = datetime(2030, 1, 1, tzinfo=UTC)
+    desk = Mock(refuse=AsyncMock(), now=lambda: deadline + timedelta(minutes=1), draw=lambda: 0.5)
+    await attempt([charge], Question(Ask("1", DocumentId("shop", "a"), deadline, 1), 5), desk)
+    assert "had ended 60 s before. Is the clock of this machine ahead?" in desk.told.call_args.args[0]
