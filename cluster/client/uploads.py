@@ -18,22 +18,34 @@ from cluster.errors import InvalidRequest, UploadLost
 PART_BYTES: Final = BLOB_BYTES_MAX
 ATTEMPTS_MAX: Final = 5
 """Each time the leader of the document died, which happens once in a while."""
+_SHOWN: Final = {
+    **{f".{kind}": f"image/{kind}" for kind in ("avif", "webp")},
+    **{f".{kind}": f"audio/{kind}" for kind in ("aac", "flac", "ogg", "wav")},
+    ".m4a": "audio/mp4",
+}
+"""Types that nodes let browsers show and play. Other systems have other names for them, and slim containers none."""
 
 
 def opened(file: str | os.PathLike[str] | bytes | BinaryIO) -> contextlib.AbstractContextManager[BinaryIO]:
-    """What can be read from the beginning. Raises OSError."""
-    if isinstance(file, bytes):
+    """Raises OSError, or TypeError for a file that is open for text."""
+    if isinstance(file, bytes | bytearray | memoryview):
         return io.BytesIO(file)
     if isinstance(file, str | os.PathLike):
         return open(file, "rb")
+    if isinstance(file, io.TextIOBase):
+        raise TypeError('an upload takes bytes: open the file with "rb", or give sys.stdin.buffer')
     return contextlib.nullcontext(file)
 
 
 def type_of(file: object) -> str:
     """The media type that the name of a file tells."""
     name = file if isinstance(file, str | os.PathLike) else getattr(file, "name", "")
-    guessed = mimetypes.guess_type(os.fspath(name))[0] if isinstance(name, str | os.PathLike) else None
-    return guessed or DEFAULT_MEDIA_TYPE
+    if not isinstance(name, str | os.PathLike):
+        return DEFAULT_MEDIA_TYPE
+    guessed, compression = mimetypes.guess_type(os.fspath(name))
+    if compression:  # `sales.csv.gz` is no text
+        return DEFAULT_MEDIA_TYPE
+    return _SHOWN.get(os.path.splitext(name)[1].lower()) or guessed or DEFAULT_MEDIA_TYPE
 
 
 async def uploaded(
@@ -42,8 +54,11 @@ async def uploaded(
     """The file as messages take it. send: sends a part, as `Read.upload` has it, and returns the answer. Raises what that
     raises, and InvalidRequest if the gateway is older than this client.
     """
-    start = source.tell()
-    size = source.seek(0, io.SEEK_END) - start
+    try:
+        start = source.tell()
+        size = source.seek(0, io.SEEK_END) - start
+    except OSError:  # a pipe or a download: the size must be known first, and an upload may begin again
+        return await uploaded(send, io.BytesIO(source.read()), media_type, on_progress)
     source.seek(start)
     if size <= BLOB_BYTES_MAX:
         return Blob(source.read(), media_type)

@@ -67,6 +67,8 @@ class HttpFiles:
         if not length.isdecimal() or len(length) > 15:
             raise InvalidRequest("a file is sent with its Content-Length")
         size, media_type = int(length), headers.get("content-type", "").lower() or DEFAULT_MEDIA_TYPE
+        if media_type.startswith("multipart/form-data"):  # the file would be stored with the lines of the form around it
+            raise InvalidRequest("the body is the file itself, and no form: curl -T FILE, not curl -F")
         try:
             check_media_type(media_type)
         except ValueError as error:

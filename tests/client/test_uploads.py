@@ -1,0 +1,41 @@
+"""Files are taken in the forms in which programs have them."""
+
+from __future__ import annotations
+
+import io
+import mimetypes
+import os
+from typing import Any
+
+import pytest
+
+from cluster.client.uploads import opened, type_of, uploaded
+from cluster.documents.state.blob import DEFAULT_MEDIA_TYPE, PICTURES, PLAYED
+
+
+async def bytes_of(file: Any) -> bytes:
+    async def send(part: bytes) -> None:
+        raise AssertionError("a small file goes with its message")
+
+    with opened(file) as source:
+        return (await uploaded(send, source, DEFAULT_MEDIA_TYPE, None)).data
+
+
+async def test_pipes_and_buffers_are_files_too_but_texts_are_not() -> None:
+    ours, theirs = os.pipe()
+    os.write(theirs, b"film")
+    os.close(theirs)
+    with io.FileIO(ours) as pipe:
+        assert [await bytes_of(file) for file in (pipe, bytearray(b"film"), memoryview(b"film"))] == [b"film"] * 3
+    with pytest.raises(TypeError, match='"rb"'):
+        await bytes_of(io.StringIO("film"))
+
+
+def test_browsers_show_and_play_files_from_a_system_without_a_list_of_types(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(mimetypes, "guess_type", mimetypes.MimeTypes().guess_type)
+    names = [
+        "PHOTO.JPG",
+        *(f"a.{kind}" for kind in ["png", "gif", "webp", "avif", "aac", "flac", "m4a", "mp3", "ogg", "wav", "mp4", "webm"]),
+    ]
+    assert [name for name in names if type_of(name) not in PICTURES | PLAYED] == []
+    assert [type_of("sales.csv"), type_of("sales.csv.gz")] == ["text/csv", DEFAULT_MEDIA_TYPE]
