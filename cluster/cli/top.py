@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
 from typing import Annotated, Any, Final
 
 import typer
@@ -16,6 +16,7 @@ from cluster.cli.reach import DEFAULT_FOLDER, Addresses, Folder, run
 from cluster.cli.target_cluster import way_to
 from cluster.overview.busy import KINDS, busy_data
 from cluster.overview.calls import Place
+from cluster.overview.next_steps import Unreached
 from cluster.overview.words import duration
 
 REFRESH_S: Final = 1.0
@@ -54,10 +55,27 @@ def top(
 
 
 async def _follow(places: Sequence[Place]) -> Exit:
-    with Live(console=out, auto_refresh=False) as live:
-        while True:
-            live.update(_shown(await busy_data(places)), refresh=True)
-            await asyncio.sleep(REFRESH_S)
+    """Draw in place. Pipes, and the terminals of some editors, get one picture below the other."""
+    if not out.is_terminal or out.is_dumb_terminal:
+        async for picture in _pictures(places):
+            out.print(Group(picture, Text()))
+    else:
+        with Live(console=out, auto_refresh=False) as live:
+            async for picture in _pictures(places):
+                live.update(picture, refresh=True)
+    return Exit.DONE
+
+
+async def _pictures(places: Sequence[Place]) -> AsyncIterator[RenderableType]:
+    """One each second. Nodes that have answered once are waited for: they restart, or a laptop has lost its network."""
+    yield _shown(await busy_data(places))
+    while True:
+        await asyncio.sleep(REFRESH_S)
+        try:
+            picture = _shown(await busy_data(places))
+        except Unreached as error:
+            picture = Text(error.message, style="yellow")
+        yield picture
 
 
 def _shown(data: dict[str, Any]) -> RenderableType:
