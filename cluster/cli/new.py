@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import keyword
 import re
+import shutil
 import sys
 from enum import StrEnum
 from importlib import resources
@@ -123,14 +124,11 @@ def new(
     try:
         is_free = folder.is_dir() and all(each.name.startswith(".") for each in folder.iterdir())  # after `git init`, say
         folder.mkdir(exist_ok=is_free)
-        for path in files:
-            (folder / path).parent.mkdir(parents=True, exist_ok=True)
+        _write_all(folder, files)
     except FileExistsError:
         raise _refused(f"{name} exists already", "choose another name, or an empty directory") from None
     except OSError as error:
-        raise _refused(f"cannot make {name}: {error.strerror}", "go to a directory that you may write to") from None
-    for path, content in files.items():
-        (folder / path).write_bytes(content)
+        raise _refused(f"cannot make {name}: {error.strerror}", "go where you may write, and where there is room") from None
     if not (folder / ".gitignore").exists():
         more = PAGE_IGNORED if template is Template.WEB else TYPESCRIPT_IGNORED if lang is Language.TYPESCRIPT else ""
         (folder / ".gitignore").write_text(IGNORED + more)
@@ -147,6 +145,21 @@ def new(
         steps = [*(GUESTS[lang].first_steps if lang in GUESTS else ()), "pytest", "moot dev ."]
     say(f"try      {'; '.join([f'cd {name}', *steps])}", "dim")
     return Exit.DONE
+
+
+def _write_all(folder: Path, files: dict[str, bytes]) -> None:
+    """Write all or none into a folder that has none: half a project would be in the way of the next try. Raises OSError."""
+    try:
+        for path, content in files.items():
+            (folder / path).parent.mkdir(parents=True, exist_ok=True)
+            (folder / path).write_bytes(content)
+    except OSError:
+        for made in {folder / path.partition("/")[0] for path in files}:
+            if made.is_dir():
+                shutil.rmtree(made)
+            else:
+                made.unlink(missing_ok=True)
+        raise
 
 
 def _check(name: str, template: Template) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import time
 import zipfile
 from pathlib import Path
@@ -51,6 +52,10 @@ def bundle(
                 written.writestr(name, text)
     except FileExistsError:
         raise WrongUsage(f"{target} exists", state="nothing was written", next_step="name another file") from None
+    except OSError:
+        with contextlib.suppress(OSError):
+            target.unlink()  # half a file, as on a full disk, would be in the way of the next try
+        raise
     if as_json:
         print_json({"file": str(target), "files": sorted(files), "nodes_missing": missing})
         return Exit.DONE

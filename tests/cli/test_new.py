@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import json
 import shutil
 import signal
@@ -144,6 +145,18 @@ def test_what_is_there_already_is_not_changed(tmp_path: Path) -> None:
         assert refused.code == 2
         assert "exists already" in refused.err
     assert {path.name for path in tmp_path.rglob("*")} == {"duel", "notes.txt", "match"}
+
+
+def test_a_full_disk_leaves_nothing_in_the_way_of_the_next_try(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def written(path: Path, content: bytes) -> None:
+        path.touch()
+        if path.name == "pyproject.toml":
+            raise OSError(errno.ENOSPC, "No space left on device")
+
+    (tmp_path / "duel" / ".git").mkdir(parents=True)
+    monkeypatch.setattr(Path, "write_bytes", written)
+    assert "cannot make duel: No space left" in called("new", "duel", cwd=tmp_path).err
+    assert [each.name for each in (tmp_path / "duel").iterdir()] == [".git"]
 
 
 def test_only_the_counter_is_there_in_other_languages(tmp_path: Path) -> None:
