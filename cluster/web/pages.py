@@ -30,6 +30,7 @@ PAGE_RULES: Final = Rules(
         (b"cross-origin-opener-policy", b"same-origin"),
         (b"cross-origin-resource-policy", b"same-origin"),
         (b"referrer-policy", b"no-referrer"),
+        (b"x-accel-buffering", b"no"),  # else nginx keeps the end of an event until more comes
         (b"x-content-type-options", b"nosniff"),
     ),
 )

@@ -52,7 +52,11 @@ def test_no_field_names_a_file_or_another_option(action: str, fields: dict[str, 
         Actions().line(action, {**DOCUMENT, **fields})
 
 
-async def test_only_the_page_itself_may_order_something_and_a_page_for_looking_may_not() -> None:
+async def test_only_the_page_itself_may_order_something_and_a_page_for_looking_may_not(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "random.py").write_text("raise SystemExit('a file of the working directory ran')")
+    monkeypatch.chdir(tmp_path)
     order = {"action": "send", "fields": {"document": "chat/lobby", "channel": "say"}}
     async with dashboard(lambda: NOWHERE.places, key="sesame", actions=Actions(["--address", "127.0.0.1:9"])) as page:
         known = {"authorization": "Bearer sesame"}
@@ -65,6 +69,7 @@ async def test_only_the_page_itself_may_order_something_and_a_page_for_looking_m
         failed = await page.post("/api/do", order, **known)
         assert (failed.status, failed.reason) == (409, "UNAVAILABLE")
         assert "nothing changed" in failed.json["error"]["message"]
+        assert failed.headers["x-accel-buffering"] == "no", "nginx must pass on events at once"
     async with dashboard(lambda: NOWHERE.places) as page:
         refused = await page.post("/api/do", order)
         assert (refused.status, refused.reason) == (403, "PERMISSION_DENIED")

@@ -44,7 +44,8 @@ class Actions:
     async def run(self, name: str, fields: Fields) -> Any:
         """Run it. Returns what it prints with --json; a failure is {"error": ...}."""
         process = await asyncio.create_subprocess_exec(
-            *(sys.executable, "-m", PACKAGE, *self.command(name, fields), "--json"),
+            # -P: the working directory may have a `token.py` or a `moot.py`.
+            *(sys.executable, "-P", "-m", PACKAGE, *self.command(name, fields), "--json"),
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.PIPE,
