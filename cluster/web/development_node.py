@@ -40,6 +40,8 @@ from cluster.web.viewer import Viewer, error_body, shown_asks
 
 SPACE: Final = "dev"
 """Stands for the space of the first document class, however that is called: `/dev/main/` is a page of it."""
+ASLEEP_MS: Final = 60_000
+"""After a longer pause the machine has slept. As in a cluster that was down, alarms do not make up for missed times."""
 VIEWERS_MAX: Final = 32
 PAYLOAD_SHOWN_MAX: Final = 2_000
 """Characters of a payload that the log shows. Payloads with files are long."""
@@ -187,6 +189,8 @@ class DevelopmentNode:
     def tick(self) -> None:
         """Advance the node to the present time. Alarms that are due run."""
         now_ms = self._clock_ms()
+        if now_ms - self._node.now_ms > ASLEEP_MS:
+            self._node.now_ms = now_ms - 1
         while self._node.now_ms < now_ms:
             self._node.pass_time(now_ms)
             self.settle(again=False)

@@ -149,3 +149,24 @@ def test_a_save_that_drops_values_names_them(tmp_path: Path) -> None:
         "game.py:5: upgrade: number ends, and documents hold values in it; if it has another name now, "
         'write was="number" on count\n'
     ]
+
+
+def test_after_a_night_of_sleep_a_repeated_alarm_rings_once(tmp_path: Path) -> None:
+    ticking = """
+    @on.construct
+    def begin(self, ctx: Command) -> None:
+        ctx.every(timedelta(minutes=10), self.ring)
+
+    @on.alarm
+    def ring(self, ctx: Command) -> None:
+        self.count += 100
+"""
+    path = tmp_path / "clock.py"
+    path.write_text(f"from datetime import timedelta\n{HEAD}{document('Clock')}{ticking}")
+    now_ms = 1_800_000_000_000
+    node = DevelopmentNode(path, lambda: now_ms, seed=1)
+    node.look_at_files()
+    assert add(node, "") == 1
+    now_ms += 10 * 3_600_000
+    node.tick()
+    assert add(node, "") == 102
