@@ -99,7 +99,9 @@ class Context:
         place = ""
         try:
             values = tomllib.loads(text_of(text) if isinstance(text, bytes) else text.removeprefix("\ufeff"))
-        except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
+        except UnicodeDecodeError as error:
+            values, place = {}, f", and not UTF-8 from byte {error.start} on"
+        except tomllib.TOMLDecodeError as error:
             values = {}  # the cause could quote a token
             place = "".join(f", and {line} is no TOML" for line in re.findall(r"line \d+", str(error)))
         if "format" not in values or "addresses" not in values:

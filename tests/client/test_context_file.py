@@ -53,6 +53,7 @@ def test_a_context_is_read_as_people_save_it(saved):
         ("format = 1\naddresses = []", "addresses", "at least one"),
         ("format = 1\naddresses = 7400", "addresses", "list"),
         ('format = 1\naddresses = ["https://db.example"]', "addresses", "host:port"),
+        ('# für Ann\nformat = 1\naddresses = ["h:1"]'.encode("cp1252"), "context", "not UTF-8 from byte 3"),
         ('format = 1\naddresses = ["h:1"]\ntoken = 7', "token", "text"),
         ('format = 1\naddresses = ["h:1"]\nca = "x"', "ca", "PEM"),
         (f'format = 1\naddresses = ["h:1"]\nca = """{AUTHORITY.key_pem().decode()}"""', "ca", "private key"),
