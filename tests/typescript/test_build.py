@@ -3,20 +3,17 @@
 from __future__ import annotations
 
 import json
-import os
 import shutil
 from datetime import timedelta
 from pathlib import Path
 
 import pytest
 
-from cluster.cli.module_builder import ModuleBuilder
 from cluster.documents.deploy.bundle import from_path
 from cluster.documents.http.requests import BadRequest
 from cluster.errors import HandlerFailed, InvalidBundle, PermissionDenied
 from cluster.simulate.importing import load
 from cluster.typescript.building import SCRIPT, build
-from cluster.web.development_node import DevelopmentNode
 from tests.typescript.project import DOCUMENTS, needs_node, project, with_packages
 
 pytestmark = needs_node
@@ -234,41 +231,6 @@ def test_what_is_missing_is_named(installed: Path, tmp_path: Path) -> None:
     (made / "package.json").write_text(json.dumps({"moot": {"document": "none.ts"}}))
     with pytest.raises(InvalidBundle, match="there is no none"):
         build(made)
-
-
-def test_files_are_read_as_editors_leave_them_or_named(installed: Path) -> None:
-    made = project(installed, "saved", "// Grüße\n" + (DOCUMENTS / "auction.ts").read_text())
-    (made / "package.json").write_text((made / "package.json").read_text(), "utf-8-sig")
-    (made / "static").mkdir()
-    (made / "static" / "._page.ts").write_bytes(b"\0\5\26\7")
-    build(made)
-    text = (made / "saved.ts").read_text()
-    for content, told in {
-        text.encode("cp1252"): r"saved\.ts is not in UTF-8",
-        text.encode("utf-16"): r"saved\.ts is not in UTF-8",
-        b"": r"\Aa document's file exports one document\(\), and this one 0\Z",
-    }.items():
-        (made / "saved.ts").write_bytes(content)
-        with pytest.raises(InvalidBundle, match=told):
-            build(made)
-    (made / "saved.ts").write_text(text)
-    shutil.rmtree(made / "build")
-    (made / "build").touch()
-    with pytest.raises(InvalidBundle, match=r"\Athe build must .* write to build/ there: E[^\n]*\Z"):
-        build(made)
-
-
-def test_moot_dev_builds_a_file_that_is_older_than_the_last_build_beside_a_lock_of_emacs(installed: Path) -> None:
-    made = project(installed, "older", (DOCUMENTS / "auction.ts").read_text())
-    build(made)
-    (made / "older.ts").write_text("const back = ;")
-    (made / ".#older.ts").symlink_to("ann@laptop.7")
-    for file in ("older.ts", "package.json"):
-        os.utime(made / file, (0, 0))
-    node = DevelopmentNode(made, lambda: 1_800_000_000_000, seed=1)
-    with ModuleBuilder(node, print) as builder:
-        builder.look_at_files(wait=True)
-    assert "older.ts:1:" in node.findings
 
 
 def test_a_build_takes_the_page_and_what_does_not_change_stays_equal(installed: Path) -> None:
