@@ -6,14 +6,14 @@ from __future__ import annotations
 import codecs
 from typing import Final
 
-UTF_16_MARKS: Final = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
-MARKS: Final = (codecs.BOM_UTF8, *UTF_16_MARKS)
+_UTF_16: Final = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
+MARKS: Final = (codecs.BOM_UTF8, *_UTF_16)
 """Texts that begin so are no plain UTF-8."""
 
 
 def text_of(data: bytes) -> str:
     """The text of a file: UTF-8, with or without a mark, or UTF-16 with one. Raises UnicodeDecodeError."""
-    return data.decode("utf-16" if data.startswith(UTF_16_MARKS) else "utf-8-sig")
+    return data.decode("utf-16" if data.startswith(_UTF_16) else "utf-8-sig")
 
 
 def utf8_of(data: bytes) -> bytes:

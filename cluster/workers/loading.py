@@ -17,7 +17,6 @@ from cluster.documents.deploy.project_files import saved_files
 from cluster.documents.source import parsed
 from cluster.errors import InvalidName
 from cluster.ids import check_space
-from cluster.text_files import UTF_16_MARKS
 from cluster.workers.functions import Function, check
 
 _LOOKS_LIKE_WORKERS: Final = re.compile(rb"\b(?:moot|cluster)(?:\.|[ ]import[ ])workers\b")
@@ -87,8 +86,8 @@ def _root(path: Path) -> Path:
 
 def _module(file: Path) -> ModuleType:
     """Import a file by the name that it has for the modules around it. Raises ValueError if it has none."""
-    if file.read_bytes().startswith(UTF_16_MARKS):
-        raise ValueError(f"{file} is in UTF-16, which Python cannot import: save it as UTF-8")
+    if b"\0" in file.read_bytes():  # Python would not name the file
+        raise ValueError(f"{file} is in UTF-16 or has null bytes, which Python cannot import: save it as UTF-8")
     parts = [] if file.name == "__init__.py" else [file.stem]
     folder = _root(file)
     while (folder / "__init__.py").is_file():

@@ -316,17 +316,6 @@ def test_a_table_of_any_length_has_all_its_rows(rows: int, capsys: pytest.Captur
     assert {line.index(r"\u001b") for line in others[: LONG_ROWS - 1]} == {first.index("茶")}
 
 
-def test_rows_of_a_long_table_are_not_laid_out_one_by_one(monkeypatch: pytest.MonkeyPatch) -> None:
-    """That is what takes a minute for 100,000 of them."""
-    render, laid_out = out.render, []
-    monkeypatch.setattr(out, "render", lambda *given: laid_out.append(given) or render(*given))
-    made = table("name")
-    for place in range(3 * LONG_ROWS):
-        add_row(made, place)
-    out.print(made)
-    assert len(laid_out) < LONG_ROWS
-
-
 def test_a_long_table_cuts_only_what_may_be_cut(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("COLUMNS", "60")
     made = table("document", "answer", "what")
@@ -369,3 +358,14 @@ def test_a_column_that_is_not_folded_is_never_cut(capsys: pytest.CaptureFixture[
         told = capsys.readouterr().out
         assert "c" * 32 in told
         assert "2023-11-14 22:13:20" in told
+
+
+def test_rows_of_a_long_table_are_not_laid_out_one_by_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    """That is what takes a minute for 100,000 of them."""
+    render, laid_out = out.render, []
+    monkeypatch.setattr(out, "render", lambda *given: laid_out.append(given) or render(*given))
+    made = table("name")
+    for place in range(3 * LONG_ROWS):
+        add_row(made, place)
+    out.print(made)
+    assert len(laid_out) < LONG_ROWS
