@@ -83,16 +83,16 @@ async def development_behind_vite() -> AsyncIterator[Place]:
 
 @asynccontextmanager
 async def plain() -> AsyncIterator[Place]:
-    """A plain cluster. The page is for everybody, and asks for a name."""
+    """A plain cluster. The page is for everybody, and asks for a name. Any will do, also one without an authority."""
     gateway = Gateway(clicks(), surroundings=lambda: Surroundings(has_page=lambda space: True))
     port = await gateway.start()
 
     async def named(page: Tab) -> None:
-        await page.run("window.prompt = () => 'ann@acme'")
+        await page.run("window.prompt = () => 'ann '")
         await page.run("document.querySelector('#login').click()")
 
     try:
-        yield Place(f"http://127.0.0.1:{port}/dev/main/", "ann@acme", logs_in=named)
+        yield Place(f"http://127.0.0.1:{port}/dev/main/", "ann@local", logs_in=named)
     finally:
         await gateway.stop(grace_ms=0)
 

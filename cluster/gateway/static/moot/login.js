@@ -38,10 +38,10 @@ export async function identify(client) {
 export async function login(client, { authority, scope = "openid", callback } = {}) {
   const { secure, providers } = await ways(client);
   if (!secure) {
-    const name = prompt("Who are you?", "ann@acme");
+    const name = prompt("Who are you?", "ann@acme")?.trim();
     if (!name) return;
     Written.keep(client);
-    return openAs(name);
+    return openAs(name.includes("@") ? name : `${name}@local`); // as `moot dev` reads it; a cluster would refuse the page
   }
   const provider = providers.find((each) => !authority || each.authority === authority);
   if (!provider) throw new Error("nobody can log in here: moot authority add NAME --issuer URL --client-id ID");
