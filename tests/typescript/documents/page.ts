@@ -35,6 +35,7 @@ club.send("join", { name: "Ann" }).then((members: number) => members);
 club.on("Joined", ({ who, at }) => console.log(who.toUpperCase(), Date.parse(at)));
 // @ts-expect-error: there is no such event
 club.on("Left", () => {});
+if (club.error) club.show();
 club.present({ at: 3 });
 club.subscribe((view) => Object.values(view?.cursors ?? {}).map(({ at }) => at.toFixed()));
 // @ts-expect-error: a cursor is at a number
