@@ -716,7 +716,7 @@ _VERSIONS: Final = (
     Explanation(
         "version",
         "other fields under the same version number, or a lower one",
-        "`version=` with a higher number",
+        "`version=` with a higher number; in TypeScript `document({ version: 2, ... })`",
         "Hooks name the version that they start from, so each version has one set of fields.",
         _VERSION.format(1) + "    name: str = field.public('')\n    stars: int = field.public(0)\n",
         _VERSION.format(2) + "    name: str = field.public('')\n    stars: int = field.public(0)\n",
