@@ -117,6 +117,9 @@ async def test_a_new_document_in_typescript_passes_its_tests_and_has_a_live_page
     package = auction / "package.json"
     package.write_text(package.read_text().replace("my_thing.ts", "auction.ts"))
     assert "1 passed" in npm_in(auction)("test"), "the samples of the manual"
+    if CHROMIUM is not None:
+        (tmp_path / "bidder").mkdir()
+        await open_an_auction_and_bid(auction, tmp_path / "bidder")
 
 
 async def click_in_two_windows(project: Path, folder: Path) -> None:
@@ -134,6 +137,17 @@ async def click_in_two_windows(project: Path, folder: Path) -> None:
             await ann.run("document.querySelector('#add').click()")
             await ben.until(f"{shown} === '1'")
             assert ann.complaints + ben.complaints == []
+
+
+async def open_an_auction_and_bid(project: Path, folder: Path) -> None:
+    """The script of the manual works in the page of a new project."""
+    shown = "document.querySelector('output').textContent"
+    async with serving(project) as server:
+        address = f"http://127.0.0.1:{server.port}/dev/vase/?as=ann@acme"
+        async with browsing(address, folder, ready=f"{shown} === 'no auction yet'") as ann:
+            for cents in (0, 100):
+                await ann.run("document.querySelector('#add').click()")
+                await ann.until(f"{shown} === 'A vase: {cents}'")
 
 
 def test_what_is_there_already_is_not_changed(tmp_path: Path) -> None:
