@@ -42,6 +42,11 @@ class Rows:
         """Whether it is printed as `lines`."""
         return len(self._rows) > LONG_ROWS
 
+    @property
+    def width(self) -> int:
+        """How much room it needs so that no cell is folded."""
+        return sum(max(map(_width, cells)) + len(_GAP) for cells in self._by_column()) - len(_GAP)
+
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
         """The table, or a list of all its cells where the table would break short words."""
         if not any(self._columns) or self._narrowest() <= options.max_width:

@@ -9,16 +9,21 @@ from typing import Annotated, Any, Final
 import typer
 from rich.console import Group, RenderableType
 from rich.live import Live
+from rich.table import Table
 from rich.text import Text
 
 from cluster.cli.output import AsJson, Exit, add_row, command, out, print_json, styled, table
 from cluster.cli.reach import DEFAULT_FOLDER, Addresses, Folder, run
+from cluster.cli.tables import Rows
 from cluster.cli.target_cluster import way_to
 from cluster.overview.busy import KINDS, busy_data
 from cluster.overview.calls import Place
 from cluster.overview.words import duration
 
 REFRESH_S: Final = 1.0
+GAP: Final = 4
+
+Listed = Sequence[dict[str, Any]]
 
 
 def register(app: typer.Typer) -> None:
@@ -33,7 +38,7 @@ def top(
     once: Annotated[bool, typer.Option("--once", help="Show it once, and end.")] = False,
     as_json: AsJson = False,
 ) -> Exit:
-    """Show what is busy now: nodes, shards, spaces, documents and users.
+    """Show what is busy now: nodes, shards, spaces, documents, users, handlers and workers.
 
     It shows the last 30 seconds again every second, until Ctrl-C. A share is that of one core: a node at 100 % lets everybody
     wait. Names of documents and users are for operators. To find out why answers are slow: moot status.
@@ -61,20 +66,75 @@ async def _follow(places: Sequence[Place]) -> Exit:
 
 
 def _shown(data: dict[str, Any]) -> RenderableType:
-    nodes = table("node", ">busy", ">calls/s", ">p99")
-    for row in data["nodes"]:
-        waited = "" if row["p99_ms"] is None else duration(row["p99_ms"])
-        add_row(nodes, styled(row["name"], "bold"), _percent(row["busy"]), row["calls_per_second"], waited)
-    parts: list[RenderableType] = [Text(f"the last {duration(data['window_ms'])}\n", style="dim"), nodes]
-    for kind in KINDS:
-        if data[kind]:
-            shown = table(kind.removesuffix("s"), ">busy", *(["for"] if "reads" in data[kind][0] else []))
-            for row in data[kind]:
-                add_row(shown, row["name"], _percent(row["busy"]), *([_whose(row)] if "reads" in row else []))
-            parts += [Text(), shown]
+    """Tables stand side by side as far as there is room, because a live view does not scroll."""
+    parts: list[RenderableType] = [Text(f"the last {duration(data['window_ms'])}\n", style="dim"), _nodes(data["nodes"])]
     if data["silent"]:
         parts.append(Text(f"\n{', '.join(data['silent'])}: no answer", style="yellow"))
-    return Group(*parts)
+    tables = [_spent(kind, data[kind]) for kind in KINDS if data[kind]]
+    tables += [show(data[kind]) for kind, show in _OTHERS.items() if data[kind]]
+    if not tables and not data["named"]:
+        parts.append(Text("\nonly operators are told for whom the nodes work", style="dim"))
+    line: list[Rows] = []
+    for shown in tables:
+        if line and sum(each.width + GAP for each in (*line, shown)) - GAP > out.width:
+            parts += [Text(), _side_by_side(line)]
+            line = []
+        line.append(shown)
+    return Group(*parts, *([Text(), _side_by_side(line)] if line else []))
+
+
+def _side_by_side(tables: Sequence[Rows]) -> RenderableType:
+    grid = Table.grid(padding=(0, GAP, 0, 0))
+    for each in tables:
+        grid.add_column(width=each.width)
+    grid.add_row(*tables)
+    return grid
+
+
+def _nodes(rows: Listed) -> Rows:
+    shown = table("node", ">busy", ">calls/s", ">p99", ">disk sync", ">packets resent")
+    for row in rows:
+        resent = "" if row["resent"] is None else _percent(row["resent"])
+        times = [_time(row["p99_ms"]), _time(row["sync_ms"])]
+        add_row(shown, styled(row["name"], "bold"), _percent(row["busy"]), row["calls_per_second"], *times, resent)
+    return shown
+
+
+def _spent(kind: str, rows: Listed) -> Rows:
+    shown = table(kind.removesuffix("s"), ">busy", *(["for"] if "reads" in rows[0] else []))
+    for row in rows:
+        add_row(shown, row["name"], _percent(row["busy"]), *([_whose(row)] if "reads" in row else []))
+    return shown
+
+
+def _handlers(rows: Listed) -> Rows:
+    shown = table("handler", ">busy", ">each")
+    for row in rows:
+        add_row(shown, row["name"], _percent(row["busy"]), _time(row["each_ms"]))
+    return shown
+
+
+def _clients(rows: Listed) -> Rows:
+    shown = table("client", ">streams", ">watches")
+    for row in rows:
+        add_row(shown, row["name"], row["streams"], row["watches"])
+    return shown
+
+
+def _workers(rows: Listed) -> Rows:
+    shown = table("workers", "of", ">in work", ">oldest", ">documents wait", ">behind for")
+    for row in rows:
+        oldest, behind = [duration(row[name]) if row[name] else "" for name in ("oldest_ms", "behind_ms")]
+        add_row(shown, row["principal"], row["space"], row["in_work"], oldest, row["documents_waiting"], behind)
+    return shown
+
+
+_OTHERS: Final = {"handlers": _handlers, "clients": _clients, "workers": _workers}
+
+
+def _time(ms: float | None) -> str:
+    """Handlers and disks may take less than a millisecond."""
+    return "" if ms is None else f"{ms:.2f} ms" if ms < 1 else duration(ms)
 
 
 def _whose(row: dict[str, Any]) -> str:

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import logging
 import time
+from collections import Counter
 from collections.abc import Callable, Sequence
 from operator import attrgetter
 from typing import Any, Final
@@ -67,6 +68,11 @@ class FairBackend:
             return _SharedStream(self, self._backend.open(deliver), deliver)
         use = self.use_of(principal)
         if use.streams >= self._streams_max:
+            if self._may_log():
+                logger.warning(
+                    "%(principal)s has %(bound)s = %(streams)d streams, and is refused until it closes some",
+                    log_event("principal_hoards", principal=principal, bound="principal_streams_max", streams=use.streams),
+                )
             raise Overloaded(
                 f"{principal} has {self._streams_max} streams at this node, and gets no more",
                 retry_after_ms=STREAMS_RETRY_MS,
@@ -90,6 +96,11 @@ class FairBackend:
     def ready(self) -> bool:
         """See `Backend`."""
         return self._backend.ready
+
+    @property
+    def streams(self) -> Counter[str]:
+        """How many streams each principal has open."""
+        return Counter({principal: use.streams for principal, use in self._uses.items() if use.streams})
 
     def use_of(self, principal: str) -> _Use:
         """What a principal uses. Those who have used nothing lately are forgotten when there are many."""
@@ -118,11 +129,16 @@ class FairBackend:
         use.bytes_until = max(use.bytes_until, now) + size / self._bytes_per_second
         return None
 
+    def _may_log(self) -> bool:
+        if self._clock() - self._logged_s < LOGGED_EVERY_S:
+            return False
+        self._logged_s = self._clock()
+        return True
+
     def _over(self, principal: str, what: str, rate: int, over_s: float) -> Overloaded:
         """The refusal of a principal that may go on after `over_s`."""
         bound = f"principal_{what}_per_second"
-        if self._clock() - self._logged_s >= LOGGED_EVERY_S:
-            self._logged_s = self._clock()
+        if self._may_log():
             logger.warning(
                 "%(principal)s sends more than %(bound)s = %(rate)d, and is refused until it sends less",
                 log_event("principal_throttled", principal=principal, bound=bound, rate=rate),

@@ -11,6 +11,7 @@ import logging
 import random
 import socket
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, Final
@@ -357,6 +358,11 @@ class HttpGateway:
         self._port = port
         self._calls: UnaryCalls | None = None
         self._server: HttpServer | None = None
+
+    @property
+    def streams(self) -> Counter[str]:
+        """How many streams each principal has open."""
+        return self._backend.streams
 
     async def start(self) -> int:
         """Listen. Returns the bound port. Raises Unavailable when the port cannot be bound."""

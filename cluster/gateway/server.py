@@ -12,6 +12,7 @@ import math
 import random
 import ssl
 import time
+from collections import Counter
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
@@ -199,6 +200,11 @@ class Gateway:
                 "clients are told %(host)s:%(port)d, where this node cannot listen: %(why)s",
                 log_event("announced_address_unusable", host=host, port=port, why=error.strerror or error),
             )
+
+    @property
+    def streams(self) -> Counter[str]:
+        """How many streams each principal has open."""
+        return self._backend.streams
 
     @property
     def clients(self) -> list[Client]:

@@ -27,6 +27,7 @@
 | `archive_reads.py` | reads there what the pump wants |
 | `retention.py` | deletes from the archive what is outdated |
 | `figures.py`, `call_times.py` | what the node has, does and did, in numbers; how long clients wait for answers |
+| `peer_packets.py` | how many packets to other nodes had to be sent again |
 | `handler_failures.py` | remembers, counts and logs failures of authors' code |
 | `labelled_figures.py` | the same of each space, shard and peer |
 | `metrics.py` | these numbers for Prometheus |

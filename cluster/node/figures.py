@@ -15,15 +15,18 @@ from typing import Final
 
 from cluster.gossip.core import Gossip
 from cluster.gossip.messages import State
+from cluster.ids import NodeId
 from cluster.node.admin.context import in_pieces
+from cluster.node.admin.recent_work import MEDIAN
 from cluster.node.admin.status import voters_by_shard
 from cluster.node.call_times import CallTimes
 from cluster.node.labelled_figures import LabelledFigures
-from cluster.node.loop import NodeLoop
+from cluster.node.loop import NodeLoop, monotonic_ms
 from cluster.node.membership.membership import NodeStatus
 from cluster.node.resource_usage import MEBIBYTE, ResourceUsage
 from cluster.placement.tolerance import Tolerance
 from cluster.pump.pump import Pump
+from cluster.transport.tcp_packets import Packets
 
 GAUGES: Final[Mapping[str, str]] = {
     "moot_nodes_alive": "Nodes that this one believes to be alive, itself included.",
@@ -35,10 +38,11 @@ GAUGES: Final[Mapping[str, str]] = {
     "moot_shards_halted": "Replicas on this node that do not apply: halted, damaged, diverged, or without their code.",
     "moot_replication_lag_entries": "How many entries the replica that is furthest behind lacks, of all shards led here.",
     "moot_apply_lag_entries": "Committed entries that this node has not applied yet.",
-    "moot_fsync_seconds": "How long making a batch durable takes, smoothed.",
+    "moot_fsync_seconds": "How long making a batch durable takes: the median of the last 30 seconds.",
     "moot_event_loop_lag_seconds": "How late timers ring, smoothed: the process has too much to do.",
     "moot_gossip_health": "How much this node mistrusts its own view of others: 0 is healthy, 8 the worst.",
     "moot_client_streams": "Open streams of clients, and those of the node itself.",
+    "moot_client_streams_used_ratio": "How much of principal_streams_max the principal with most streams has open here.",
     "moot_watches": "Views that are watched at the shards led here.",
     "moot_documents_in_memory": "Documents in memory.",
     "moot_cache_bytes": "Memory that documents take, about a second old; cache_bytes_max bounds it.",
@@ -67,7 +71,8 @@ COUNTERS: Final[Mapping[str, str]] = {
 @dataclass(frozen=True, slots=True)
 class Sources:
     """Where the figures come from. nodes: the status of every known node. resource_usage: measures disk and memory.
-    storage_bytes: what the storage engine has in memory. failures, flow_failures, expiries: see `LabelledFigures`.
+    storage_bytes: what the storage engine has in memory. failures, flow_failures, expiries, packets: see `LabelledFigures`.
+    streams_used: the largest part of its bound that a principal has.
     """
 
     loop: NodeLoop
@@ -80,6 +85,8 @@ class Sources:
     failures: Mapping[str, int]
     flow_failures: Mapping[str, int]
     expiries: Callable[[], Mapping[str, float]]
+    packets: Mapping[NodeId, Packets]
+    streams_used: Callable[[], float]
 
 
 class Figures:
@@ -87,7 +94,9 @@ class Figures:
 
     def __init__(self, sources: Sources) -> None:
         self._sources = sources
-        self.labelled = LabelledFigures(sources.loop.pump, sources.failures, sources.flow_failures, sources.expiries)
+        self.labelled = LabelledFigures(
+            sources.loop.pump, sources.failures, sources.flow_failures, sources.expiries, sources.packets
+        )
         self.latest: Mapping[str, float] = {}
         """What was read last, of figures without labels."""
 
@@ -141,7 +150,7 @@ class Figures:
         gossip = self._sources.gossip
         usage = self._sources.resource_usage()
         return {
-            "moot_fsync_seconds": loop.sync_ms / 1000,
+            "moot_fsync_seconds": loop.sync_times.percentile(MEDIAN, monotonic_ms())[1] / 1000,
             "moot_calls_refused_total": self._sources.times.refused,
             "moot_fsyncs_total": loop.syncs,
             "moot_event_loop_lag_seconds": loop.lag_ms / 1000,
@@ -149,6 +158,7 @@ class Figures:
             "moot_gossip_health": gossip.health,
             "moot_false_suspicions_total": gossip.refutations,
             "moot_client_streams": loop.pump.client_streams,
+            "moot_client_streams_used_ratio": self._sources.streams_used(),
             "moot_bulk_sent_bytes_total": loop.pump.bulk_sent_bytes,
             "moot_disk_free_bytes": _bytes(usage.disk_free_mib),
             "moot_disk_free_bytes_min": self._sources.disk_free_bytes_min,

@@ -6,12 +6,15 @@ counted as OTHER. A counter never falls while the process lives.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from heapq import nlargest
 from typing import Final
 
-from cluster.ids import ShardId
+from cluster.ids import NodeId, ShardId
+from cluster.node.admin.recent_work import workers_at_work
 from cluster.pump.pump import Pump
+from cluster.transport.tcp_packets import Packets
 
 LABELS_MAX: Final = 100
 OTHER: Final = "_other"
@@ -22,10 +25,16 @@ LABELLED: Final[Mapping[str, tuple[str, str]]] = {
         "space",
         "Parts of flows that failed, and run again later, on leaders and followers alike.",
     ),
+    "moot_space_workers_behind_seconds": (
+        "space",
+        "For how long asks of a space have always waited for workers that come, at the shards led here.",
+    ),
     "moot_shard_commands_total": ("shard", "Commands of a shard that were applied here."),
     "moot_shard_lag_entries": ("shard", "How many entries the replica lacks that is furthest behind, of a shard led here."),
     "moot_peer_silence_seconds": ("peer", "How long ago another node was heard last."),
     "moot_peer_clock_ahead_seconds": ("peer", "How far the clock of another node is ahead of the one here."),
+    "moot_peer_packets_total": ("peer", "TCP packets with data that went to another node; on Linux only."),
+    "moot_peer_packets_resent_total": ("peer", "Those among them that were sent again: the network has lost them."),
     "moot_expiry_timestamp_seconds": ("what", "When a certificate, or what clients have, is no longer valid; Unix time."),
 }
 """The label of each metric, and what it tells."""
@@ -61,7 +70,9 @@ class BoundedCounter:
 
 
 class LabelledFigures:
-    """Of one node. failures: by space. flow_failures: those of flows. expiries: Unix seconds, by what expires."""
+    """Of one node. failures: by space. flow_failures: those of flows. expiries: Unix seconds, by what expires.
+    packets: all that went to each peer.
+    """
 
     def __init__(
         self,
@@ -69,11 +80,14 @@ class LabelledFigures:
         failures: Mapping[str, int],
         flow_failures: Mapping[str, int],
         expiries: Callable[[], Mapping[str, float]],
+        packets: Mapping[NodeId, Packets],
     ) -> None:
         self._pump = pump
         self._failures = failures
         self._flow_failures = flow_failures
         self._expiries = expiries
+        self._packets = packets
+        self._sent, self._resent = BoundedCounter(), BoundedCounter()
         self._steps, self._failed, self._flows, self.commands = [BoundedCounter() for _ in range(4)]
         """commands: by shard, of all replicas that were ever here."""
         self.latest: Mapping[str, Mapping[str, float]] = {}
@@ -92,14 +106,21 @@ class LabelledFigures:
             self._failed.total_is(space, count)
         for space, count in self._flow_failures.items():
             self._flows.total_is(space, count)
+        for peer, packets in self._packets.items():
+            self._sent.total_is(peer, packets.sent)
+            self._resent.begin(peer)
+            self._resent.total_is(peer, packets.resent)
         self.latest = {
             "moot_space_steps_total": self._steps.values,
             "moot_space_failures_total": self._failed.values,
             "moot_space_flow_failures_total": self._flows.values,
+            "moot_space_workers_behind_seconds": _highest(self._workers_behind().items()),
             "moot_shard_commands_total": self.commands.values,
             "moot_shard_lag_entries": _highest((str(shard), lag) for shard, lag in lags.items()),
             "moot_peer_silence_seconds": _highest(self._silences()),
             "moot_peer_clock_ahead_seconds": _highest((peer, ms / 1000) for peer, ms in pump.clocks.peers_ahead_ms().items()),
+            "moot_peer_packets_total": self._sent.values,
+            "moot_peer_packets_resent_total": self._resent.values,
             "moot_expiry_timestamp_seconds": self._expiries(),
         }
         assert self.latest.keys() == LABELLED.keys(), "every metric is described and measured"
@@ -111,6 +132,12 @@ class LabelledFigures:
             for name, by_label in self.latest.items()
             for value, figure in by_label.items()
         }
+
+    def _workers_behind(self) -> ByLabel:
+        behind: ByLabel = dict.fromkeys(self._pump.directory.usage.spaces, 0.0)
+        for (space, _), progress in workers_at_work(self._pump, time.time() * 1000).items():
+            behind[space] = max(behind.get(space, 0.0), progress.behind_ms / 1000)
+        return behind
 
     def _silences(self) -> Iterator[tuple[str, float]]:
         for peer in self._pump.peers:

@@ -21,6 +21,7 @@ from typing import TypeVar
 from cluster.errors import IdentityFenced, Overloaded, StorageFull, TooLarge, Unavailable
 from cluster.ids import NodeId
 from cluster.logs import log_event
+from cluster.node.call_times import CallTimes
 from cluster.node.disk_space import DiskSpace
 from cluster.node.long_steps import LongSteps
 from cluster.node.long_turns import LongTurns
@@ -118,6 +119,9 @@ class NodeLoop:
         long_steps.on_look = self._long_turns.look
         self.syncs = 0
         self.sync_ms = 0.2
+        """Of inline syncs, smoothed: see INLINE_PROBE_EVERY."""
+        self.sync_times = CallTimes()
+        """Of all syncs, for operators."""
         self.turns = 0
         self.lag_ms = 0.0
         """How late timers fire, smoothed."""
@@ -400,19 +404,27 @@ class NodeLoop:
         self._carry_out(self._compute(lambda now_ms: self.pump.persisted(write, now_ms)))
 
     def _sync(self) -> None:
-        """Sync the disk, and measure how long that takes."""
+        """Sync the disk within the event loop."""
+        took_ms = self._timed_sync()
+        self.sync_ms += (took_ms - self.sync_ms) * 0.1
+        self._count_sync(took_ms)
+
+    def _timed_sync(self) -> float:
         started_ms = monotonic_ms()
         self._engine.sync()
-        self.sync_ms += (monotonic_ms() - started_ms - self.sync_ms) * 0.1
+        return monotonic_ms() - started_ms
+
+    def _count_sync(self, took_ms: float) -> None:
         self.syncs += 1
+        self.sync_times.note(took_ms, 1, monotonic_ms())
 
     def _sync_in_thread(self) -> None:
         self._syncing = True
         write = self.pump.written
-        future = self._loop.run_in_executor(self._thread, self._engine.sync)
+        future = self._loop.run_in_executor(self._thread, self._timed_sync)
         future.add_done_callback(lambda done: self._on_thread_synced(done, write))
 
-    def _on_thread_synced(self, done: asyncio.Future[None], write: int) -> None:
+    def _on_thread_synced(self, done: asyncio.Future[float], write: int) -> None:
         self._syncing = False
         if self._stopped:
             return
@@ -427,7 +439,7 @@ class NodeLoop:
             self._fail(error)
             return
         try:
-            self.syncs += 1
+            self._count_sync(done.result())
             self._carry_out(self._compute(lambda now_ms: self.pump.persisted(write, now_ms)))
         except Exception as failure:
             self._fail(failure)

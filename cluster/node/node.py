@@ -71,6 +71,7 @@ from cluster.node.membership.membership import Membership
 from cluster.node.native_code import NativeCode
 from cluster.node.open_files import Shortage, open_files, raise_limit
 from cluster.node.own_clock import OwnClock
+from cluster.node.peer_packets import PeerPackets
 from cluster.node.poison import PageMarker, Watchdog
 from cluster.node.public_pages import PublicPages
 from cluster.node.resource_usage import MEBIBYTE, ResourceUsage, coarse, measure
@@ -174,6 +175,8 @@ class Node:
             inbound_max=files.peers,
             delayed_links=None if config.chaos == "off" else self._held_links,
         )
+        self._packets = PeerPackets(self.transport.take_packets)
+        self._http: HttpGateway | None = None
         long_steps = LongSteps(self.transport, monotonic_ms, config.election_timeout_ms, self.pump.liveness.standstill_ms_max)
         self._disk = DiskSpace(self.node, self._engine.room, config.disk_free_bytes_min, self._engine.reclaim)
         self.loop = NodeLoop(
@@ -250,7 +253,6 @@ class Node:
 
     async def _start_http(self, backend: NodeBackend, limits: Limits) -> None:
         """Serve HTTP and metrics if they are configured. Their modules are imported only then."""
-        self._http: HttpGateway | None = None
         if self.config.http_port:
             from cluster.gateway.http_server import HttpGateway
 
@@ -370,6 +372,7 @@ class Node:
     def _on_heartbeats(self) -> None:
         self.gossip.on_heartbeats()
         self._own_clock.look(len(self.pump.peers) + 1)
+        self._packets.look(monotonic_ms() / 1000)
 
     def _on_decisions(self) -> None:
         self._members.follow()
@@ -568,6 +571,10 @@ class Node:
     def _expiries(self) -> Mapping[str, float]:
         return {} if self._security is None else self._security.expiries()
 
+    def _streams(self) -> Mapping[str, int]:
+        """The open streams of each principal. Each port bounds its own, so the port counts at which it has more."""
+        return self._gateway.streams if self._http is None else self._gateway.streams | self._http.streams
+
     def _build_backend(self) -> NodeBackend:
         self._times = CallTimes()
         sources = Sources(
@@ -581,6 +588,8 @@ class Node:
             self._handler_failures.by_space,
             self._handler_failures.flows,
             self._expiries,
+            self._packets.totals,
+            lambda: max(self._streams().values(), default=0) / self.config.principal_streams_max,
         )
         self._figures = Figures(sources)
         context = AdminContext(
@@ -599,6 +608,9 @@ class Node:
             versions=lambda: self.transport.versions,
             figures=self._figures.read,
             times=self._times,
+            packets=self._packets,
+            streams=self._streams,
+            streams_max=self.config.principal_streams_max,
             expiries=self._expiries,
             settings=disclosed(self.config),
             security=self._security.admin if self._security is not None else None,

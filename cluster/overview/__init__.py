@@ -3,6 +3,7 @@
     status.py       asks every node, and makes one answer of all of them: `moot status --json`
     findings.py     the problems in that answer, each with a next step
     slowness.py     whose work lets clients wait
+    hindrances.py   what else does: disks, the network, failing code, workers, other clients
     busy.py         what the nodes work on now: `moot top`
     support.py      what a bug report needs
     releases.py     which releases the nodes have

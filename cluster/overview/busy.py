@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from cluster.errors import ClusterError
 from cluster.overview.calls import Place, ask_one
 from cluster.overview.gateways import gateways
+from cluster.overview.hindrances import workers_added_up
 from cluster.overview.slowness import slowness_row
 
 KINDS: Final = ("shards", "spaces", "documents", "principals")
+SHOWN_MAX: Final = 8
 TIMEOUT_S: Final = 10.0
 """A node that is busy answers late, and is the one that matters."""
 
@@ -37,6 +40,7 @@ def added_up(rows: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
     window_ms = max([row["window_ms"] for row in rows], default=0)
     found: dict[str, Any] = {
         "window_ms": window_ms,
+        "named": any(row["streams_max"] for row in rows),  # it comes with the names
         "nodes": sorted(map(_node_row, rows), key=lambda row: -row["busy"]),
     }
     for kind in KINDS:
@@ -45,8 +49,35 @@ def added_up(rows: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
             for each in row[kind]:
                 spent.setdefault(each["name"], []).append(each)
         named = [_named_row(name, parts, window_ms) for name, parts in spent.items()]
-        found[kind] = sorted(named, key=lambda row: (-row["busy"], row["name"]))
-    return found
+        found[kind] = sorted(named, key=lambda row: (-row["busy"], row["name"]))[:SHOWN_MAX]
+    more = {"handlers": _handlers(rows, window_ms), "workers": workers_added_up(rows), "clients": _clients(rows)}
+    return found | {kind: listed[:SHOWN_MAX] for kind, listed in more.items()}
+
+
+def _handlers(rows: Sequence[Mapping[str, Any]], window_ms: float) -> list[dict[str, Any]]:
+    """each_ms: how long one call takes on average."""
+    spent_ms: defaultdict[str, float] = defaultdict(float)
+    calls: Counter[str] = Counter()
+    for row in rows:
+        for each in row["handlers"]:
+            name = f"{each['space']} {each['handler']}"
+            spent_ms[name] += each["ms"]
+            calls[name] += each["calls"]
+    return [
+        {"name": name, "busy": _share(ms, window_ms), "each_ms": round(ms / calls[name], 3)}
+        for name, ms in sorted(spent_ms.items(), key=lambda one: (-one[1], one[0]))
+    ]
+
+
+def _clients(rows: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:
+    """What principals have open, those with most first."""
+    streams: Counter[str] = Counter()
+    watches: Counter[str] = Counter()
+    for row in rows:
+        for each in row["clients"]:
+            streams[each["principal"]] += each["streams"]
+            watches[each["principal"]] += each["watches"]
+    return [{"name": name, "streams": streams[name], "watches": watches[name]} for name, _ in (streams + watches).most_common()]
 
 
 def _named_row(name: str, parts: Sequence[Mapping[str, Any]], window_ms: float) -> dict[str, Any]:
@@ -57,11 +88,15 @@ def _named_row(name: str, parts: Sequence[Mapping[str, Any]], window_ms: float) 
 
 
 def _node_row(row: Mapping[str, Any]) -> dict[str, Any]:
+    """resent: the share of its packets to other nodes that it has sent again."""
+    sent = sum(each["sent"] for each in row["packets"])
     return {
         "name": row["node_id"],
         "busy": _share(row["busy_ms"], row["window_ms"]),
         "calls_per_second": round(1000 * row["calls"] / row["window_ms"], 1) if row["window_ms"] else 0.0,
         "p99_ms": row["p99_ms"],
+        "sync_ms": row["sync_ms"],
+        "resent": round(sum(each["resent"] for each in row["packets"]) / sent, 4) if sent else None,
     }
 
 

@@ -9,8 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, Final
 
+from cluster.overview.hindrances import failing_code, hoarding_clients, lost_packets, slow_disks, slow_workers
 from cluster.overview.releases import mixture
-from cluster.overview.slowness import long_work, slow_answers
+from cluster.overview.slowness import long_work, slow_answers, waiting_answers
 from cluster.overview.words import counted, duration, numbers, size
 
 CLOCK_OFF_MS_MAX: Final = 500
@@ -28,6 +29,13 @@ EXPIRES_SOON_MS: Final = 14 * DAY_MS
 MOVES_SHOWN_MAX: Final = 5
 SLOW: Final = "slow"
 """What the finding is about that is no reason to stop a restart of all nodes: users cause it, and it may last for days."""
+HINDRANCES: Final = {
+    "slow_disk": slow_disks,
+    "network": lost_packets,
+    "code": failing_code,
+    "workers": slow_workers,
+    "clients": hoarding_clients,
+}
 
 Finding = dict[str, str]
 
@@ -196,11 +204,12 @@ def _held_alarms(data: dict[str, Any]) -> Iterator[Finding]:
 def _nodes(data: dict[str, Any]) -> Iterator[Finding]:
     worked_on = (data["maintenance"] or {}).get("node_id")
     silent = set(data["unreachable"])
+    hanging = {peer for told in data["recent_work"] for peer in told["peers_hanging"]}
     for row in data["nodes"]:
         name = row["node_id"]
         if row["state"] != "alive" or row["gateway_address"] in silent:
             silent.discard(row["gateway_address"])
-            yield _unheard(row) if _is_unheard(row, data) else _away(row, worked_on == name)
+            yield _unheard(row) if _is_unheard(row, data) else _away(row, worked_on == name, name in hanging)
             continue
         yield from _vitals(name, row)
         if abs(row["clock_ahead_ms"] or 0) > CLOCK_OFF_MS_MAX:
@@ -238,7 +247,7 @@ def _time(data: dict[str, Any]) -> Iterator[Finding]:
         yield _finding("warning", "time", text, f"see that all nodes keep their clocks (chrony, timedatectl); {sooner}")
 
 
-def _away(row: dict[str, Any], worked_on: bool) -> Finding:
+def _away(row: dict[str, Any], worked_on: bool, hangs: bool) -> Finding:
     name, process = row["node_id"], row.get("process")
     if row["state"] == "alive" and row["files_short"]:
         return _files(name)
@@ -247,6 +256,9 @@ def _away(row: dict[str, Any], worked_on: bool) -> Finding:
         return _finding("error", "node", f"{name} {what}, under maintenance", "start it again")
     if process is not None and process != "running":
         return _finding("error", "node", f"{name} {what}: its process is {process}", f"moot restart {name}")
+    if hangs:
+        text = f"{name} {what}: its process hangs; its machine takes what the others send, but nothing comes back"
+        return _finding("error", "node", text, "see whether the process is stopped or its machine swaps; else start it again")
     return _finding("error", "node", f"{name} {what}", f"start it, or find out: moot nodes --why {name}")
 
 
@@ -287,12 +299,17 @@ def _releases(data: dict[str, Any]) -> Iterator[Finding]:
 
 
 def _slowness(data: dict[str, Any]) -> Iterator[Finding]:
-    """Whose work lets others wait."""
+    """Whose work lets others wait, and what else does."""
     slow = slow_answers(data["recent_work"])
     if slow is not None:
         yield _finding("error", SLOW, *slow)
     for told in long_work(data["recent_work"]):
         yield _finding("warning", "long", *told)
+    for about, find in HINDRANCES.items():
+        for told in find(data["recent_work"]):
+            yield _finding("warning", about, *told)
+    if (waiting := waiting_answers(data["recent_work"])) is not None:
+        yield _finding("note", "waiting", *waiting)
 
 
 # -- what moves ------------------------------------------------------------------------------------------------------

@@ -11,6 +11,8 @@ SLOW_MS: Final = 500
 """If more than 1 % of a node's clients wait longer, its answers are slow."""
 BUSY: Final = 0.5
 """Of its time a node works on something, when that is why clients wait. Else they wait for a disk, an election or a network."""
+IDLE: Final = 0.25
+"""A node that works less is surely not why. Between this and BUSY a flood may just have begun."""
 MAIN: Final = 0.3
 """A document, principal or space that takes so much of the time is named."""
 NAMED: Final = ("shards", "spaces", "principals")
@@ -32,7 +34,28 @@ def slowness_row(answer: Any) -> dict[str, Any] | None:
         "documents": list(map(_spent_row, work.documents)),
         **{kind: [{"name": each.name, "ms": round(each.ms)} for each in getattr(work, kind)] for kind in NAMED},
         "longest": _spent_row(work.longest) if work.HasField("longest") else None,
+        "handlers": _rows(work.handlers),
+        "syncs": work.syncs,
+        "sync_ms": round(work.sync_ms, 2) if work.syncs else None,
+        "packets": _rows(work.packets),
+        "peers_hanging": list(work.peers_hanging),
+        "failures": _rows(work.failures),
+        "workers": _rows(work.workers),
+        "clients": _rows(work.clients),
+        "streams_max": work.streams_max,
+        "watches_max": work.watches_max,
     }
+
+
+def _rows(messages: Sequence[Any]) -> list[dict[str, Any]]:
+    """Messages of plain fields, with None for those that are optional and not set."""
+    return [
+        {
+            field.name: None if field.has_presence and not each.HasField(field.name) else getattr(each, field.name)
+            for field in each.DESCRIPTOR.fields
+        }
+        for each in messages
+    ]
 
 
 def _spent_row(spent: Any) -> dict[str, Any]:
@@ -60,6 +83,15 @@ def slow_answers(rows: Sequence[dict[str, Any]]) -> tuple[str, str] | None:
         f"{text}; no document, space or user takes much of {whose}",
         "add nodes, or see which shards are busy: moot shards why",
     )
+
+
+def waiting_answers(rows: Sequence[dict[str, Any]]) -> tuple[str, str] | None:
+    """The same if clients wait although no node is busy."""
+    slow = [row for row in rows if (row["p99_ms"] or 0) >= SLOW_MS]
+    if not slow or any(row["busy_ms"] > IDLE * row["window_ms"] for row in rows) or any(long_work(rows)):
+        return None
+    text = f"answers were slow: p99 {duration(max(row['p99_ms'] for row in slow))} on {_nodes(slow)}, although no node is busy"
+    return text, "they have waited for a disk, the network or an election: moot top"
 
 
 def long_work(rows: Sequence[dict[str, Any]]) -> Iterator[tuple[str, str]]:

@@ -12,6 +12,7 @@ Nothing here decides anything about the cluster. A lost connection is reported a
 | `dialling.py` | connects to the first address of a host that answers |
 | `tcp_inbound.py` | connections that peers dial, for what it receives |
 | `tcp_local.py` | what all these connections share |
+| `tcp_packets.py` | what the kernel has counted of one of them |
 | `delayed_links.py` | for chaos tests of a staging cluster: lets connections be late for a while |
 | `proof.py` | in a secure cluster: whether the other side is the node that it says it is |
 | `tcp_tls.py` | TLS on these connections |

@@ -23,6 +23,7 @@ from cluster.transport.peer import FRAME_BYTES_MAX, LaneBounds, PeerCounters, Pe
 from cluster.transport.tcp_inbound import INBOUND_CONNECTIONS_MAX, InboundConnections, OnIntroduction
 from cluster.transport.tcp_local import LocalEnd
 from cluster.transport.tcp_outbound import Link
+from cluster.transport.tcp_packets import Packets
 
 if TYPE_CHECKING:
     from cluster.transport.delayed_links import DelayedLinks
@@ -164,6 +165,15 @@ class TcpPeerTransport:
         link = self._links.get(node)
         connection = link.lanes[lane].connection if link is not None else None
         return connection.queued_bytes() if connection is not None else 0
+
+    def take_packets(self) -> Mapping[NodeId, Packets]:
+        """The packets that went to each connected peer since the last call."""
+        taken: dict[NodeId, Packets] = {}
+        for node, link in self._links.items():
+            for lane in link.lanes:
+                if lane.connection is not None:
+                    taken[node] = taken.get(node, Packets()).plus(lane.connection.take_packets())
+        return taken
 
     def _on_admitted(self, node: NodeId, lane: Lane, newer: bool) -> None:
         link = self._links.get(node)

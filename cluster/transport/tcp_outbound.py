@@ -32,6 +32,7 @@ from cluster.transport.peer_wire import (
     frame_header,
 )
 from cluster.transport.tcp_local import HANDSHAKE_TIMEOUT_MS, LocalEnd, reason_of, tune
+from cluster.transport.tcp_packets import Packets, packets_of
 
 if TYPE_CHECKING:
     from cluster.transport.tcp_tls import TlsTransport
@@ -283,6 +284,7 @@ class Outbound(asyncio.Protocol):
 
     __slots__ = (
         "_bytes_max",
+        "_counted",
         "_counters",
         "_decoder",
         "_dialer",
@@ -304,6 +306,7 @@ class Outbound(asyncio.Protocol):
         self._dialer = dialer
         self._local = local
         self._counters = local.counters
+        self._counted = Packets()
         self._bytes_max = local.bounds.of(dialer.lane)
         self._decoder = FrameDecoder(HELLO_BYTES_MAX)
         self._pending: list[bytes] = []
@@ -479,6 +482,13 @@ class Outbound(asyncio.Protocol):
     def queued_bytes(self) -> int:
         assert self._transport is not None, "the handshake is done"
         return self._pending_bytes + self._transport.get_write_buffer_size()
+
+    def take_packets(self) -> Packets:
+        """The packets since the last call."""
+        sock = None if self._transport is None else self._transport.get_extra_info("socket")
+        before = self._counted
+        self._counted = (None if sock is None else packets_of(sock)) or before
+        return self._counted.since(before)
 
     def flush(self) -> None:
         """Write everything that was accepted, in one call."""

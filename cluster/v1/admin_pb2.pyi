@@ -588,6 +588,16 @@ class RecentWork(_message.Message):
     PRINCIPALS_FIELD_NUMBER: _builtins.int
     LONGEST_FIELD_NUMBER: _builtins.int
     SHARDS_FIELD_NUMBER: _builtins.int
+    HANDLERS_FIELD_NUMBER: _builtins.int
+    SYNCS_FIELD_NUMBER: _builtins.int
+    SYNC_MS_FIELD_NUMBER: _builtins.int
+    PACKETS_FIELD_NUMBER: _builtins.int
+    FAILURES_FIELD_NUMBER: _builtins.int
+    WORKERS_FIELD_NUMBER: _builtins.int
+    CLIENTS_FIELD_NUMBER: _builtins.int
+    STREAMS_MAX_FIELD_NUMBER: _builtins.int
+    WATCHES_MAX_FIELD_NUMBER: _builtins.int
+    PEERS_HANGING_FIELD_NUMBER: _builtins.int
     window_ms: _builtins.int
     """Of how many milliseconds this tells."""
     busy_ms: _builtins.int
@@ -596,6 +606,14 @@ class RecentWork(_message.Message):
     """Calls of clients that it answered."""
     p99_ms: _builtins.float
     """99 % of these took no longer."""
+    syncs: _builtins.int
+    """How often it synced its disk."""
+    sync_ms: _builtins.float
+    """Half of these syncs took no longer."""
+    streams_max: _builtins.int
+    """How many streams a principal may have here."""
+    watches_max: _builtins.int
+    """How many watches a stream may have."""
     @_builtins.property
     def documents(self) -> _containers.RepeatedCompositeFieldContainer[Global___TimeSpent]:
         """The documents that took most of its time."""
@@ -616,6 +634,30 @@ class RecentWork(_message.Message):
     def shards(self) -> _containers.RepeatedCompositeFieldContainer[Global___TimeSpent]:
         """The same as `spaces` by shard; `name` is its number."""
 
+    @_builtins.property
+    def handlers(self) -> _containers.RepeatedCompositeFieldContainer[Global___HandlerTime]:
+        """The handlers that took most of its time."""
+
+    @_builtins.property
+    def packets(self) -> _containers.RepeatedCompositeFieldContainer[Global___PacketsSent]:
+        """What it sent to each other node; empty if its system does not count that."""
+
+    @_builtins.property
+    def failures(self) -> _containers.RepeatedCompositeFieldContainer[Global___RecentFailures]:
+        """The spaces whose code failed most often."""
+
+    @_builtins.property
+    def workers(self) -> _containers.RepeatedCompositeFieldContainer[Global___WorkersAtWork]:
+        """The workers that are furthest behind now, at the shards that it leads."""
+
+    @_builtins.property
+    def clients(self) -> _containers.RepeatedCompositeFieldContainer[Global___HeldOpen]:
+        """The principals that have most open at this node now."""
+
+    @_builtins.property
+    def peers_hanging(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Other nodes whose machines take what this one sends, while their processes have said nothing for seconds."""
+
     def __init__(
         self,
         *,
@@ -628,14 +670,196 @@ class RecentWork(_message.Message):
         principals: _abc.Iterable[Global___TimeSpent] | None = ...,
         longest: Global___TimeSpent | None = ...,
         shards: _abc.Iterable[Global___TimeSpent] | None = ...,
+        handlers: _abc.Iterable[Global___HandlerTime] | None = ...,
+        syncs: _builtins.int = ...,
+        sync_ms: _builtins.float = ...,
+        packets: _abc.Iterable[Global___PacketsSent] | None = ...,
+        failures: _abc.Iterable[Global___RecentFailures] | None = ...,
+        workers: _abc.Iterable[Global___WorkersAtWork] | None = ...,
+        clients: _abc.Iterable[Global___HeldOpen] | None = ...,
+        streams_max: _builtins.int = ...,
+        watches_max: _builtins.int = ...,
+        peers_hanging: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["longest", b"longest"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["busy_ms", b"busy_ms", "calls", b"calls", "documents", b"documents", "longest", b"longest", "p99_ms", b"p99_ms", "principals", b"principals", "shards", b"shards", "spaces", b"spaces", "window_ms", b"window_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["busy_ms", b"busy_ms", "calls", b"calls", "clients", b"clients", "documents", b"documents", "failures", b"failures", "handlers", b"handlers", "longest", b"longest", "p99_ms", b"p99_ms", "packets", b"packets", "peers_hanging", b"peers_hanging", "principals", b"principals", "shards", b"shards", "spaces", b"spaces", "streams_max", b"streams_max", "sync_ms", b"sync_ms", "syncs", b"syncs", "watches_max", b"watches_max", "window_ms", b"window_ms", "workers", b"workers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___RecentWork: _TypeAlias = RecentWork  # noqa: Y015
+
+@_typing.final
+class HandlerTime(_message.Message):
+    """How long a handler ran."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SPACE_FIELD_NUMBER: _builtins.int
+    HANDLER_FIELD_NUMBER: _builtins.int
+    MS_FIELD_NUMBER: _builtins.int
+    CALLS_FIELD_NUMBER: _builtins.int
+    space: _builtins.str
+    """The space."""
+    handler: _builtins.str
+    """The name of the message. Other commands have their kind in brackets, as `(alarm)`."""
+    ms: _builtins.float
+    """How long, in all."""
+    calls: _builtins.int
+    """How often."""
+    def __init__(
+        self,
+        *,
+        space: _builtins.str = ...,
+        handler: _builtins.str = ...,
+        ms: _builtins.float = ...,
+        calls: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["calls", b"calls", "handler", b"handler", "ms", b"ms", "space", b"space"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___HandlerTime: _TypeAlias = HandlerTime  # noqa: Y015
+
+@_typing.final
+class PacketsSent(_message.Message):
+    """The TCP packets with data that went to another node."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PEER_FIELD_NUMBER: _builtins.int
+    SENT_FIELD_NUMBER: _builtins.int
+    RESENT_FIELD_NUMBER: _builtins.int
+    peer: _builtins.str
+    """That node."""
+    sent: _builtins.int
+    """All of them."""
+    resent: _builtins.int
+    """Those among them that were sent again, because nobody had confirmed them."""
+    def __init__(
+        self,
+        *,
+        peer: _builtins.str = ...,
+        sent: _builtins.int = ...,
+        resent: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["peer", b"peer", "resent", b"resent", "sent", b"sent"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PacketsSent: _TypeAlias = PacketsSent  # noqa: Y015
+
+@_typing.final
+class RecentFailures(_message.Message):
+    """Failures of the code of a space."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SPACE_FIELD_NUMBER: _builtins.int
+    COUNT_FIELD_NUMBER: _builtins.int
+    HANDLER_FIELD_NUMBER: _builtins.int
+    REPLACED_AGO_MS_FIELD_NUMBER: _builtins.int
+    space: _builtins.str
+    """The space."""
+    count: _builtins.int
+    """How many; a node remembers 1,000 of all spaces."""
+    handler: _builtins.str
+    """Where the last one was, as in HandlerTime."""
+    replaced_ago_ms: _builtins.int
+    """How long ago a deployment replaced the code of the space; unset if it has its first code, or none failed since."""
+    def __init__(
+        self,
+        *,
+        space: _builtins.str = ...,
+        count: _builtins.int = ...,
+        handler: _builtins.str = ...,
+        replaced_ago_ms: _builtins.int | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_replaced_ago_ms", b"_replaced_ago_ms", "replaced_ago_ms", b"replaced_ago_ms"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_replaced_ago_ms", b"_replaced_ago_ms", "count", b"count", "handler", b"handler", "replaced_ago_ms", b"replaced_ago_ms", "space", b"space"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__replaced_ago_ms: _TypeAlias = _typing.Literal["replaced_ago_ms"]  # noqa: Y015
+    _WhichOneofArgType__replaced_ago_ms: _TypeAlias = _typing.Literal["_replaced_ago_ms", b"_replaced_ago_ms"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__replaced_ago_ms) -> _WhichOneofReturnType__replaced_ago_ms | None: ...
+
+Global___RecentFailures: _TypeAlias = RecentFailures  # noqa: Y015
+
+@_typing.final
+class WorkersAtWork(_message.Message):
+    """How the workers of a principal keep up with the asks of a space."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SPACE_FIELD_NUMBER: _builtins.int
+    PRINCIPAL_FIELD_NUMBER: _builtins.int
+    IN_WORK_FIELD_NUMBER: _builtins.int
+    OLDEST_MS_FIELD_NUMBER: _builtins.int
+    DOCUMENTS_WAITING_FIELD_NUMBER: _builtins.int
+    BEHIND_MS_FIELD_NUMBER: _builtins.int
+    space: _builtins.str
+    """The space."""
+    principal: _builtins.str
+    """Who is asked."""
+    in_work: _builtins.int
+    """Asks that workers have now."""
+    oldest_ms: _builtins.int
+    """How long ago the oldest of these was first taken."""
+    documents_waiting: _builtins.int
+    """Documents that are known to have asks which no worker has taken."""
+    behind_ms: _builtins.int
+    """For how long there have always been such documents."""
+    def __init__(
+        self,
+        *,
+        space: _builtins.str = ...,
+        principal: _builtins.str = ...,
+        in_work: _builtins.int = ...,
+        oldest_ms: _builtins.int = ...,
+        documents_waiting: _builtins.int = ...,
+        behind_ms: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["behind_ms", b"behind_ms", "documents_waiting", b"documents_waiting", "in_work", b"in_work", "oldest_ms", b"oldest_ms", "principal", b"principal", "space", b"space"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___WorkersAtWork: _TypeAlias = WorkersAtWork  # noqa: Y015
+
+@_typing.final
+class HeldOpen(_message.Message):
+    """What a principal has open at a node."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PRINCIPAL_FIELD_NUMBER: _builtins.int
+    STREAMS_FIELD_NUMBER: _builtins.int
+    WATCHES_FIELD_NUMBER: _builtins.int
+    principal: _builtins.str
+    """The principal."""
+    streams: _builtins.int
+    """Sessions, workers, and watches with a call of their own."""
+    watches: _builtins.int
+    """Watches, on all streams."""
+    def __init__(
+        self,
+        *,
+        principal: _builtins.str = ...,
+        streams: _builtins.int = ...,
+        watches: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["principal", b"principal", "streams", b"streams", "watches", b"watches"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___HeldOpen: _TypeAlias = HeldOpen  # noqa: Y015
 
 @_typing.final
 class TimeSpent(_message.Message):

@@ -66,6 +66,15 @@ groups:
     annotations:
       summary: a sync of the disk of {{ $labels.instance }} takes {{ $value }} s
       runbook: docs/operations.md#alerts
+  - alert: MootPacketsLost
+    expr: rate(moot_peer_packets_resent_total[5m]) / rate(moot_peer_packets_total[5m]) > 0.03 and moot_peer_silence_seconds
+      < 10
+    for: 5m
+    labels:
+      severity: warning
+    annotations:
+      summary: '{{ $labels.instance }} sends {{ $value | humanizePercentage }} of its packets to {{ $labels.peer }} again'
+      runbook: docs/operations.md#alerts
   - alert: MootNodeStandsStill
     expr: increase(moot_event_loop_stalls_total[10m]) > 3
     labels:
@@ -110,6 +119,21 @@ groups:
       severity: warning
     annotations:
       summary: a flow of the space {{ $labels.space }} does not go on, because its code fails
+      runbook: docs/operations.md#alerts
+  - alert: MootWorkersBehind
+    expr: max by (job, space) (moot_space_workers_behind_seconds) > 300
+    labels:
+      severity: warning
+    annotations:
+      summary: the workers of the space {{ $labels.space }} have not kept up for {{ $value | humanizeDuration }}
+      runbook: docs/operations.md#alerts
+  - alert: MootClientHoards
+    expr: moot_client_streams_used_ratio > 0.5
+    for: 5m
+    labels:
+      severity: warning
+    annotations:
+      summary: a user has {{ $value | humanizePercentage }} of the streams that it may open at {{ $labels.instance }}
       runbook: docs/operations.md#alerts
   - alert: MootSpaceExhausted
     expr: max by (job) (moot_spaces_exhausted) > 0

@@ -33,6 +33,7 @@ SOURCE: Final = {"type": "prometheus", "uid": "$source"}
 WIDTH_OF_TEXT: Final = 120
 DAY_S: Final = 86_400
 CERTIFICATES: Final = 'moot_expiry_timestamp_seconds{what!="former_secrets"}'
+RESENT: Final = "rate(moot_peer_packets_resent_total[5m]) / rate(moot_peer_packets_total[5m])"
 P99: Final = "histogram_quantile(0.99, sum by (job, instance, le) (rate(moot_call_seconds_bucket[5m])))"
 
 
@@ -99,6 +100,14 @@ ALERTS: Final = (
         "a sync of the disk of {{ $labels.instance }} takes {{ $value }} s",
     ),
     Alert(
+        "PacketsLost",
+        "warning",
+        # What goes to a dead node is all lost, and MootNodeDown tells of that.
+        f"{RESENT} > 0.03 and moot_peer_silence_seconds < 10",
+        5,
+        "{{ $labels.instance }} sends {{ $value | humanizePercentage }} of its packets to {{ $labels.peer }} again",
+    ),
+    Alert(
         "NodeStandsStill",
         "warning",
         "increase(moot_event_loop_stalls_total[10m]) > 3",
@@ -143,6 +152,20 @@ ALERTS: Final = (
         "a flow of the space {{ $labels.space }} does not go on, because its code fails",
     ),
     Alert(
+        "WorkersBehind",
+        "warning",
+        "max by (job, space) (moot_space_workers_behind_seconds) > 300",
+        0,
+        "the workers of the space {{ $labels.space }} have not kept up for {{ $value | humanizeDuration }}",
+    ),
+    Alert(
+        "ClientHoards",
+        "warning",
+        "moot_client_streams_used_ratio > 0.5",
+        5,
+        "a user has {{ $value | humanizePercentage }} of the streams that it may open at {{ $labels.instance }}",
+    ),
+    Alert(
         "SpaceExhausted", "warning", "max by (job) (moot_spaces_exhausted) > 0", 1, "spaces that take no writes: {{ $value }}"
     ),
     Alert(
@@ -164,11 +187,14 @@ ALERTS: Final = (
 
 @dataclass(frozen=True, slots=True)
 class Panel:
-    """lines: what each shows, by its legend. Every `%` in an expression stands for the labels that choose the cluster."""
+    """lines: what each shows, by its legend. Every `%` in an expression stands for the labels that choose the cluster.
+    empty: what it means if there are none.
+    """
 
     title: str
     unit: str
     lines: Mapping[str, str]
+    empty: str = "No data"
 
 
 PANELS: Final = {
@@ -197,6 +223,16 @@ PANELS: Final = {
         Panel("How late timers ring", "s", {"{{instance}}": "moot_event_loop_lag_seconds%"}),
         Panel("A sync of the disk", "s", {"{{instance}}": "moot_fsync_seconds%"}),
     ),
+    "What else lets clients wait": (
+        Panel(
+            "Packets that are sent again",
+            "percentunit",
+            {"{{instance}} to {{peer}}": "rate(moot_peer_packets_resent_total%[1m]) / rate(moot_peer_packets_total%[1m])"},
+        ),
+        Panel("Workers are behind for", "s", {"{{space}}": "max by (space) (moot_space_workers_behind_seconds%)"}),
+        Panel("Streams of one user, of its bound", "percentunit", {"{{instance}}": "moot_client_streams_used_ratio%"}),
+        Panel("Standstills of the process", "ops", {"{{instance}}": "rate(moot_event_loop_stalls_total%[1m])"}),
+    ),
     "Nodes": (
         Panel("Disk left", "bytes", {"{{instance}}": "moot_disk_free_bytes%"}),
         Panel("Memory of the process", "bytes", {"{{instance}}": "moot_memory_bytes%"}),
@@ -204,8 +240,13 @@ PANELS: Final = {
         Panel("Clocks", "s", {"{{peer}}, seen by {{instance}}": "moot_peer_clock_ahead_seconds%"}),
         Panel("Silence", "s", {"{{peer}}, seen by {{instance}}": "moot_peer_silence_seconds%"}),
         Panel("Clients", "short", {"{{instance}}": "moot_client_streams%"}),
-        Panel("The archive lacks", "s", {"{{instance}}": "moot_archive_lag_seconds%"}),
-        Panel("Certificates expire in", "s", {"{{what}}, {{instance}}": "moot_expiry_timestamp_seconds% - time()"}),
+        Panel("The archive lacks", "s", {"{{instance}}": "moot_archive_lag_seconds%"}, "No archive is set"),
+        Panel(
+            "Certificates expire in",
+            "s",
+            {"{{what}}, {{instance}}": "moot_expiry_timestamp_seconds% - time()"},
+            "Nothing expires",
+        ),
     ),
 }
 WIDTH: Final = 24
@@ -266,7 +307,7 @@ def _panel(panel: Panel, position: dict[str, int]) -> dict[str, Any]:
         "title": panel.title,
         "datasource": SOURCE,
         "gridPos": position,
-        "fieldConfig": {"defaults": {"unit": panel.unit, "min": None if panel.unit == "s" else 0}},
+        "fieldConfig": {"defaults": {"unit": panel.unit, "noValue": panel.empty, "min": None if panel.unit == "s" else 0}},
         "targets": [
             {"refId": chr(ord("A") + place), "legendFormat": legend, "expr": expression.replace("%", '{job=~"$job"}')}
             for place, (legend, expression) in enumerate(panel.lines.items())

@@ -149,3 +149,14 @@ async def test_a_session_goes_on_after_a_refusal() -> None:
         await asyncio.sleep(refused[31].error.retry_after_ms / 1000)
         taken = await ask(call, [operation(31, read=wire.Read())])
         assert taken[31].error.reason != "OVERLOADED"
+
+
+def test_who_is_refused_a_stream_is_named_in_the_log_once(caplog: pytest.LogCaptureFixture) -> None:
+    fair = fair_backend(Clock(), streams=2)
+    for principal in ("eve@acme", "eve@acme", "ann@acme"):
+        Asker(fair, principal)
+    for _ in range(3):
+        with pytest.raises(Overloaded):
+            Asker(fair, "eve@acme")
+    assert caplog.messages == ["eve@acme has principal_streams_max = 2 streams, and is refused until it closes some"]
+    assert fair.streams == {"eve@acme": 2, "ann@acme": 1}

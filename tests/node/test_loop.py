@@ -130,3 +130,25 @@ async def test_the_pump_knows_at_once_that_a_write_has_filled_the_disk() -> None
     told = [name for name, *_ in pump.method_calls if name in ("step", "set_room", "apply")]
     assert told[:4] == ["set_room", "step", "set_room", "apply"]
     assert [bool(call.args[0]) for call in pump.set_room.call_args_list[:2]] == [False, True]
+
+
+async def test_a_sync_in_the_thread_is_measured_too(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Just the slow disks are synced there."""
+    now_ms = [0.0]
+    monkeypatch.setattr("cluster.node.loop.monotonic_ms", lambda: now_ms[-1])
+    over, pump, engine = asyncio.Event(), quiet_pump(), MagicMock()
+
+    def persisted(_write: int, _now_ms: float) -> Output:
+        pump.needs_sync = False
+        over.set()
+        return Output()
+
+    pump.needs_sync, pump.persisted = True, persisted
+    pump.step.return_value = pump.apply.return_value = Output()
+    engine.sync.side_effect = lambda: now_ms.append(256.0)
+    loop = NodeLoop(pump, engine, MagicMock(), MagicMock(), "thread", ROOMY, MagicMock(), MagicMock())
+    loop.wake()
+    async with asyncio.timeout(10):
+        await over.wait()
+    loop.stop()
+    assert loop.sync_times.percentile(0.5, now_ms[-1]) == (1, 256.0)

@@ -4,7 +4,7 @@ from cluster.overview.busy import KINDS, added_up
 
 
 def told(node, busy_ms, **most):
-    kinds = {kind: [] for kind in KINDS}
+    kinds = {kind: [] for kind in (*KINDS, "handlers", "workers", "clients", "packets")} | {"sync_ms": None, "streams_max": 9}
     return {"node_id": node, "window_ms": 1000, "busy_ms": busy_ms, "calls": 50, "p99_ms": 7.0, **kinds, **most}
 
 
@@ -28,4 +28,18 @@ def test_a_document_has_the_principal_for_whom_most_of_the_work_was():
 
 
 def test_no_answer_is_no_work():
-    assert added_up([]) == {"window_ms": 0, "nodes": [], "shards": [], "spaces": [], "documents": [], "principals": []}
+    kinds = ("nodes", "shards", "spaces", "documents", "principals", "handlers", "workers", "clients")
+    assert added_up([]) == {"window_ms": 0, "named": False, **{kind: [] for kind in kinds}}
+
+
+def test_a_handler_has_the_time_of_one_call_however_many_replicas_run_it():
+    buy = {"space": "shop", "handler": "buy", "ms": 100, "calls": 20}
+    assert added_up([told(node, 200, handlers=[buy]) for node in ("n1", "n2")])["handlers"] == [
+        {"name": "shop buy", "busy": 0.2, "each_ms": 5.0}
+    ]
+
+
+def test_who_has_most_open_on_all_nodes_is_first():
+    ann, eve = [{"principal": who, "streams": streams, "watches": 1} for who, streams in (("ann", 5), ("eve", 4))]
+    found = added_up([told("n1", 0, clients=[ann, eve]), told("n2", 0, clients=[eve])])
+    assert found["clients"] == [{"name": "eve", "streams": 8, "watches": 2}, {"name": "ann", "streams": 5, "watches": 1}]

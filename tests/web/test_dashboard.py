@@ -16,6 +16,7 @@ from cluster.overview import findings
 from cluster.overview.calls import Place, Way
 from cluster.replay.timeline import at, end, shown
 from cluster.v1 import admin_pb2
+from cluster.web.dashboard import search
 from cluster.web.dashboard.past import COMMANDS_MAX, Past, _opened
 from cluster.web.dashboard.readings import parts_of, percentile
 from cluster.web.dashboard.server import FILES
@@ -111,6 +112,15 @@ async def test_nothing_but_questions_reaches_the_cluster() -> None:
             (space,) = (await page.ask("spaces?errors=1"))["spaces"]
             assert [each["traceback"] for each in space["errors"]] == ["line 7"]
         assert {method for method, _ in nodes[0].admin_calls} <= READING
+
+
+def test_a_text_is_found_in_values_and_keys_with_what_stands_around_it() -> None:
+    value = {"a/b": [7, {"text": f"{'x' * 40} the Cellar"}], "cellar": 4711}
+    assert list(search.places_of("cellar", value, "")) == [
+        {"path": "/a~1b/1/text", "around": f"…{'x' * 25} the Cellar"},
+        {"path": "/cellar", "around": "cellar"},
+    ]
+    assert list(search.places_of("471", value, "")) == [{"path": "/cellar", "around": "4711"}]
 
 
 def test_a_percentile_is_the_longest_duration_of_its_share() -> None:

@@ -51,7 +51,7 @@ async def test_failures_lead_to_documents_with_any_key_and_a_broken_address_stop
         well(nodes)
         nodes[0].answers["ListSpaces"] = [{"spaces": [{"name": "shop"}]}]
         error = {"error_id": "e1", "traceback": "KeyError", "document": {"space": "shop", "key": "50%25 off"}}
-        nodes[0].answers["ListSpaceErrors"] = [{"errors": [error]}]
+        nodes[0].answers["ListSpaceErrors"] = [{"errors": [error, error | {"error_id": "e2"}]}]
         async with (
             dashboard(lambda: places_of(nodes)) as page,
             browsing(f"{page.url}#/documents/shop/100%", tmp_path, ready="document.body") as tab,
@@ -60,6 +60,7 @@ async def test_failures_lead_to_documents_with_any_key_and_a_broken_address_stop
             await tab.run("location.hash = '#/spaces'")
             await tab.until("document.querySelector('.failure a')")
             assert unquote(await tab.run("document.querySelector('.failure a').hash")) == "#/documents/shop/50%25 off"
+            assert (await text(tab, ".failure summary")).endswith("and 1 time before"), "the same failure is shown once"
 
 
 async def test_an_operator_sees_what_is_wrong_and_how_a_document_came_to_be(tmp_path: Path) -> None:
@@ -78,6 +79,7 @@ async def test_an_operator_sees_what_is_wrong_and_how_a_document_came_to_be(tmp_
 
             # a healthy cluster
             await tab.until("document.querySelector('h1').innerText.includes('healthy')")
+            await tab.until("document.querySelector('#busy .of-handlers')?.innerText.includes('chat say')")
             assert await nameless(tab) == []
 
             # one that lost a node: the first thing on the page is what is wrong, with the command that mends it
@@ -94,6 +96,12 @@ async def test_an_operator_sees_what_is_wrong_and_how_a_document_came_to_be(tmp_
             await tab.until("document.querySelector('#found a')")
             await tab.run("type_into('#finder-key', 'lob')")
             await tab.until("document.querySelectorAll('#found a').length === 1")
+
+            # and by what it holds
+            for wanted, told in (("four", "Found in 0 of 1 document."), ("THREE", "Found in 1 of 1 document.")):
+                await tab.run(f"type_into('#finder-text', '{wanted}'); document.querySelector('#finder').requestSubmit()")
+                await tab.until(f"document.querySelector('#found-note').innerText === '{told}'")
+            assert (await text(tab, "#found small")).endswith("/text: three")
             await tab.run("document.querySelector('#found a').click()")
             await tab.until("document.querySelector('#document .value')?.innerText.includes('three')")
 

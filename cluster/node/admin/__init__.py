@@ -17,7 +17,7 @@
 | `spaces.py` | deploys code to spaces, rolls it back |
 | `balances.py` | what spaces use, and what is paid for them |
 | `diagnostics.py` | what a node gives for a bug report |
-| `recent_work.py` | whose work took the node's time lately, for operators |
+| `recent_work.py` | whose work took the node's time lately, and what else hindered its clients |
 | `settings.py` | what owners set for their spaces |
 | `account.py` | the document type that keeps it |
 | `documents.py` | history, inspection, repair, thaw, fork and erasure of one document |

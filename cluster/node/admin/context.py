@@ -21,6 +21,7 @@ from cluster.node.code_analysis import CodeAnalysis
 from cluster.node.loop import NodeLoop
 from cluster.node.membership.membership import NodeStatus
 from cluster.node.membership.shared_secrets import SharedSecrets
+from cluster.node.peer_packets import PeerPackets
 from cluster.node.system_document import Ask, SystemDocumentClient
 from cluster.pump.pump import Pump
 from cluster.shard.apply.applier import HandlerFailure
@@ -105,6 +106,7 @@ class AdminContext:
     leader of a shard. handler_failures: recent ones on this node, oldest first. peer_refusals: peers without a connection
     because one side refuses the other, and why.
     versions: the protocol version of each connected peer. figures: see `cluster.node.figures`. times: how long clients wait.
+    packets: what went to other nodes. streams: those that each principal has open here, of streams_max.
     expiries: what expires, with the time in Unix seconds. settings: those of this node, as text without secrets.
     security: None in a plain cluster. chaos: which faults operators may cause here, see the setting. delayed_links: what this
     node sends to its peers, to hold it back. archive_days: see the setting; None without an archive. read_archive: calls a
@@ -127,6 +129,9 @@ class AdminContext:
     versions: Callable[[], Mapping[NodeId, int]] = dict
     figures: Callable[[], Awaitable[Mapping[str, float]]] = no_figures
     times: CallTimes = field(default_factory=CallTimes)
+    packets: PeerPackets = field(default_factory=lambda: PeerPackets(dict))
+    streams: Callable[[], Mapping[str, int]] = dict
+    streams_max: int = 0
     expiries: Callable[[], Mapping[str, float]] = dict
     settings: Mapping[str, str] = field(default_factory=dict)
     security: Security | None = None

@@ -1,35 +1,56 @@
-"""What took a node's time in the last seconds, and how long its clients waited: a part of AdminService.GetStatus.
+"""What took a node's time in the last seconds, how long its clients waited, and for what: a part of AdminService.GetStatus.
 
-Invariant: names of documents and users are for operators. Whoever else may call GetStatus is told only the times.
+Invariant: names of documents, handlers and users are for operators. Whoever else may call GetStatus is told what metrics tell.
 """
 
 from __future__ import annotations
 
+import math
+import time
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import asdict
 from functools import partial
+from heapq import nlargest
 from typing import Final
 
 from cluster.access import Role
 from cluster.ids import DocumentId, Principal
 from cluster.node.admin.context import AdminContext, Row
 from cluster.node.loop import monotonic_ms
-from cluster.shard.model.recent_work import Part, Summary
+from cluster.pump.clients.streams import WATCHES_PER_STREAM_MAX
+from cluster.pump.pump import Pump
+from cluster.shard.model.recent_work import SLICE_S, SLICES, Part, Summary
+from cluster.shard.proposals.asks import Progress, QueueName
+from cluster.transport.tcp_local import SILENCE_MS_MAX
 
 SHOWN_MAX: Final = 5
+HANDLERS_SHOWN_MAX: Final = 10
 SLOWEST: Final = 0.99
+MEDIAN: Final = 0.5
+HANGS_AFTER_MS: Final = SILENCE_MS_MAX + 2_000
+"""By then the connections to a machine that takes nothing have ended."""
 
 
 def recent_work(context: AdminContext, caller: str) -> Row:
     """The field `recent_work` of GetStatus."""
     found = context.pump.directory.work.summary()
-    calls, p99_ms = context.times.percentile(SLOWEST, monotonic_ms())
+    now_ms, wall_ms = monotonic_ms(), time.time() * 1000
+    calls, p99_ms = context.times.percentile(SLOWEST, now_ms)
+    syncs, sync_ms = context.loop.sync_times.percentile(MEDIAN, now_ms)
     told: Row = {
         "window_ms": round(found.window_s * 1000),
         "busy_ms": round(found.busy_s * 1000),
         "calls": calls,
         "p99_ms": p99_ms,
+        "syncs": syncs,
+        "sync_ms": sync_ms,
+        "packets": [{"peer": peer, **each._asdict()} for peer, each in context.packets.recent(now_ms / 1000).items()],
+        "peers_hanging": _hanging(context, now_ms),
     }
     access = context.pump.directory.decisions.access
     sees_names = not access.secure or access.allows(Principal.parse(caller), Role.OPERATOR)
+    told["failures"] = list(_failures(context, wall_ms, sees_names=sees_names))
     if found.longest is not None:
         took_s, part = found.longest
         told["longest"] = _document_row(part, took_s) if sees_names else {"ms": took_s * 1000}
@@ -38,7 +59,67 @@ def recent_work(context: AdminContext, caller: str) -> Row:
         told["spaces"] = [_row(name, took_s) for name, took_s in found.most(lambda part: part[0][0], SHOWN_MAX)]
         told["shards"] = [_row(name, took_s) for name, took_s in found.most(partial(_shard, context), SHOWN_MAX)]
         told["principals"] = [_row(name, took_s) for name, took_s in found.most(lambda part: part[1], SHOWN_MAX)]
+        told["handlers"] = _handlers(found)
+        told["workers"] = _workers(context.pump, wall_ms)
+        told |= {"clients": _clients(context), "streams_max": context.streams_max, "watches_max": WATCHES_PER_STREAM_MAX}
     return told
+
+
+def workers_at_work(pump: Pump, wall_ms: float) -> dict[QueueName, Progress]:
+    """How workers keep up, at all shards that are led here."""
+    found: dict[QueueName, Progress] = {}
+    for replica in pump.replicas.values():
+        for name, progress in replica.intake.workers(wall_ms).items():
+            found.setdefault(name, Progress()).add(progress)
+    return found
+
+
+def _workers(pump: Pump, wall_ms: float) -> list[Row]:
+    latest = nlargest(SHOWN_MAX, workers_at_work(pump, wall_ms).items(), key=lambda one: (one[1].behind_ms, one[1].oldest_ms))
+    return [
+        {"space": space, "principal": principal, **{name: round(value) for name, value in asdict(progress).items()}}
+        for (space, principal), progress in latest
+    ]
+
+
+def _clients(context: AdminContext) -> list[Row]:
+    """Those with most streams, and those with most watches."""
+    streams, watches = Counter(context.streams()), context.pump.streams.watches_held()
+    most = dict([*streams.most_common(SHOWN_MAX), *watches.most_common(SHOWN_MAX)])
+    return [{"principal": principal, "streams": streams[principal], "watches": watches[principal]} for principal in most]
+
+
+def _hanging(context: AdminContext, now_ms: float) -> list[str]:
+    heard_ms = context.pump.liveness.heard_ms
+    return [peer for peer in context.versions() if heard_ms(peer) > 0 and now_ms - heard_ms(peer) > HANGS_AFTER_MS]
+
+
+def _failures(context: AdminContext, wall_ms: float, *, sees_names: bool) -> Iterator[Row]:
+    """By the time of their commands, so that a node which runs its log again tells nothing of old ones."""
+    recent = [each for each in context.handler_failures if wall_ms - each.time_ms < SLICES * SLICE_S * 1000]
+    last = {each.document.space: each for each in recent}
+    for name, count in Counter([each.document.space for each in recent]).most_common(SHOWN_MAX):
+        space = context.pump.directory.find_space(name)
+        replaced_ms = space.deployed_ms if space is not None and space.deployments > 1 else math.inf
+        yield {
+            "space": name,
+            "count": count,
+            "handler": _handler(last[name].channel) if sees_names else "",
+            "replaced_ago_ms": max(0, round(wall_ms - replaced_ms)) if replaced_ms <= last[name].time_ms else None,
+        }
+
+
+def _handlers(found: Summary) -> list[Row]:
+    longest = nlargest(HANDLERS_SHOWN_MAX, found.handlers.items(), key=lambda one: one[1])
+    return [
+        {"space": space, "handler": _handler(channel), "ms": took_s * 1000, "calls": calls}
+        for (space, channel), (took_s, calls) in longest
+    ]
+
+
+def _handler(channel: str) -> str:
+    """Channels that no author has named are empty, or begin with a hyphen."""
+    return channel if channel[:1].isalpha() else f"({channel.removeprefix('-') or 'create'})"
 
 
 def _shard(context: AdminContext, part: Part) -> str:

@@ -1,4 +1,4 @@
-"""What took the time of this node in the last seconds: by document, space and principal, for `moot status`.
+"""What took the time of this node in the last seconds: by document, space, principal and handler, for `moot status`.
 
 Whoever works on a document reads the clock before and after, once for each document of a log entry, for each read, and for each
 view that viewers share. Nothing runs beside that. What a node does for itself has no name here, and is only part of `busy`.
@@ -9,9 +9,10 @@ Invariant: this is never part of a decision, so nodes may differ in it, and simu
 from __future__ import annotations
 
 import math
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from heapq import nlargest
 from typing import Final, Generic, TypeVar
 
 from cluster.documents.runtime import Outcome
@@ -25,7 +26,7 @@ SLICES: Final = 6
 NAMES_MAX: Final = 200
 """Documents with their principals that a slice keeps apart for sure, those that took longest."""
 DIVIDED_S: Final = 0.001
-"""A shorter batch counts for who sent its first message. So quick messages cost nothing each."""
+"""A shorter batch counts for the sender and the handler of its first message. So quick messages cost nothing each."""
 LONG_S: Final = 0.1
 COMPUTED_MIN: Final = 0.05
 """On a machine that is shared by many, a process still gets this part of a core."""
@@ -33,6 +34,8 @@ COMPUTED_MIN: Final = 0.05
 T = TypeVar("T")
 Part = tuple[Name, str, bool]
 """A document, for whom the node worked on it, and whether that was a read."""
+Handler = tuple[str, str]
+"""A space and a channel."""
 
 
 class Slices(Generic[T]):
@@ -59,12 +62,19 @@ class Slices(Generic[T]):
 
 
 class _Slice:
-    __slots__ = ("busy_s", "longest", "spent_s")
+    __slots__ = ("busy_s", "handlers", "longest", "spent_s")
 
     def __init__(self) -> None:
         self.busy_s = 0.0
         self.spent_s: dict[Part, float] = {}
         self.longest: tuple[float, Part] | None = None
+        self.handlers: dict[Handler, tuple[float, int]] = {}
+
+    def handled(self, handler: Handler, took_s: float, calls: int) -> None:
+        before_s, before = self.handlers.get(handler, (0.0, 0))
+        self.handlers[handler] = (before_s + took_s, before + calls)
+        if len(self.handlers) > 2 * NAMES_MAX:
+            self.handlers = dict(nlargest(NAMES_MAX, self.handlers.items(), key=lambda one: one[1]))
 
 
 class RecentWork:
@@ -87,7 +97,7 @@ class RecentWork:
         """A document was read for somebody."""
         now_s = self.clock()
         if now_s > began_s:
-            self._add(now_s, now_s - began_s, (document, principal, True))
+            self._add(self._slices.now(now_s), now_s - began_s, (document, principal, True))
 
     def ran(self, began_s: float, document: Name, commands: Sequence[Command], outcomes: Sequence[Outcome] = ()) -> float:
         """Commands of a document have run. outcomes: of each; none if the time was not for their handlers. Returns the time."""
@@ -95,21 +105,27 @@ class RecentWork:
         took_s = now_s - began_s
         if took_s <= 0:
             return now_s
+        now = self._slices.now(now_s)
         if took_s < DIVIDED_S or len(commands) == 1 or not outcomes:
-            self._add(now_s, took_s, (document, commands[0].principal, False))
+            self._add(now, took_s, (document, commands[0].principal, False))
+            if outcomes:
+                now.handled((document[0], commands[0].channel), took_s, len(commands))
             return now_s
         steps = [MESSAGE_STEPS + outcome.steps for outcome in outcomes]
         each_s = took_s / sum(steps)
         by_principal: dict[str, int] = {}
+        by_channel: defaultdict[str, list[int]] = defaultdict(list)
         for command, count in zip(commands, steps, strict=True):
             by_principal[command.principal] = by_principal.get(command.principal, 0) + count
+            by_channel[command.channel].append(count)
+        for channel, counts in by_channel.items():
+            now.handled((document[0], channel), sum(counts) * each_s, len(counts))
         for principal, count in by_principal.items():
-            self._add(now_s, count * each_s, (document, principal, False), max(steps) * each_s)
+            self._add(now, count * each_s, (document, principal, False), max(steps) * each_s)
         return now_s
 
-    def _add(self, now_s: float, took_s: float, part: Part, once_s: float | None = None) -> None:
+    def _add(self, now: _Slice, took_s: float, part: Part, once_s: float | None = None) -> None:
         """once_s: how long the longest piece took, if there were several."""
-        now = self._slices.now(now_s)
         spent_s = now.spent_s
         spent_s[part] = spent_s.get(part, 0.0) + took_s
         longest_s = took_s if once_s is None else min(once_s, took_s)
@@ -125,11 +141,14 @@ class RecentWork:
         now_s = self.clock()
         since_s, slices = self._slices.recent(now_s)
         parts: dict[Part, float] = {}
+        together = _Slice()
         for each in slices:
+            for handler, (took_s, calls) in each.handlers.items():
+                together.handled(handler, took_s, calls)
             for part, spent_s in each.spent_s.items():
                 parts[part] = parts.get(part, 0.0) + spent_s
         longest = max([each.longest for each in slices if each.longest is not None], default=None)
-        return Summary(now_s - since_s, sum(each.busy_s for each in slices), parts, longest)
+        return Summary(now_s - since_s, sum(each.busy_s for each in slices), parts, longest, together.handlers)
 
 
 def _merged(spent_s: dict[Part, float]) -> dict[Part, float]:
@@ -147,12 +166,15 @@ def _merged(spent_s: dict[Part, float]) -> dict[Part, float]:
 
 @dataclass(frozen=True, slots=True)
 class Summary:
-    """window_s: of how many seconds. busy_s: how long the loop worked in them. parts: on what. longest: the longest piece."""
+    """window_s: of how many seconds. busy_s: how long the loop worked in them. parts: on what. longest: the longest piece.
+    handlers: how long each ran, and how often.
+    """
 
     window_s: float
     busy_s: float
     parts: dict[Part, float]
     longest: tuple[float, Part] | None
+    handlers: dict[Handler, tuple[float, int]]
 
     def most(self, name: Callable[[Part], T], count: int) -> list[tuple[T, float]]:
         """The documents, spaces or principals that took longest, with their seconds."""

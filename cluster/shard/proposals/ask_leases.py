@@ -13,6 +13,7 @@ from __future__ import annotations
 import heapq
 import math
 from collections import deque
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -149,6 +150,13 @@ class AskLeases:
         for name, known in list(self._documents.items()):
             for ask in [ask for ask, lease in known.leases.items() if not lease.until_ms]:
                 self._drop(name, known, ask)
+
+    def held(self, now_ms: float) -> Iterator[tuple[Name, Lease]]:
+        """The leases that workers have now, with their documents."""
+        for name, known in self._documents.items():
+            for lease in known.leases.values():
+                if lease.stream is not None and lease.until_ms > now_ms:
+                    yield name, lease
 
     # -- time --------------------------------------------------------------------------------------------------------
 

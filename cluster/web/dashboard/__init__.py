@@ -4,6 +4,7 @@
     readings.py     asks the cluster how it is, once a second, and keeps five minutes
     shards.py       the shards, those that need attention first
     past.py         earlier states of documents: runs their histories in this process
+    search.py       finds a text in what documents hold
     actions.py      what the page can change: each is a command of `moot`
     static/         the page: HTML, CSS, and modules of JavaScript; look.css and scale.js are also those of reports
 

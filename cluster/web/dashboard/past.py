@@ -104,12 +104,12 @@ class Pasts:
         self._places = places
         self._speaker = speaker
         self._known: dict[DocumentId, Past] = {}
-        self._running = asyncio.Lock()
-        """One history runs at a time."""
+        self.running = asyncio.Lock()
+        """Held while code of documents runs: one history runs at a time."""
 
     async def document(self, target: DocumentId, after: int) -> Row:
         """What is known of a document, and its commands after the first so many. Raises ClusterError."""
-        async with self._running:
+        async with self.running:
             past, inspected = await self._newest(target)
         first = max(after + 1, past.first)
         position = Position(inspected.position.epoch, inspected.position.index)
@@ -129,7 +129,7 @@ class Pasts:
 
     async def at(self, target: DocumentId, step: int, who: Principal | None) -> bytes:
         """See `Past.at`; as JSON. Raises ClusterError."""
-        async with self._running:
+        async with self.running:
             past = self._known.get(target) or (await self._newest(target))[0]
             if past.why_not:
                 read = await ask_documents(await self._speaker(), "Read", document=_named(target))
@@ -142,7 +142,7 @@ class Pasts:
 
     async def why(self, target: DocumentId, path: str) -> list[Row]:
         """See `Past.why`. Raises ClusterError."""
-        async with self._running:
+        async with self.running:
             past = self._known.get(target) or (await self._newest(target))[0]
             if past.why_not:
                 raise InvalidRequest(past.why_not)

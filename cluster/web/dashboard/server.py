@@ -4,6 +4,7 @@
     GET  /api/shards?find=n1                          shards by number, node or condition; all if `find` is empty
     GET  /api/spaces?errors=1                         the spaces; with 1 also recent errors of their code, from all nodes
     GET  /api/documents?space=chat&prefix=lob         the first keys that begin so
+    GET  /api/search?space=chat&prefix=&text=tea      those among them that hold a text
     GET  /api/document?name=chat/lobby&after=0        a document, and its commands after the first so many
     GET  /api/past?name=chat/lobby&step=3&as=         the document after so many commands, as somebody saw it; empty: all of it
     GET  /api/why?name=chat/lobby&path=/topic         the commands that changed a value
@@ -39,6 +40,7 @@ from cluster.gateway.guard import Guard, Site
 from cluster.gateway.http_errors import STATUSES
 from cluster.gateway.http_server import HOST, settings_of
 from cluster.ids import DocumentId, Principal, check_space
+from cluster.overview.busy import added_up
 from cluster.overview.calls import REFUSALS, Place, ask_all, ask_documents, ask_one
 from cluster.overview.gateways import gateways
 from cluster.overview.next_steps import next_step
@@ -46,10 +48,11 @@ from cluster.overview.status import Processes
 from cluster.web.dashboard.actions import Actions
 from cluster.web.dashboard.past import Pasts
 from cluster.web.dashboard.readings import Readings, parts_of
+from cluster.web.dashboard.search import search
 from cluster.web.dashboard.shards import SHOWN_MAX, shards_page
 from cluster.web.pages import PAGE_RULES, PageServer, broken, event, one, refused
 
-MODULES: Final = ("dashboard", "cluster", "charts", "scale", "documents", "spaces", "parts", "actions")
+MODULES: Final = ("dashboard", "cluster", "busy", "charts", "scale", "documents", "spaces", "parts", "actions")
 FILES: Final = {
     "/": ("index.html", "text/html"),
     **{f"/{name}.css": (f"{name}.css", "text/css") for name in ("look", "dashboard")},
@@ -59,7 +62,7 @@ STOP_TIMEOUT_S: Final = 1
 DOCUMENTS_SHOWN_MAX: Final = 100
 SPACES_WITH_ERRORS_MAX: Final = 50
 ERRORS_SHOWN_MAX: Final = 20
-STATUS_LEFT_OUT: Final = ("placement", "replicas_lagging", "shards_changing", "peer_problems", "halted")
+STATUS_LEFT_OUT: Final = ("placement", "replicas_lagging", "shards_changing", "peer_problems", "halted", "recent_work")
 """What the page shows in other ways, and what may be long."""
 _STATUSES: Final = {error.reason: status for error, status in STATUSES.items()}
 
@@ -93,6 +96,7 @@ class DashboardServer:
             "shards": self._shards,
             "spaces": self._spaces,
             "documents": self._documents,
+            "search": self._search,
             "document": self._document,
             "past": self._past,
             "why": self._why,
@@ -168,6 +172,7 @@ class DashboardServer:
             finding = {"severity": "error", "about": "cluster", "text": told, "next": parts_of(status.get("next", here))}
             return {**status, "findings": [finding]}
         kept = {name: value for name, value in status.items() if name not in STATUS_LEFT_OUT}
+        kept["busy"] = added_up(status["recent_work"])
         return {**kept, "findings": [{**each, "next": parts_of(each["next"])} for each in status["findings"]]}
 
     async def _shards(self, request: Request) -> Response:
@@ -200,6 +205,19 @@ class DashboardServer:
     # -- documents ---------------------------------------------------------------------------------------------------
 
     async def _documents(self, request: Request) -> Response:
+        names, more = await self._listed(request)
+        return JSONResponse({"documents": names, "more": more})
+
+    async def _search(self, request: Request) -> Response:
+        text = one(request, "text")
+        if not text:
+            raise InvalidRequest("a text to search for is missing")
+        names, more = await self._listed(request)
+        found = await search(await gateways(self._places()), list(map(DocumentId.parse, names)), text, self._pasts.running)
+        return JSONResponse({**found, "more": more or found["read"] < len(names)})
+
+    async def _listed(self, request: Request) -> tuple[list[str], bool]:
+        """The first documents whose keys begin as asked, and whether there are more."""
         space, prefix = one(request, "space"), one(request, "prefix")
         check_space(space)
         found: list[str] = []
@@ -212,7 +230,7 @@ class DashboardServer:
             token = page.next_page_token
             if not token:
                 break
-        return JSONResponse({"documents": sorted(found[:DOCUMENTS_SHOWN_MAX]), "more": len(found) > DOCUMENTS_SHOWN_MAX})
+        return sorted(found[:DOCUMENTS_SHOWN_MAX]), len(found) > DOCUMENTS_SHOWN_MAX
 
     async def _document(self, request: Request) -> Response:
         return JSONResponse(await self._pasts.document(_target(request), _number(request, "after")))

@@ -2,24 +2,29 @@
 
 from __future__ import annotations
 
+import time
+from collections import Counter
 from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
 
 from cluster.access import Access, Grant, NodeAccess, Role
-from cluster.ids import NodeId
+from cluster.ids import DocumentId, NodeId
 from cluster.node.admin.context import AdminContext
 from cluster.node.admin.recent_work import recent_work
 from cluster.node.call_times import CallTimes
 from cluster.node.loop import monotonic_ms
+from cluster.node.peer_packets import PeerPackets
+from cluster.shard.apply.applier import HandlerFailure
 from cluster.shard.model.recent_work import RecentWork
+from cluster.shard.proposals.asks import Progress
 
 GRANTS = (Grant("olga@staff", Role.OPERATOR), Grant("oscar@staff", Role.OBSERVER), Grant("owen@staff", Role.OWNER, "burn"))
 SECURE = Access(nodes=(NodeAccess(NodeId("n1"), key=b"k"),), grants=GRANTS)
 
 
-def asked(access: Access, caller: str) -> dict[str, Any]:
+def asked(access: Access, caller: str, deployed_ago_ms: int = 0, deployments: int = 1) -> dict[str, Any]:
     now_s = 0.0
     work, times = RecentWork(), CallTimes()
     work.clock = lambda: now_s
@@ -29,9 +34,29 @@ def asked(access: Access, caller: str) -> dict[str, Any]:
     work.turned(4.0)
     times.note(2.0, 98, monotonic_ms())
     times.note(2_000.0, 2, monotonic_ms())
-    directory = SimpleNamespace(work=work, decisions=SimpleNamespace(access=access))
-    pump = SimpleNamespace(directory=directory, router=SimpleNamespace(shard_of=lambda space, key: 2))
-    return recent_work(cast(AdminContext, SimpleNamespace(pump=pump, times=times)), caller)
+    wall_ms = round(time.time() * 1000)
+    failures = [HandlerFailure("e", DocumentId("burn", "hot"), 1, 1, "-alarm", "", at_ms, "") for at_ms in (0, wall_ms)]
+    intake = SimpleNamespace(workers=lambda wall_ms: {("burn", "pay@acme"): Progress(1, 2.0, 3, 4.0)})
+    space = SimpleNamespace(deployed_ms=wall_ms - deployed_ago_ms, deployments=deployments)
+    heard_ms = {"n2": monotonic_ms(), "n3": 1.0}
+    pump = SimpleNamespace(
+        directory=SimpleNamespace(work=work, decisions=SimpleNamespace(access=access), find_space=lambda name: space),
+        router=SimpleNamespace(shard_of=lambda space, key: 2),
+        replicas=dict.fromkeys((1, 2), SimpleNamespace(intake=intake)),
+        streams=SimpleNamespace(watches_held=lambda: Counter({"wall@acme": 70})),
+        liveness=SimpleNamespace(heard_ms=heard_ms.get),
+    )
+    context = SimpleNamespace(
+        pump=pump,
+        times=times,
+        loop=SimpleNamespace(sync_times=CallTimes()),
+        packets=PeerPackets(dict),
+        versions=lambda: dict.fromkeys(heard_ms, 1),
+        handler_failures=failures,
+        streams=lambda: {"kiosk@acme": 600},
+        streams_max=1024,
+    )
+    return recent_work(cast(AdminContext, context), caller)
 
 
 @pytest.mark.parametrize(("access", "caller"), [(SECURE, "olga@staff"), (SECURE, "n1@node"), (Access(), "anybody@acme")])
@@ -42,6 +67,18 @@ def test_operators_are_told_names(access: Access, caller: str) -> None:
     assert told["spaces"] == [{"name": "burn", "ms": 4_000}]
     assert told["shards"] == [{"name": "2", "ms": 4_000}]
     assert told["longest"]["ms"] == 3_000
+    assert told["failures"] == [{"space": "burn", "count": 1, "handler": "(alarm)", "replaced_ago_ms": None}]
+    assert told["workers"] == [
+        {"space": "burn", "principal": "pay@acme", "in_work": 2, "oldest_ms": 2, "documents_waiting": 6, "behind_ms": 4}
+    ]
+    assert [tuple(each.values()) for each in told["clients"]] == [("kiosk@acme", 600, 0), ("wall@acme", 0, 70)]
+
+
+@pytest.mark.parametrize(("ago_ms", "deployments", "named"), [(9_000, 2, True), (9_000, 1, False), (-1, 3, False)])
+def test_a_deployment_is_named_if_it_replaced_code_before_the_last_failure(ago_ms: int, deployments: int, named: bool) -> None:
+    """Or whoever has rolled back is told to do it again."""
+    (failures,) = asked(SECURE, "olga@staff", ago_ms, deployments)["failures"]
+    assert (failures["replaced_ago_ms"] is not None) == named
 
 
 @pytest.mark.parametrize("caller", ["oscar@staff", "owen@staff"])
@@ -49,4 +86,14 @@ def test_others_are_told_times(caller: str) -> None:
     told = asked(SECURE, caller)
     p99_ms = told.pop("p99_ms")
     assert 2_000 <= p99_ms < 2_400
-    assert told == {"window_ms": 3_000, "busy_ms": 4_000, "calls": 100, "longest": {"ms": 3_000}}
+    assert told == {
+        "window_ms": 3_000,
+        "busy_ms": 4_000,
+        "calls": 100,
+        "longest": {"ms": 3_000},
+        "syncs": 0,
+        "sync_ms": 0,
+        "packets": [],
+        "peers_hanging": ["n3"],
+        "failures": [{"space": "burn", "count": 1, "handler": "", "replaced_ago_ms": None}],
+    }

@@ -191,3 +191,25 @@ def test_asks_are_handed_out_after_more_documents_ask_than_are_listed(monkeypatc
         asked(world, client, key)
     found = [key for _ in keys for key, _, _ in worker.take(3, lease_ms=60_000)]
     assert sorted(found) == keys
+
+
+def test_operators_see_for_how_long_workers_have_not_kept_up() -> None:
+    world, client = clocks(shards=1)
+    for key in "ab":
+        make(client, key)
+    worker = Worker(world, client)
+    intake = leader_of(world, "a").pump.replicas[ShardId(worker.shard)].intake
+    assert worker.take(1) == []
+    world.run(5_000)
+    assert intake.workers(0) == {}
+    for key in "ab":
+        asked(world, client, key)
+    assert len(worker.take(1, lease_ms=50_000)) == 1
+    now_ms = intake.time_ms + 100
+    (progress,) = intake.workers(now_ms + 20_000).values()
+    assert (progress.in_work, progress.documents_waiting) == (1, 1)
+    assert 20_000 <= progress.oldest_ms <= progress.behind_ms < 21_000, "the time without questions does not count"
+    assert intake.workers(now_ms + asks.GONE_MS + 1_000) == {}, "the worker is gone"
+    assert len(worker.take(1, lease_ms=50_000)) == 1
+    (progress,) = intake.workers(now_ms + 20_000).values()
+    assert (progress.in_work, progress.documents_waiting, progress.behind_ms) == (2, 0, 0)

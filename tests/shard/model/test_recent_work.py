@@ -86,3 +86,18 @@ def test_a_simulation_notes_nothing() -> None:
     work = RecentWork()
     work.read(work.clock(), HOT, "ann@acme")
     assert work.summary().parts == {}
+
+
+def test_each_handler_has_its_share_of_a_batch_and_nothing_that_came_after_it() -> None:
+    measured = Measured()
+    channels = {"spin": 999_800, "look": 0}
+    commands = [Command(int(CommandKind.SEND), *HOT, channel, b"{}", "eve@acme", b"", 0, 0, b"") for channel in channels]
+    measured.now_s += 1.0
+    measured.work.ran(measured.now_s - 1.0, HOT, commands, [Outcome(Code.OK, b"", steps=steps) for steps in channels.values()])
+    measured.work.ran(measured.now_s - 0.5, HOT, commands[-1:])
+    measured.now_s += SLICE_S
+    measured.run(CALM, 0.0005, {"ben@acme": 50, "ann@acme": 50})
+    assert measured.work.summary().handlers == {
+        ("burn", "spin"): (pytest.approx(0.9999 + 0.0005), 3),
+        ("burn", "look"): (pytest.approx(0.0001), 1),
+    }

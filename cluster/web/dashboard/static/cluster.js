@@ -1,8 +1,9 @@
 // How the cluster is: the verdict with its findings, rates, nodes and shards.
 
 import { form } from "/actions.js";
+import { showBusy } from "/busy.js";
 import { Chart } from "/charts.js";
-import { ask, byId, complaint, duration, make, plural, put, rate, sign, size, state, step, table } from "/parts.js";
+import { ask, byId, complaint, duration, make, percent, plural, put, rate, sign, size, state, step, table } from "/parts.js";
 
 const SAMPLES_MAX = 300;
 const SHARDS_FIRST = 12;
@@ -43,8 +44,9 @@ export function showStatus(now) {
   const problems = status.findings.filter((each) => each.severity !== "note").length;
   const idle = new Set([...(status.shards_without_quorum ?? []), ...(status.shards_leaderless ?? [])]).size;
   const all = idle === status.shards_total;
-  const title = !idle ? TITLES[status.state] : all ? "No shard serves" : `${plural(idle, "shard does", "shards do")} not serve`;
-  const kind = idle || !status.reachable ? "bad" : status.state === "healthy" && !problems ? "good" : "warn";
+  const verdict = status.state === "healthy" && problems ? "degraded" : status.state; // warnings are problems, too
+  const title = !idle ? TITLES[verdict] : all ? "No shard serves" : `${plural(idle, "shard does", "shards do")} not serve`;
+  const kind = idle || !status.reachable ? "bad" : verdict === "healthy" ? "good" : "warn";
   document.title = `${problems ? `(${problems}) ` : ""}moot: ${status.state}`;
   byId("verdict").className = `verdict is-${kind}`;
   put(byId("verdict-title"), [title, kind], () => [sign({ bad: "error", warn: "warning", good: "healthy" }[kind]), title]);
@@ -56,8 +58,10 @@ export function showStatus(now) {
   put(byId("findings"), status.findings, () => status.findings.map(finding));
   if (before !== byId("findings").dataset.shape && status.reachable) refreshShards();
   byId("verdict-more").textContent = problems ? `${plural(problems, "problem")}: show ${problems === 1 ? "it" : "them"}` : "";
-  for (const each of ["nodes", "shards"]) byId(each).closest("section").hidden = !status.reachable; // what was is not what is
-  if (status.reachable) showNodes();
+  for (const each of ["nodes", "busy", "shards"]) byId(each).closest("section").hidden = !status.reachable; // what was is not what is
+  if (!status.reachable) return;
+  showNodes();
+  showBusy(status.busy);
 }
 
 const finding = (each) =>
@@ -96,11 +100,16 @@ function showNodes() {
   const releases = new Set(status.nodes.map((node) => node.version));
   const zones = status.nodes.some((node) => node.labels.zone);
   const number = { number: true };
+  const work = Object.fromEntries(status.busy.nodes.map((each) => [each.name, each]));
+  const lately = (field, shown) => (node) => (work[node.node_id] ? shown(work[node.node_id][field]) ?? "–" : null);
   const columns = [
     ["node", (node) => node.node_id],
     ["state", (node) => state(condition(node))],
     ["calls/s", (node) => rate(rates[node.node_id]?.calls), number],
     ["99% within", (node) => (rates[node.node_id] ? duration(rates[node.node_id].p99_ms) ?? "–" : null), number],
+    ["busy", lately("busy", percent), number],
+    ["disk sync", lately("sync_ms", duration), number],
+    ["packets resent", lately("resent", percent), number],
     ["leads", (node) => node.shards_led.toLocaleString("en"), number],
     ["replicas", (node) => node.replicas.toLocaleString("en"), number],
     ["disk free", (node) => size(node.disk_free_bytes), number],
@@ -113,7 +122,7 @@ function showNodes() {
   if (zones) columns.splice(1, 0, ["zone", (node) => node.labels.zone ?? ""]);
   if (releases.size > 1) columns.push(["release", (node) => node.version]);
   const silent = Object.entries(last?.silent ?? {});
-  const shape = [status.nodes, rates, silent];
+  const shape = [status.nodes, rates, work, silent];
   put(byId("nodes"), shape, () => [
     table("Nodes", columns, status.nodes),
     ...[...new Set(silent.map(([, why]) => why))].map((why) => make("p", { className: "quiet" }, `no rates of ${silent.filter(([, each]) => each === why).map(([node]) => node).join(", ")}: ${why}`)),

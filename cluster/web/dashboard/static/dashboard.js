@@ -2,15 +2,18 @@
 
 import { addSamples, showStatus, startCluster } from "/cluster.js";
 import { showDocuments, startDocuments } from "/documents.js";
-import { byId, complaint, open, put } from "/parts.js";
+import { byId, complaint, open, put, time } from "/parts.js";
 import { showSpaces } from "/spaces.js";
 
 const RETRY_MS = 1_000;
 const SILENT_MS = 8_000;
+const LATE_MS = 4_000;
 const SPACES_EVERY_MS = 10_000;
 const ENDED = { reason: "UNREACHABLE", message: "The dashboard has ended: what you see is old.", next: [{ text: "start it again: " }, { command: "moot dashboard" }] };
 const VIEWS = ["cluster", "documents", "spaces"];
 let view = "cluster";
+let toldAt = null; // when the last status came
+const begunAt = performance.now();
 
 function route() {
   const [, name, ...rest] = location.hash.slice(1).split("/");
@@ -26,9 +29,13 @@ function route() {
 // error: why nothing new comes; null while it does.
 function connected(error) {
   const place = byId("pulse");
-  const text = error ? "not connected" : "live";
+  const waitedMs = performance.now() - (toldAt ?? begunAt);
+  const late = !error && waitedMs > LATE_MS;
+  const text = error ? "not connected" : late ? "slow" : "live";
   if (place.textContent !== text) place.textContent = text;
-  place.className = `pulse is-${error ? "bad" : "good"}`;
+  place.className = `pulse is-${error ? "bad" : late ? "warn" : "good"}`;
+  byId("late").hidden = !late;
+  if (late) put(byId("late"), toldAt, () => `Some node takes long to answer.${toldAt === null ? "" : ` What you see is of ${time(Date.now() - waitedMs)}.`}`);
   byId("lost").hidden = !error;
   if (error) put(byId("lost"), error, () => complaint(error));
   document.body.toggleAttribute("data-stale", Boolean(error));
@@ -69,7 +76,10 @@ async function follow() {
 
 function take(event) {
   const [name, data] = event.split("\n").map((line) => line.slice(line.indexOf(": ") + 2));
-  if (name === "status") showStatus(JSON.parse(data));
+  if (name === "status") {
+    toldAt = performance.now();
+    showStatus(JSON.parse(data));
+  }
   if (name === "samples") addSamples(JSON.parse(data));
 }
 

@@ -1,4 +1,4 @@
-// Documents: find one by its key, see it as somebody sees it, go back in its past, and ask why a value is what it is.
+// Documents: find one by its key or by what it holds, see it as somebody sees it, go back in its past, and ask why a value is what it is.
 
 import { form, opening, reason, sender } from "/actions.js";
 import { ask, byId, complaint, make, moment, plural, put, recent, size } from "/parts.js";
@@ -14,21 +14,43 @@ let parts = null; // the elements of the document on the page
 
 // find
 
+let finding = 0;
+let searched = ""; // the text that the documents in the list hold
+
 async function find() {
   const space = byId("finder-space").value;
   if (!space) return;
   const note = byId("found-note");
   const prefix = byId("finder-key").value;
+  const mine = ++finding;
+  if (searched || !byId("found").hasChildNodes()) note.textContent = `Reading the documents of ${space} …`;
   try {
-    const { documents, more } = await ask("documents", { space, prefix });
-    if (prefix !== byId("finder-key").value) return; // somebody types on
-    put(byId("found"), [documents, shown.name], () => documents.map((name) =>
-      make("li", {}, make("a", { href: addressOf(name), "aria-current": name === shown.name ? "true" : null }, name.slice(space.length + 1)))));
-    note.textContent = more ? "and more: type the beginning of a key" : documents.length ? "" : `No document in ${space} begins so.`;
+    const { found, told } = await (searched ? holding(space, prefix, searched) : beginning(space, prefix));
+    if (mine !== finding) return; // somebody types on
+    put(byId("found"), found, () => found.map(({ document: name, path, around }) =>
+      make("li", {}, make("a", { href: addressOf(name), "data-name": name }, name.slice(space.length + 1), path ? make("small", {}, `${path}: ${around}`) : null))));
+    markShown();
+    note.textContent = told;
   } catch (error) {
+    if (mine !== finding) return;
     note.textContent = error.message;
-    if (error.reason !== "PERMISSION_DENIED") tryAgain(find);
+    if (error.reason !== "PERMISSION_DENIED" && !searched) tryAgain(find);
   }
+}
+
+async function beginning(space, prefix) {
+  const { documents, more } = await ask("documents", { space, prefix });
+  const none = prefix ? `No document in ${space} begins so.` : `${space} has no documents yet.`;
+  return { found: documents.map((name) => ({ document: name })), told: more ? "and more: type the beginning of a key" : documents.length ? "" : none };
+}
+
+async function holding(space, prefix, text) {
+  const { found, read, more } = await ask("search", { space, prefix, text });
+  return { found, told: `Found in ${found.length} of ${plural(read, "document")}.${more ? " There are more: type the beginning of their keys." : ""}` };
+}
+
+function markShown() {
+  for (const link of byId("found").querySelectorAll("a")) link.ariaCurrent = link.dataset.name === shown.name ? "true" : null;
 }
 
 let again = 0;
@@ -48,6 +70,7 @@ async function listSpaces(wanted) {
   try {
     const { spaces } = await ask("spaces", { errors: 0 });
     put(place, spaces.map((each) => each.space), () => spaces.map((each) => make("option", { value: each.space }, each.space)));
+    if (spaces.length === 0) byId("found-note").textContent = "No space is deployed yet: moot space deploy NAME FILE";
   } catch (error) {
     // the owner of a space may not list all of them, but knows the name
     if (error.reason === "PERMISSION_DENIED") place.replaceWith(make("input", { id: place.id, value: wanted || place.value, autocomplete: "off", spellcheck: false }));
@@ -63,8 +86,10 @@ export async function showDocuments(name) {
   const space = name.split("/")[0];
   if (name.includes("/") && name !== shown.name) openDocument(name);
   if (!name.includes("/")) closeDocument();
+  const before = byId("finder-space").value;
   await listSpaces(space);
-  find();
+  if (searched && before === byId("finder-space").value) markShown(); // searching takes long
+  else find();
 }
 
 // one document
@@ -282,8 +307,13 @@ async function explain(path) {
 }
 
 export function startDocuments(isShown) {
-  byId("finder").addEventListener("submit", (event) => event.preventDefault());
-  byId("finder-key").addEventListener("input", find);
+  byId("finder").addEventListener("submit", (event) => {
+    event.preventDefault();
+    searched = byId("finder-text").value.trim();
+    find();
+  });
+  byId("finder-key").addEventListener("input", () => { if (!searched) find(); });
+  byId("finder-text").addEventListener("input", ({ target }) => { if (searched && !target.value) target.form.requestSubmit(); });
   byId("finder").addEventListener("change", ({ target }) => {
     if (target.id !== "finder-space") return;
     byId("finder-key").value = "";

@@ -111,6 +111,7 @@ export function size(bytes) {
 
 export function duration(ms) {
   if (ms === null || ms === undefined) return null;
+  if (ms < 1) return `${ms.toFixed(2)} ms`;
   if (ms < 10) return `${ms.toFixed(1)} ms`;
   if (ms < 1000) return `${Math.round(ms)} ms`;
   if (ms < 120_000) return `${(ms / 1000).toFixed(1)} s`;
@@ -118,4 +119,5 @@ export function duration(ms) {
   return ms < 172_800_000 ? `${Math.round(ms / 3_600_000)} h` : `${Math.round(ms / 86_400_000)} days`;
 }
 
+export const percent = (share) => (share === null || share === undefined ? null : `${(100 * share).toFixed(1)}%`);
 export const rate = (count) => (count === null || count === undefined ? null : count < 10 ? String(Math.round(count * 10) / 10) : Math.round(count).toLocaleString("en"));

@@ -25,14 +25,26 @@ function showSpace(space) {
     make("span", { className: "quiet" }, `version ${space.version}, by ${space.deployed_by}, ${moment(space.deployed_at_ms)}`),
     make("span", { className: "end" }, told),
   ];
-  return make("article", { className: "space" }, make("div", { className: "bar" }, head), (space.errors ?? []).map(showError));
+  return make("article", { className: "space" }, make("div", { className: "bar" }, head), alike(space.errors ?? []).map(showError));
 }
 
-function showError(error) {
+const lastLine = (error) => error.traceback.trim().split("\n").at(-1);
+
+// Failures of one handler with one traceback, each group the newest first. One bug would else hide all others.
+function alike(errors) {
+  const groups = new Map();
+  for (const error of errors) {
+    const key = `${error.channel} ${error.traceback}`;
+    groups.set(key, [...(groups.get(key) ?? []), error]);
+  }
+  return [...groups.values()];
+}
+
+function showError([error, ...earlier]) {
   const what = `${error.channel || "create"} by ${error.sender}`;
-  const line = error.traceback.trim().split("\n").at(-1);
+  const again = earlier.length ? `, and ${plural(earlier.length, "time")} before` : "";
   return make("details", { className: "failure" },
-    make("summary", {}, make("strong", {}, line), make("span", { className: "quiet" }, ` ${what}, ${moment(error.time_ms)}`)),
+    make("summary", {}, make("strong", {}, lastLine(error)), make("span", { className: "quiet" }, ` ${what}, ${moment(error.time_ms)}${again}`)),
     make("p", {}, make("a", { href: addressOf(error.document) }, error.document), ` at ${error.position}, error id ${error.error_id}`),
     make("pre", { tabIndex: 0, "aria-label": "Traceback" }, error.traceback));
 }

@@ -1,0 +1,42 @@
+"""How many packets this node has sent to each peer, and how many of them again: in the last seconds, and since its start."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+
+from cluster.ids import NodeId
+from cluster.shard.model.recent_work import SLICE_S, Slices
+from cluster.transport.tcp_packets import Packets
+
+ByPeer = dict[NodeId, Packets]
+
+
+class PeerPackets:
+    """take: the packets since it was called last. totals: since the start."""
+
+    def __init__(self, take: Callable[[], Mapping[NodeId, Packets]]) -> None:
+        self._take = take
+        self._slices: Slices[ByPeer] = Slices(dict)
+        self._due_s = 0.0
+        self.totals: ByPeer = {}
+
+    def look(self, now_s: float) -> None:
+        """Called often. The kernel is asked once for each slice."""
+        if now_s < self._due_s:
+            return
+        self._due_s = now_s + SLICE_S
+        taken = self._take()
+        _add(self._slices.now(now_s), taken)
+        _add(self.totals, taken)
+
+    def recent(self, now_s: float) -> ByPeer:
+        """Those of the last seconds."""
+        found: ByPeer = {}
+        for each in self._slices.recent(now_s)[1]:
+            _add(found, each)
+        return found
+
+
+def _add(counts: ByPeer, more: Mapping[NodeId, Packets]) -> None:
+    for peer, packets in more.items():
+        counts[peer] = counts.get(peer, Packets()).plus(packets)

@@ -1,0 +1,33 @@
+// What is busy now, as `moot top` shows it: see busy.py in overview.
+
+import { addressOf } from "/documents.js";
+import { byId, duration, make, percent, put, table } from "/parts.js";
+
+const number = { number: true };
+const name = (title) => [title, (row) => row.name];
+const busy = ["busy", (row) => percent(row.busy), number];
+const count = (title, field) => [title, (row) => row[field].toLocaleString("en"), number];
+const since = (title, field) => [title, (row) => (row[field] ? duration(row[field]) : "–"), number];
+const TABLES = {
+  documents: [["document", (row) => make("a", { href: addressOf(row.name) }, row.name)], ["for", (row) => `${row.reads ? "reads" : "messages"} of ${row.principal ?? "several"}`], busy],
+  handlers: [name("handler"), ["each", (row) => duration(row.each_ms), number], busy],
+  principals: [name("user"), busy],
+  spaces: [name("space"), busy],
+  shards: [name("shard"), busy],
+  clients: [name("client"), count("streams", "streams"), count("watches", "watches")],
+  workers: [["workers", (row) => `${row.principal} in ${row.space}`], count("in work", "in_work"), since("oldest", "oldest_ms"), count("documents wait", "documents_waiting"), since("behind for", "behind_ms")],
+};
+
+function nothing(found) {
+  if (found.nodes.length === 0) return "No node tells what it works on: their release is too old for that.";
+  return found.named ? "No document was used lately." : "Only operators are told for whom the nodes work.";
+}
+
+export function showBusy(found) {
+  const kinds = Object.keys(TABLES).filter((kind) => found[kind].length);
+  put(byId("busy"), found, () => (kinds.length === 0 ? make("p", { className: "quiet" }, nothing(found)) : kinds.map((kind) => {
+    const shown = table(`Busy ${kind}`, TABLES[kind], found[kind]);
+    shown.className = `of-${kind} ${kind === "workers" ? "" : "plain"}`; // it has too many columns for a phone
+    return shown;
+  })));
+}
