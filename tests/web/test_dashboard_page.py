@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 from typing import Any
 from urllib.parse import unquote
@@ -11,6 +12,8 @@ import pytest
 from chaos.live.processes import LiveCluster
 from cluster.cli.local_commands import example
 from cluster.cli.target_cluster import way_of_local
+from cluster.overview.status import overview_data
+from cluster.web.dashboard import readings
 from cluster.web.dashboard.actions import Actions
 from tests.cli.scripted import scripted
 from tests.cli.test_status import well
@@ -61,6 +64,25 @@ async def test_failures_lead_to_documents_with_any_key_and_a_broken_address_stop
             await tab.until("document.querySelector('.failure a')")
             assert unquote(await tab.run("document.querySelector('.failure a').hash")) == "#/documents/shop/50%25 off"
             assert (await text(tab, ".failure summary")).endswith("and 1 time before"), "the same failure is shown once"
+
+
+async def test_a_page_says_that_it_is_late_until_the_next_status_comes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    answering = asyncio.Event()
+
+    async def late(*arguments: Any) -> Any:
+        await answering.wait()
+        return await overview_data(*arguments)
+
+    monkeypatch.setattr(readings, "overview_data", late)
+    monkeypatch.setattr(readings, "ROUND_S", 0.1)
+    async with scripted("n1") as nodes:
+        well(nodes)
+        async with dashboard(lambda: places_of(nodes)) as page, browsing(page.url, tmp_path, ready="document.body") as tab:
+            await tab.until("document.querySelector('#pulse').textContent === 'slow'")
+            assert await text(tab, "#late") == "Some node takes long to answer."
+            answering.set()
+            await tab.until("document.querySelector('#late').hidden && document.querySelector('#nodes table')")
+            assert "too old" in await text(tab, "#busy")
 
 
 async def test_an_operator_sees_what_is_wrong_and_how_a_document_came_to_be(tmp_path: Path) -> None:

@@ -35,7 +35,7 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response, StreamingResponse
 from starlette.routing import Route
 
-from cluster.errors import ClusterError, InvalidRequest, PermissionDenied, Unauthenticated
+from cluster.errors import ClusterError, InvalidRequest, OutcomeUnknown, PermissionDenied, Unauthenticated
 from cluster.gateway.guard import Guard, Site
 from cluster.gateway.http_errors import STATUSES
 from cluster.gateway.http_server import HOST, settings_of
@@ -167,10 +167,14 @@ class DashboardServer:
         """What the page needs of a status. changes: whether it offers some. named: whether one may say who makes them."""
         status = {**status, "changes": self._actions is not None, "named": not self._key}
         if not status["reachable"]:
-            told = "; ".join(f"{address}: {error}" for address, error in status["errors"].items())
             here = "start them: moot up" if self._local else "do their machines run, and does the network lead there from here?"
-            finding = {"severity": "error", "about": "cluster", "text": told, "next": parts_of(status.get("next", here))}
-            return {**status, "findings": [finding]}
+            found: list[Row] = [
+                {"severity": "error", "about": "cluster", "text": f"{address}: {error}", "next": []}
+                for address, error in status["errors"].items()
+            ]
+            for last in found[-1:]:
+                last["next"] = parts_of(status.get("next", here))
+            return {**status, "findings": found}
         kept = {name: value for name, value in status.items() if name not in STATUS_LEFT_OUT}
         kept["busy"] = added_up(status["recent_work"])
         return {**kept, "findings": [{**each, "next": parts_of(each["next"])} for each in status["findings"]]}
@@ -318,6 +322,7 @@ async def _file(request: Request) -> Response:
 
 async def _failed(request: Request, error: Exception) -> Response:
     assert isinstance(error, ClusterError)
-    step = "" if isinstance(error, PermissionDenied) else next_step(error)
+    only_asked = request.method == "GET" and isinstance(error, OutcomeUnknown)  # then there is no outcome to find out
+    step = "" if only_asked or isinstance(error, PermissionDenied) else next_step(error)
     body = {"reason": error.reason, "message": error.message, "next": parts_of(step), "details": error.details}
     return JSONResponse({"error": body}, status_code=_STATUSES.get(error.reason, 503 if error.retryable else 409))

@@ -23,6 +23,7 @@ from cluster.node.admin.shards import list_shards
 from cluster.node.admin.status import UNREADABLE_SHOWN_MS, get_status, list_nodes, resource_usage_row, voters_by_shard
 from cluster.node.call_times import CallTimes
 from cluster.node.membership.membership import NodeStatus
+from cluster.node.peer_packets import PeerPackets
 from cluster.node.resource_usage import MEBIBYTE, coarse, measure
 from cluster.pump.archiving.config import ArchiveConfig
 from cluster.pump.replicas.lagging import LAGGING_AFTER_MS
@@ -109,7 +110,23 @@ async def status(node: SimulatedNode, **more: Any) -> dict[str, Any]:
         **more,
     }
     return await get_status(
-        cast(AdminContext, SimpleNamespace(pump=node.pump, security=None, times=CallTimes(), **told)), {}, ""
+        cast(
+            AdminContext,
+            SimpleNamespace(
+                pump=node.pump,
+                security=None,
+                times=CallTimes(),
+                loop=SimpleNamespace(sync_times=CallTimes()),
+                packets=PeerPackets(dict),
+                versions=dict,
+                handler_failures=(),
+                streams=dict,
+                streams_max=1,
+                **told,
+            ),
+        ),
+        {},
+        "",
     )
 
 

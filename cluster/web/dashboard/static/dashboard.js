@@ -7,13 +7,13 @@ import { showSpaces } from "/spaces.js";
 
 const RETRY_MS = 1_000;
 const SILENT_MS = 8_000;
-const LATE_MS = 4_000;
+const LATE_ROUNDS = 4; // each round should bring rates and a status
 const SPACES_EVERY_MS = 10_000;
 const ENDED = { reason: "UNREACHABLE", message: "The dashboard has ended: what you see is old.", next: [{ text: "start it again: " }, { command: "moot dashboard" }] };
 const VIEWS = ["cluster", "documents", "spaces"];
 let view = "cluster";
 let toldAt = null; // when the last status came
-const begunAt = performance.now();
+let roundsSince = 0;
 
 function route() {
   const [, name, ...rest] = location.hash.slice(1).split("/");
@@ -29,16 +29,15 @@ function route() {
 // error: why nothing new comes; null while it does.
 function connected(error) {
   const place = byId("pulse");
-  const waitedMs = performance.now() - (toldAt ?? begunAt);
-  const late = !error && waitedMs > LATE_MS;
+  const late = !error && roundsSince >= LATE_ROUNDS;
   const text = error ? "not connected" : late ? "slow" : "live";
   if (place.textContent !== text) place.textContent = text;
   place.className = `pulse is-${error ? "bad" : late ? "warn" : "good"}`;
   byId("late").hidden = !late;
-  if (late) put(byId("late"), toldAt, () => `Some node takes long to answer.${toldAt === null ? "" : ` What you see is of ${time(Date.now() - waitedMs)}.`}`);
+  if (late) put(byId("late"), toldAt, () => `Some node takes long to answer.${toldAt === null ? "" : ` What you see is of ${time(toldAt)}.`}`);
   byId("lost").hidden = !error;
   if (error) put(byId("lost"), error, () => complaint(error));
-  document.body.toggleAttribute("data-stale", Boolean(error));
+  document.body.toggleAttribute("data-stale", Boolean(error) || late);
 }
 
 // Reads Server-Sent Events. EventSource could not send the key of a secure cluster.
@@ -77,10 +76,13 @@ async function follow() {
 function take(event) {
   const [name, data] = event.split("\n").map((line) => line.slice(line.indexOf(": ") + 2));
   if (name === "status") {
-    toldAt = performance.now();
+    [toldAt, roundsSince] = [Date.now(), 0];
     showStatus(JSON.parse(data));
   }
-  if (name === "samples") addSamples(JSON.parse(data));
+  if (name === "samples") {
+    roundsSince += 1;
+    addSamples(JSON.parse(data));
+  }
 }
 
 addEventListener("hashchange", route);

@@ -41,7 +41,7 @@ function alike(errors) {
 }
 
 function showError([error, ...earlier]) {
-  const what = `${error.channel || "create"} by ${error.sender}`;
+  const what = `${error.channel.replace(/^-/, "") || "create"} by ${error.sender}`;
   const again = earlier.length ? `, and ${plural(earlier.length, "time")} before` : "";
   return make("details", { className: "failure" },
     make("summary", {}, make("strong", {}, lastLine(error)), make("span", { className: "quiet" }, ` ${what}, ${moment(error.time_ms)}${again}`)),
