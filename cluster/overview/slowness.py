@@ -86,12 +86,12 @@ def slow_answers(rows: Sequence[dict[str, Any]]) -> tuple[str, str] | None:
 
 
 def waiting_answers(rows: Sequence[dict[str, Any]]) -> tuple[str, str] | None:
-    """The same if clients wait although no node is busy."""
+    """The same if clients wait although no node is busy for long."""
     slow = [row for row in rows if (row["p99_ms"] or 0) >= SLOW_MS]
     if not slow or any(row["busy_ms"] > IDLE * row["window_ms"] for row in rows) or any(long_work(rows)):
         return None
-    text = f"answers were slow: p99 {duration(max(row['p99_ms'] for row in slow))} on {_nodes(slow)}, although no node is busy"
-    return text, "they have waited for a disk, the network or an election: moot top"
+    text = f"answers were slow: p99 {duration(max(row['p99_ms'] for row in slow))} on {_nodes(slow)}; no node was busy for long"
+    return text, "see whether they waited for a short flood, a disk, the network or an election: moot top"
 
 
 def long_work(rows: Sequence[dict[str, Any]]) -> Iterator[tuple[str, str]]:

@@ -7,6 +7,7 @@ import time
 from collections.abc import Sequence
 from typing import Any, Final, Protocol
 
+from cluster.client import HandshakeFailed
 from cluster.errors import ClusterError, OutcomeUnknown
 from cluster.overview.calls import REFUSALS, Place, ask_one
 from cluster.overview.findings import SLEWED, SLOW, findings, lacks_copies
@@ -85,7 +86,9 @@ async def overview_data(
     # Only the node itself knows some of its problems. A gateway that was not given may not be reachable from here.
     asked = {answer.node_id for answer, _ in answers.values()}
     alive = [node for node in listed if node.state == admin_pb2.NODE_STATE_ALIVE and node.node_id not in asked]
-    others = [node for node in alive if speaker.way.at(node.gateway_address) not in told]
+    # One whose certificate is refused here tells through its peers whether that has expired.
+    tried = {address for address, answer in told.items() if not isinstance(answer, HandshakeFailed)}
+    others = [node for node in alive if speaker.way.at(node.gateway_address) not in tried]
     placement, *more = await asyncio.gather(_placement(speaker), *map(other, others))
     heard = [*answers.values(), *[answer for answer in more if not isinstance(answer, ClusterError)]]
     by_node = {answer[0].node_id: answer for answer in heard}

@@ -9,7 +9,9 @@ from typing import Any
 import pytest
 
 from cluster.cli.output import Exit
+from cluster.client import HandshakeFailed
 from cluster.errors import NotLeader, PermissionDenied, Unavailable
+from cluster.overview.calls import Place, ask_one
 from cluster.overview.findings import MEMORY_FREE_LOW, findings
 from cluster.overview.words import size
 from tests.cli.scripted import ScriptedNode, scripted
@@ -51,6 +53,23 @@ async def test_unknown_values_are_null_and_never_zero(tmp_path: Path) -> None:
         figures = ("clock_ahead_ms", "disk_free_bytes", "disk_free_bytes_min", "memory_bytes", "memory_free_bytes")
         assert {unknown[name] for name in figures} == {None}
         assert " ? " in (await typed(nodes, tmp_path)).out
+
+
+async def test_a_node_whose_certificate_is_refused_tells_through_another_that_it_has_expired(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with scripted("n1", "n2") as nodes:
+        well(nodes)
+        nodes[0].peers = {"n2": nodes[1]}
+        said(nodes[1], "GetStatus")["expiries"] = [{"what": "client_certificate", "at_ms": 1}]
+
+        async def refusing(place: Place, method: str, **fields: Any) -> Any:
+            if place.address == nodes[1].address:
+                raise HandshakeFailed("its certificate is not valid now", cause="time")
+            return await ask_one(place, method, **fields)
+
+        monkeypatch.setattr("cluster.overview.status.ask_one", refusing)
+        assert "n2: the client_certificate has expired" in (await typed(nodes, tmp_path)).out
 
 
 async def test_a_cluster_is_unknown_until_its_shards_have_reported(tmp_path: Path) -> None:

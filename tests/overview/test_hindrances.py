@@ -98,5 +98,5 @@ def test_a_process_that_hangs_is_told_from_one_that_is_gone() -> None:
 
 def test_clients_that_waited_for_idle_nodes_are_a_note() -> None:
     (note,) = found(told("n1", calls=50, p99_ms=900, busy_ms=300))
-    assert (note["severity"], note["text"]) == ("note", "answers were slow: p99 900 ms on n1, although no node is busy")
+    assert (note["severity"], note["text"]) == ("note", "answers were slow: p99 900 ms on n1; no node was busy for long")
     assert texts(told("n1", calls=50, p99_ms=900, busy_ms=10_000)) == [], "a flood has begun 10 seconds ago"
