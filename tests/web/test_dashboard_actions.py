@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from cluster.cli import node_drain
 from cluster.errors import ClusterError
 from cluster.overview.calls import Way
 from cluster.web.dashboard.actions import Actions
@@ -27,7 +28,10 @@ NOWHERE = Way(["127.0.0.1:9"], lambda who: {"principal": "olga@staff"})
         ("undrain", {"node": "n2"}, "node drain n2 --undo"),
     ],
 )
-def test_each_action_is_a_command_that_can_be_typed(action: str, fields: dict[str, str], line: str, tmp_path: Path) -> None:
+def test_each_action_is_a_command_that_can_be_typed(
+    action: str, fields: dict[str, str], line: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(node_drain, "ASK_TIMEOUT_S", 0.1)
     told = Actions(["--address", "127.0.0.1:9"]).line(action, {**DOCUMENT, **fields})
     assert told == f"moot {line} --address 127.0.0.1:9"
     tried = called(*shlex.split(told)[1:], "--json", cwd=tmp_path)
