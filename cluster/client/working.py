@@ -147,11 +147,8 @@ class _Desk:
 
     async def answer(self, ask: Ask, answer: bytes) -> str:
         """See Desk."""
-        key = key_of(ask, answer)
-        place = (ask.document.space, ask.document.key, ask.id)
         try:
-            known = await self._insist(partial(self._client.answer, *place, answer, idempotency_key=key))
-            if not known:  # undoing it might take back what the document counts on
+            if not await self._answer(ask, answer):  # undoing it might take back what the document counts on
                 self.told(f"nobody knows any more whether {ask.document} took the answer to question {ask.id}: look there")
         except AskClosed:
             why = "the question was closed"
@@ -166,13 +163,24 @@ class _Desk:
         self._finish(ask)
         return why
 
+    async def _answer(self, ask: Ask, answer: bytes) -> bool:
+        """Returns whether it is known that the answer counts. Raises ClusterError if it does not."""
+        give = partial(self._client.answer, ask.document.space, ask.document.key, ask.id, answer)
+        if await self._insist(partial(give, idempotency_key=key_of(ask, answer))):
+            return True
+        # If it was refused, the question is open still, and each attempt would meet the same forgotten key.
+        try:
+            return await self._insist(partial(give, idempotency_key=key_of(ask, self._working.source.randbytes(16))))
+        except AskClosed:
+            return False
+
     async def refuse(self, ask: Ask, reason: str) -> bool:
         """See Desk."""
         place = (ask.document.space, ask.document.key, ask.id)
         key = key_of(ask, f" {reason}".encode(errors="replace"))
         ended = True
         try:
-            await self._insist(partial(self._client.refuse, *place, reason, idempotency_key=key))
+            ended = await self._insist(partial(self._client.refuse, *place, reason, idempotency_key=key))
         except AskClosed:
             ended = False
         except AnsweredError:

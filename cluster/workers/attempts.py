@@ -63,7 +63,7 @@ class Desk(Protocol):
         ...
 
     async def refuse(self, ask: Ask, reason: str) -> bool:
-        """End a question without an answer. Returns False if it was closed before. Raises ClusterError."""
+        """End a question without an answer. Returns False if it was closed before, or may have been. Raises ClusterError."""
         ...
 
     def give_back(self, ask: Ask, after: timedelta) -> None:

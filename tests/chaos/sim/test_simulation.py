@@ -149,6 +149,7 @@ FOUND_BUGS = {
     7346: "all nodes forgot in a power cut that clocks had been ahead, and a document refused new clients for hours",
     1661: "a node deleted old commands by the mean of two clocks, one of which was a minute ahead",
     948145671394: "the simulator's own: it read a restored document after a link had changed it, in the turn of the replay",
+    5300119: "a worker whose refused answer was forgotten gave the question back, and answered it again without an end",
 }
 """Seeds that failed once, and the bug that each found."""
 

@@ -1,0 +1,52 @@
+"""What a worker does when the document has forgotten how its answer ended."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+
+import pytest
+
+from cluster.client.working import Working, _Desk
+from cluster.errors import AskClosed, ClusterError, HandlerRefused, OutcomeUnknown
+from cluster.ids import DocumentId
+from cluster.workers.functions import Ask
+
+ASK = Ask("7", DocumentId("shop", "main"), datetime(2030, 1, 1, tzinfo=UTC), 1)
+FORGOTTEN = OutcomeUnknown("the answer is forgotten", key="k")
+
+
+class Forgetful:
+    """A client of a document that has forgotten the first key. then: how answers under other keys end."""
+
+    def __init__(self, then: ClusterError | None) -> None:
+        self.then = then
+        self.first = ""
+        self.reasons: list[str] = []
+
+    async def answer(self, space: str, key: str, ask: str, value: bytes, *, idempotency_key: str) -> None:
+        self.first = self.first or idempotency_key
+        if error := FORGOTTEN if idempotency_key == self.first else self.then:
+            raise error
+
+    async def refuse(self, space: str, key: str, ask: str, reason: str, *, idempotency_key: str) -> None:
+        self.reasons.append(reason)
+        raise FORGOTTEN
+
+
+@pytest.mark.parametrize(
+    ("then", "why", "unknown"),
+    [(None, "", False), (HandlerRefused("no", name="SoldOut"), "SoldOut", False), (AskClosed("over"), "", True)],
+)
+async def test_a_question_that_is_open_still_is_answered_under_another_key(
+    then: ClusterError | None, why: str, unknown: bool
+) -> None:
+    told: list[str] = []
+    client = Forgetful(then)
+    assert await _Desk(Working(1, told.append), client, "shop", []).answer(ASK, b'"receipt"') == why
+    assert client.reasons == ([why] if why else [])
+    assert ["nobody knows" in text for text in told] == ([True] if unknown else [])
+
+
+async def test_a_forgotten_refusal_is_not_taken_for_the_end_of_the_question() -> None:
+    """What the function did would be undone, though another answer may count."""
+    assert not await _Desk(Working(1, print), Forgetful(None), "shop", []).refuse(ASK, "no answer")
