@@ -51,8 +51,10 @@ BLOBS: Final = """\
 /** What is seen of a file: SHA-256 of its bytes in hexadecimal, their number, and what they are. */
 export interface BlobReference { hash: string; size: number; media_type: string }
 
-/** A file as it is sent: its bytes in base64. */
-export interface NewBlob { data: string; media_type?: string }"""
+/** A file as it is sent: its bytes in base64, or what an upload has returned. */
+export type NewBlob =
+  | { data: string; media_type?: string }
+  | { hash: string; size: number; media_type: string; upload: string };"""
 
 TRANSPORT: Final = """\
 /** A way to reach one document: bodies are JSON. What it throws for a refusal is up to it. */
@@ -118,7 +120,7 @@ class _Writer:
         transport = TRANSPORT.replace(READ, READ_WITH_ARGUMENTS) if self.arguments else TRANSPORT
         common = "\n".join([*([BLOBS, ""] if self.has_blobs else []), transport])
         for name, known_as in self.own.items():
-            common = common.replace(f"interface {name} ", f"interface {known_as} ")
+            common = re.sub(rf"(export \w+) {name} ", rf"\1 {known_as} ", common)
         return "\n".join([*head, "", common, *parts]) + "\n"
 
     def _type(self, schema: Schema, member: str) -> str:

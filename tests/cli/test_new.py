@@ -84,6 +84,8 @@ def test_a_new_page_is_built_and_passes_its_test_in_a_browser(tmp_path: Path) ->
     project = made(tmp_path, "my_thing", Template.WEB)
     npm = npm_in(project)
     npm("install", "--ignore-scripts", "--no-audit", "--no-fund", "--prefer-offline")
+    (project / "web" / "style.css").write_text("li { color: teal }")
+    (project / "web" / "looks.ts").write_text('import "./style.css";\nexport { default } from "./logo.svg";\n')
     npm("run", "build")
     assert "export interface MyThingView" in (project / "web" / "document.ts").read_text()
     assert b"static/index.js" in dict(from_path(project).files)["my_thing/static/index.html"]

@@ -135,6 +135,18 @@ def test_typescript_clients_pass_strict_type_checking(tmp_path: Path) -> None:
         '// @ts-expect-error there is no such channel\nawait table.send("plai", {});\n'
         "connect().document().subscribe((view) => view.anything);\n"
     )
+    (tmp_path / "lists_and_files.ts").write_text(
+        'import { connect, newBlob, type IndexRow } from "./moot";\nimport type { AlbumMessages, AlbumView } from "./album";\n'
+        "const album = connect().document<AlbumView, AlbumMessages>();\n"
+        'for (const picture of [await album.upload(new Blob()), await newBlob(new Blob())]) album.send("hang", { picture });\n'
+        "// @ts-expect-error what a view shows of a file cannot be sent\n"
+        'album.send("hang", { picture: { hash: "", size: 0, media_type: "" } });\n'
+        'connect().query("albums", "Albums/mine").watch((rows) => rows.map(({ document, value }) => document + value.title));\n'
+        'const mine = connect().query<IndexRow<{ title: string }>[]>("albums", "Albums/mine");\n'
+        "// @ts-expect-error there is no such field\nmine.rows?.[0].value.titel;\n"
+        'connect().query("albums", "Albums").watch((measures) => measures.anything);\n'
+        "mine.watch(() => album.error && album.show());\n"
+    )
     node = str(shutil.which("node"))
     options = ["--strict", "--noEmit", "--target", "es2022", "--moduleResolution", "bundler", "--module", "esnext"]
     options.append("--skipDefaultLibCheck")  # TypeScript's own declarations take longer than all clients
