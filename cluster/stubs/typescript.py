@@ -22,7 +22,7 @@ from cluster.stubs.names import (
 )
 from cluster.stubs.records import Records
 
-OWN: Final = ("Int", "BlobReference", "NewBlob", "Transport")
+OWN: Final = ("Int", "BlobReference", "NewBlob", "UploadedBlob", "Transport")
 """What every generated module defines."""
 USED: Final = (
     "Promise",
@@ -51,10 +51,11 @@ BLOBS: Final = """\
 /** What is seen of a file: SHA-256 of its bytes in hexadecimal, their number, and what they are. */
 export interface BlobReference { hash: string; size: number; media_type: string }
 
-/** A file as it is sent: its bytes in base64, or what an upload has returned. */
-export type NewBlob =
-  | { data: string; media_type?: string }
-  | { hash: string; size: number; media_type: string; upload: string };"""
+/** A file as it is sent: its bytes in base64. */
+export interface NewBlob { data: string; media_type?: string }
+
+/** A file that is sent as an upload has returned it. */
+export interface UploadedBlob { hash: string; size: number; media_type: string; upload: string }"""
 
 TRANSPORT: Final = """\
 /** A way to reach one document: bodies are JSON. What it throws for a refusal is up to it. */
@@ -120,7 +121,7 @@ class _Writer:
         transport = TRANSPORT.replace(READ, READ_WITH_ARGUMENTS) if self.arguments else TRANSPORT
         common = "\n".join([*([BLOBS, ""] if self.has_blobs else []), transport])
         for name, known_as in self.own.items():
-            common = re.sub(rf"(export \w+) {name} ", rf"\1 {known_as} ", common)
+            common = common.replace(f"interface {name} ", f"interface {known_as} ")
         return "\n".join([*head, "", common, *parts]) + "\n"
 
     def _type(self, schema: Schema, member: str) -> str:
@@ -135,7 +136,7 @@ class _Writer:
             return self.own["Int"]
         if is_blob(schema):
             self.has_blobs = True
-            return self.own["NewBlob" if self.sending else "BlobReference"]
+            return f"{self.own['NewBlob']} | {self.own['UploadedBlob']}" if self.sending else self.own["BlobReference"]
         kind = schema.get("type")
         if "prefixItems" in schema:
             return f"[{', '.join(self._type(each, member) for each in schema['prefixItems'])}]"
