@@ -92,6 +92,8 @@ export interface Table<R, K = string, G = R> extends ReadonlyTable<R, K> {
   /** Stores a row, in place of the one with its key. Fields with a default may be left out. Returns the key. */
   put(row: G): K;
   delete(key: K): boolean;
+  /** Deletes all rows. */
+  clear(): void;
   entries(): [K, R][];
   [Symbol.iterator](): Iterator<R>;
 }

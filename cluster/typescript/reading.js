@@ -75,6 +75,8 @@ class Rows {
   put() { refuse(); }
 
   delete() { refuse(); }
+
+  clear() { refuse(); }
 }
 
 /** Make `doc` for a document with these fields. */

@@ -122,13 +122,16 @@ class Table {
     return key === undefined ? name : value[key];
   }
 
-  delete(key) {
-    const row = this.#row(key);
+  delete(key) { return this.#remove(this.#row(key)); }
+
+  #remove(row) {
     if (row.now === undefined) return false;
     row.replaces ||= row.before !== undefined || read(this.#field, row.row) !== undefined; // it was put without a look
     row.now = row.before = undefined;
     return true;
   }
+
+  clear() { for (const row of this.#map((row) => row)) this.#remove(row); }
 
   get size() { return this.#map(() => 1).length; }
 

@@ -75,6 +75,15 @@ test("a row that is deleted and put again is behind the others", () => {
   assert.deepEqual(Object.keys(host.state.members), ["ann@acme", "bob@acme"]);
 });
 
+test("a table that is cleared loses stored rows and new ones, and takes others", () => {
+  const host = club();
+  host.send("join", { name: "Bob" }, "bob@acme");
+  host.send("say", { text: "hello" });
+  host.send("takeOver");
+  assert.deepEqual(host.state.members, { "ann@acme": { who: "ann@acme", name: "Chair", rank: "old", talk: null } });
+  assert.deepEqual(host.state.lines, {});
+});
+
 test("values have their types in handlers, and their JSON outside", () => {
   const host = club();
   assert.equal(host.send("pay", { amount: "9007199254740993" }), "9007199254740993");

@@ -105,6 +105,16 @@ export const rejoin = club.message({
   },
 });
 
+export const takeOver = club.message({
+  run(doc, ctx) {
+    doc.members.put({ who: "bob@acme", name: "Robert", rank: "old" });
+    doc.members.put({ who: "eve@acme", name: "Eve", rank: "old" });
+    doc.members.clear();
+    doc.lines.clear();
+    doc.members.put({ who: ctx.sender, name: "Chair", rank: "old" });
+  },
+});
+
 export const say = club.message({ args: { text: str }, returns: str, run: (doc, ctx, { text }) => doc.lines.put({ by: ctx.sender, text }) });
 
 export const correct = club.message({
