@@ -81,7 +81,7 @@ def way_to(given: Sequence[str] | None, folder: Path) -> NamedCluster:
     except NoCluster as error:
         if folder == LOCAL_FOLDER and saved.used:
             return _way_of_context(saved.load(saved.used), ())
-        raise Unreachable(error.message, "start one: moot up; or name a node: --address host:port") from None
+        raise Unreachable(error.message, f"{error.next_step}; or a node: --address host:port") from None
 
 
 def _way_of_context(context: Context, listed: Sequence[str]) -> NamedCluster:
