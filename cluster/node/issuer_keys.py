@@ -94,7 +94,10 @@ async def _get(url: str, trust: ssl.SSLContext) -> _Answer:
     """Raises OSError, ValueError, h11.ProtocolError and InvalidRequest."""
     place = urlsplit(url)
     if place.scheme != "https" or not place.hostname or place.username is not None:
-        raise InvalidRequest(f"an issuer and its keys have an address that begins with https://, not {url!r}")
+        raise InvalidRequest(
+            f"an issuer and its keys have an address that begins with https://, not {url!r}. "
+            "One on this machine needs that too: give it a certificate of your own, and name that with --ca FILE"
+        )
     reader, writer = await asyncio.open_connection(place.hostname, place.port or 443, ssl=trust)
     try:
         http = h11.Connection(h11.CLIENT)

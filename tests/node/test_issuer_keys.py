@@ -222,6 +222,7 @@ async def test_wrong_issuers_are_refused_by_their_cause_and_change_nothing(monke
             (b'200 OK\r\ncontent-length: 14\r\n\r\n{"issuer":"\xff"}', {}, "no description of an issuer"),
             (moved, {}, "openid-configuration answers with status 302"),
             (found | {"jwks_uri": f"http{elsewhere.base[5:]}/keys"}, {}, "begins with https://"),
+            (found | {"jwks_uri": f"http{elsewhere.base[5:]}/keys"}, {}, "name that with --ca FILE"),
             (found, moved, "status 302"),
             (found, b"500 Oops\r\ncontent-length: 0\r\n\r\n", "status 500"),
             (found, large, f"more than {KEY_SET_BYTES_MAX} bytes"),
