@@ -581,6 +581,10 @@ def test_a_page_does_not_show_what_a_message_would_do_that_was_never_sent() -> N
     assert _told("refused_guess.mjs") == {"ends": ["AbortError", "TypeError"], "view": {"count": 1}}
 
 
+def test_a_page_that_deletes_its_document_is_told_that_it_is_deleted() -> None:
+    assert _told("own_deletion.mjs") == {"reason": "DOCUMENT_DELETED"}
+
+
 def test_what_no_gateway_could_read_is_refused_in_the_page() -> None:
     """The gateway ended the connection, and the page sent the same again, for ever."""
     ends = ["TypeError"] * 4 + ["TOO_LARGE"] * 3

@@ -299,3 +299,47 @@ async def test_whose_login_is_over_is_not_taken_for_anybody_else(tmp_path: Path)
                 await page.until(f"document.querySelector('output').textContent === '{count}'")
                 await page.until("client.status === 'login'")
             assert page.complaints == []
+
+
+async def sends_when_it_opens(page: Tab, address: str) -> None:
+    """Opens the page with a script that clicks at once, and notes in the tab if the browser would ask before it is left."""
+    source = """
+        Object.defineProperty(window, "openedAt", { set() {
+            document.querySelector("#click").click();
+            addEventListener("beforeunload", (event) => event.defaultPrevented && (sessionStorage.asked = location.href));
+        } });
+    """
+    await page.call("Page.addScriptToEvaluateOnNewDocument", source=source)
+    await page.call("Page.navigate", url=address)
+
+
+async def clicks_when_all_are_answered(page: Tab) -> Any:
+    await page.until("window.client?.status === 'connected' && client.unsent === 0")
+    assert await page.run("sessionStorage.asked ?? ''") == ""
+    return await page.run("client.document().read().then((view) => view.count)")
+
+
+async def test_what_a_page_sends_when_it_opens_waits_for_the_login(tmp_path: Path) -> None:
+    """It leaves before the cluster has refused the page. The page that the provider leads to opens only to be replaced."""
+    async with secure_with_a_login() as place, browsing("about:blank", tmp_path, "true", trusted_key=place.keys) as page:
+        await sends_when_it_opens(page, f"{place.address}#invitation")
+        await page.until("window.client?.status === 'login'")
+        await logs_in(page)
+        assert await clicks_when_all_are_answered(page) == 2, "of the page before the login, and of the one after it"
+
+
+async def test_a_page_that_takes_its_name_from_a_link_sends_once(tmp_path: Path) -> None:
+    async with plain() as place, browsing("about:blank", tmp_path, "true") as page:
+        await sends_when_it_opens(page, f"{place.address}?as=ann@acme")
+        assert await clicks_when_all_are_answered(page) == 1
+        await page.run("Object.assign(document.createElement('a'), { href: '../main/?linked' }).click()")
+        await page.until("location.search.includes('linked=&as=')")
+        assert await clicks_when_all_are_answered(page) == 2
+
+
+async def test_a_page_where_nobody_can_log_in_is_told_what_the_cluster_lacks(tmp_path: Path) -> None:
+    async with secure() as port:
+        address = f"https://127.0.0.1:{port}/dev/main/"
+        async with browsing(address, tmp_path, "window.client", trusted_key=await key_of(port)) as page:
+            await page.until("client.status === 'refused'")
+            assert "moot authority add" in await page.run("client.error.message")

@@ -50,7 +50,7 @@ const isInTab = (name) => {
 const isKnown = () => isInTab(LOGIN) || (globalThis.document && told("moot-user") !== undefined);
 
 /** back: the gateway that has what this page had open, for a moment after a lost connection. rung: listeners that hear of changes
- * before the next picture of the page. written: before a login, and still in the tab. */
+ * before the next picture of the page. written: before a login, and still in the tab. begun: a gateway may have taken something. */
 export class Client {
   constructor({ url = globalThis.location?.origin, principal, token, warnUnsent = true, offline = false, traceparent }) {
     const given = [url].flat().map((each) => new URL(PATH, each.replace(/^http/, "ws")).href);
@@ -297,6 +297,8 @@ export class Client {
     if (this.link) this.drop(this.link);
     this.next = undefined;
     this.link = link;
+    link.isFirst = !this.begun;
+    this.begun = true;
     const open = { session: this.session.session, client_name: CLIENT_NAME, resumes: true };
     link.socket.send(JSON.stringify({ open, metadata: link.metadata }));
     if (link.isGiven && !this.kept && !this.written) this.step({ type: "opened", limits: {} });
@@ -464,6 +466,10 @@ export class Client {
     const ahead = Number(error.details?.ahead_ms);
     const isNew = !link.isOpen;
     this.drop(link);
+    if (isNew && link.isFirst && error.reason === "UNAUTHENTICATED" && !this.kept) {
+      this.begun = false; // what went with the opening was never sent, so it can wait for a login
+      this.session.beginAnew();
+    }
     if (isNew && ahead) {
       this.start -= ahead; // this clock is ahead, and the gateway took nothing
       this.session.beginAnew();

@@ -156,7 +156,7 @@ export class LiveDocument {
 
   async write(write, signal, guess) {
     const answer = await this.client.submit(this, { write }, signal, guess);
-    if (this.error) this.follow(); // it may exist now
+    if (this.error && !write.delete) this.follow(); // it may exist now
     return answer.value;
   }
 

@@ -3,7 +3,7 @@
 // People log in at a provider of OpenID Connect, by the code flow with PKCE. What the provider gives stays in this tab. For pages of
 // nodes, a proxy may know who it is. In a plain cluster any name will do.
 
-import { Written } from "./written.js";
+import { takeBack, Written } from "./written.js";
 
 export { restore } from "./written.js";
 
@@ -12,11 +12,14 @@ const LOGGED_OUT = "moot-logged-out"; // in localStorage, until the next login: 
 const PATH = "/-/login"; // of nodes: says how people log in. Providers lead back there, and from there the node leads to the page
 const USED = 0.7; // a newer token is wanted after this part of its life, before client.js asks for one
 const LIFE_S = 3600; // of a token whose provider says nothing
+const ADD_LOGIN = "moot authority add NAME --issuer URL --audience AUDIENCE --client-id ID";
+const NO_WAY_IN = `this cluster wants to know who looks at the page: connect({ token }), or let people log in: ${ADD_LOGIN}`;
 
 /** The token of whoever looks at this page. If nobody is known, the page waits for a login, or is refused where there is none. */
 export async function identify(client) {
+  client.openingTicket ??= client.lastTicket;
   const was = kept()?.token;
-  const token = await ofProvider(client.denied);
+  const token = await ofProvider(client);
   if (was && !token) return client.awaitLogin(); // what somebody has written is never sent under another name
   const known = token ?? (await ofNode(client));
   if (known) {
@@ -25,13 +28,20 @@ export async function identify(client) {
   }
   const { secure, providers } = await ways(client);
   const name = !secure && nameBefore();
-  if (name) {
-    Written.keep(client);
-    location.replace(addressFor(name));
-    return new Promise(() => {}); // only the next page connects
-  }
+  if (name) return openAgain(client, addressFor(name));
   if (!secure || providers.length) client.awaitLogin();
-  else client.end({ reason: "UNAUTHENTICATED", message: "this cluster wants to know who looks at the page: connect({ token })" });
+  else client.end({ reason: "UNAUTHENTICATED", message: NO_WAY_IN });
+}
+
+/** Replaces a page that has only just opened. Its script runs again and writes the same, so only what came later is kept. */
+function openAgain(client, address) {
+  client.flush();
+  for (const [ticket, { writes }] of client.kept ? [] : client.promises) {
+    if (writes && ticket <= client.openingTicket && !client.written?.tickets.has(ticket)) takeBack(client, ticket);
+  }
+  Written.keep(client);
+  location.replace(address);
+  return new Promise(() => {}); // only the next page connects
 }
 
 /** authority: of the provider, if there are several. scope: what is asked for there. callback: the address that the provider knows
@@ -45,7 +55,7 @@ export async function login(client, { authority, scope = "openid", callback } = 
     return openAs(name.includes("@") ? name : `${name}@local`); // as `moot dev` reads it; a cluster would refuse the page
   }
   const provider = providers.find((each) => !authority || each.authority === authority);
-  if (!provider) throw new Error("nobody can log in here: moot authority add NAME --issuer URL --client-id ID");
+  if (!provider) throw new Error(`nobody can log in here: ${ADD_LOGIN}`);
   const { issuer, client_id, audience } = provider;
   const found = await fetch(`${issuer.replace(/\/$/, "")}/.well-known/openid-configuration`);
   const { authorization_endpoint, token_endpoint } = await found.json();
@@ -79,11 +89,11 @@ const isBusy = ({ status }) => status >= 500 || status === 429;
 
 let asking; // a code counts once, and some tokens for renewal too
 
-const ofProvider = (isRefused) => (asking ??= tokenOf(kept(), isRefused).finally(() => (asking = undefined)));
+const ofProvider = (client) => (asking ??= tokenOf(kept(), client).finally(() => (asking = undefined)));
 
-/** isRefused: why the cluster has refused the last token, if it has. */
-async function tokenOf(login, isRefused) {
+async function tokenOf(login, client) {
   if (!login) return;
+  const isRefused = client.denied; // why the cluster has refused the last token, if it has
   const { token, refresh, from, state, verifier, redirect_uri } = login;
   const answer = new URLSearchParams(location.search);
   if (state && answer.get("state") === state) {
@@ -92,10 +102,8 @@ async function tokenOf(login, isRefused) {
     const grant = { grant_type: "authorization_code", code, code_verifier: verifier, redirect_uri };
     const given = code ? await exchange(login, grant) : forget();
     if (given) localStorage.removeItem(LOGGED_OUT);
-    if (from !== location.origin + location.pathname) {
-      location.replace(from); // the page has read its address already, and this was not its own
-      return new Promise(() => {}); // so only the next one connects
-    }
+    // The page has read its address already, and this was not its own.
+    if (from !== location.origin + location.pathname) return openAgain(client, from);
     history.replaceState(history.state, "", from);
     return given;
   }

@@ -6,6 +6,12 @@ const WRITTEN = "moot-written "; // in sessionStorage, with the address of the c
 
 const keyOf = (client) => WRITTEN + client.gateways.given[0];
 
+/** Drops a message that was never sent. The page is told nothing, because another one sends it. */
+export function takeBack(client, ticket) {
+  client.promises.delete(ticket);
+  client.step({ type: "withdrawn", ticket });
+}
+
 /** by: who wrote it, if the cluster knew. tickets: what of it this page has, and does not send before `take`. */
 export class Written {
   constructor(client, by, tickets) {
@@ -47,10 +53,7 @@ export class Written {
     const { client, by, tickets } = this;
     client.written = undefined;
     if (keyOf(client) in sessionStorage && (!by || by === principal)) return Written.forget(client);
-    for (const ticket of tickets) {
-      client.promises.delete(ticket);
-      client.step({ type: "withdrawn", ticket });
-    }
+    for (const ticket of tickets) takeBack(client, ticket);
     client.ring(client.listeners);
   }
 }
