@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
+from dataclasses import field as dataclass_field
 from dataclasses import make_dataclass
 from inspect import Parameter as Taken
 from inspect import Signature
@@ -178,7 +179,8 @@ class DocumentClasses:
             return type(name, (Refused,), body)
         for field in one.fields:
             check_name(field)
-        fields = [(field, self._type(spelt)) for field, spelt in one.fields.items()]
+        # A module gives no text when it refuses, so pages show the declared one to people: the fields stay out of it.
+        fields = [(field, self._type(spelt), dataclass_field(repr=False)) for field, spelt in one.fields.items()]
         return make_dataclass(name, fields, bases=(Refused,), namespace=body)
 
     def _make_record(self, name: str, base: type[R], fields: Mapping[str, str | declared.RecordField]) -> type[R]:

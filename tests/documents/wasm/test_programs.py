@@ -17,7 +17,7 @@ from cluster.documents.deploy.bundle import Bundle, from_path
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import Code
 from cluster.documents.wasm.calls import STATE_BYTES_MAX
-from cluster.errors import InvalidBundle
+from cluster.errors import HandlerRefused, InvalidBundle
 from cluster.ids import DocumentId, Principal
 from cluster.pytest_plugin import Simulate
 from cluster.stubs import python_stub
@@ -117,6 +117,18 @@ def test_a_program_reads_what_it_needs_and_puts_rows(simulate: Simulate, tmp_pat
         bob.pay(to="ann@acme", cents=101)
     bank.advance(timedelta(seconds=1))
     assert screen.view["sum"] == 502
+
+
+def test_callers_get_the_text_of_a_refusal_without_its_fields(simulate: Simulate, tmp_path: Path) -> None:
+    program = PROGRAM.replace('name: "Poor"', 'name: "Poor", arguments: [cents]')
+    refusals = {"Poor": {"text": "You have less.", "fields": {"cents": "int"}}}
+    for name, content in bundle(program, refusals=refusals).files:
+        (tmp_path / name).write_bytes(content)
+    with pytest.raises(Exception, match="You have less") as refused:
+        simulate(tmp_path).visitor("bob@acme").pay(to="ann@acme", cents=101)
+    sent = refused.value.__cause__
+    assert isinstance(sent, HandlerRefused)
+    assert (sent.message, sent.details["arguments"]) == ("You have less.", "[101]")
 
 
 def test_a_read_gives_a_field_or_one_of_its_rows_or_entries(bank: Bank) -> None:
