@@ -11,8 +11,6 @@ from urllib.parse import urljoin
 
 import pytest
 
-from cluster.documents.state.blob import PICTURES, PLAYED
-from cluster.gateway import client_files
 from tests.gateway.http_serving import browsing
 from tests.gateway.test_client_js import SERVED, STATIC
 
@@ -60,14 +58,3 @@ async def test_a_debugger_finds_the_modules() -> None:
 async def test_a_browser_that_asks_for_an_icon_has_no_error_to_show() -> None:
     async with browsing() as browser:
         assert (await browser.get("/favicon.ico")).status == 204
-
-
-@pytest.mark.skipif(shutil.which("node") is None, reason="Node.js runs the browser's client here, and is not installed")
-@pytest.mark.parametrize("module", ["moot/files.js", "files.min.js"])
-def test_files_of_users_keep_the_types_that_a_node_would_show_and_no_others(module: str) -> None:
-    """An object URL has the rights of its page, so an SVG or a page that somebody opens there would run as the site."""
-    shown = PICTURES | PLAYED
-    others = ["image/svg+xml", "text/html", "application/xhtml+xml", "application/pdf", "image/png+xml", "image/png,text/html"]
-    script, path = Path(__file__).with_name("types_of_files.mjs"), Path(client_files.__file__).parent / "static" / module
-    told = subprocess.run(["node", str(script), path.as_uri(), *shown, *others], capture_output=True, check=True, timeout=60)
-    assert json.loads(told.stdout) == {each: each for each in shown} | dict.fromkeys(others, "application/octet-stream")

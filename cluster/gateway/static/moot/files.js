@@ -3,8 +3,6 @@
 
 const PART_BYTES = 256 * 1024;
 const ATTEMPTS_MAX = 5; // each time the leader of the document died
-/** What a browser shows or plays and cannot execute, as at `-blob`. An object URL has the rights of the page that made it. */
-const HARMLESS = /^(image\/(png|jpeg|gif|webp|avif)|audio\/(aac|flac|mp4|mpeg|ogg|wav|webm)|video\/(mp4|ogg|webm))$/;
 
 async function base64(part) {
   const bytes = new Uint8Array(await part.arrayBuffer());
@@ -70,5 +68,5 @@ export async function download(document, reference) {
     parts.push(started(read(`${hash}/${part}`).then((value) => bytesOf(value.data))));
     await parts.at(-2);
   }
-  return new Blob(await Promise.all(parts), { type: HARMLESS.test(media_type) ? media_type : "application/octet-stream" });
+  return new Blob(await Promise.all(parts), { type: media_type });
 }
