@@ -42,7 +42,7 @@ COMMANDS: Final = {
     "pause": Listed("local_commands", LOCAL, "Make a node hang (SIGSTOP): its connections stay open and it does not answer."),
     "restart": Listed("local_commands", LOCAL, "Restart a node, or start it if it is stopped, or resume it if it is paused."),
     "status": Listed("status", "Any cluster", "Show whether a cluster is healthy, and what to do about problems."),
-    "top": Listed("top", "Any cluster", "Show what is busy now: nodes, shards, spaces, documents and users."),
+    "top": Listed("top", "Any cluster", "Show what is busy now: nodes, shards, documents, users, handlers and workers."),
     "dashboard": Listed(
         "dashboard", "Any cluster", "Show a cluster in a browser: its problems, nodes, shards, rates and documents."
     ),

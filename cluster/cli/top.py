@@ -39,7 +39,7 @@ def top(
     once: Annotated[bool, typer.Option("--once", help="Show it once, and end.")] = False,
     as_json: AsJson = False,
 ) -> Exit:
-    """Show what is busy now: nodes, shards, spaces, documents, users, handlers and workers.
+    """Show what is busy now: nodes, shards, documents, users, handlers and workers.
 
     It shows the last 30 seconds again every second, until Ctrl-C. A share is that of one core: a node at 100 % lets everybody
     wait. Names of documents and users are for operators. To find out why answers are slow: moot status.
