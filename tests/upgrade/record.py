@@ -35,9 +35,9 @@ from cluster.session.operations import Kind, Operation
 from tests.upgrade.formats import ENUMERATIONS, Format, at, formats
 from tests.upgrade.schema import Descriptions, Hidden, nothing_hidden, shown
 from tests.upgrade.showcase import Showcase
-from tests.upgrade.voyage import Voyage
 
 SAMPLES: Final = Path(__file__).parent / "samples"
+WITHOUT_FLOWS: Final = ("0.1.0", "0.2.0")
 OWNER: Final = "ann@acme"
 DOCUMENT: Final = DocumentId("simulated", "vitrine")
 Showcase._moot_space = DOCUMENT.space  # where 0.1.0 simulated documents
@@ -138,6 +138,8 @@ def _show_together(node: Any) -> None:
 
 def waiting_flows() -> Any:
     """A simulated node with flows that wait. Some have a part of their results, and one has kept an answer that failed."""
+    from tests.upgrade.voyage import Voyage  # releases without flows cannot import it
+
     simulation = Voyage.simulate(by=OWNER, seed=5)
     (depth,) = [ask for ask in simulation.visitor("pilot@acme").asks() if ask.request == "depth"]
     with contextlib.suppress(HandlerFailed):
@@ -194,7 +196,8 @@ def record(folder: Path) -> None:
     }
     (folder / "store.json").write_text(_readable(document))
     (folder / "history.json").write_text(json.dumps(simulation.history(), indent=1) + "\n")
-    (folder / "flows.json").write_text(_readable({"stored": stored(waiting_flows().node._engine)}))
+    if cluster.__version__ not in WITHOUT_FLOWS:
+        (folder / "flows.json").write_text(_readable({"stored": stored(waiting_flows().node._engine)}))
     (folder / "proto.txt").write_text("\n".join(public_protocol()) + "\n")
     write_files(folder)
 

@@ -36,6 +36,7 @@ from tests.upgrade.record import (
     DOCUMENT,
     OWNER,
     SAMPLES,
+    WITHOUT_FLOWS,
     bytes_of,
     described,
     public_protocol,
@@ -49,7 +50,6 @@ from tests.upgrade.showcase import Showcase
 from tests.upgrade.voyage import Voyage
 
 RELEASES = sorted(path.name for path in SAMPLES.iterdir())
-WITHOUT_FLOWS = ("0.1.0", "0.2.0")
 FORMATS = formats()
 PAGE = Path(__file__).parents[2] / "docs" / "internals" / "formats.md"
 
