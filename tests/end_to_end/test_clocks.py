@@ -102,9 +102,13 @@ async def test_wrong_clocks_are_named_lead_nothing_and_are_got_over(folder: Path
             for node in live.nodes:
                 set_clock(live, node, 0)
             await until(lambda: finding(live, "the time of documents is"), "status says that documents are ahead")
-            usual = (await live.ask(first, "GetStatus")).documents_right_in_ms
             assert (await moot(live, "shards", "time", "--speed", "50")).code == Exit.DONE
-            assert 0 < (await live.ask(first, "GetStatus")).documents_right_in_ms < usual / 4
+
+            async def at_half_speed() -> bool:
+                told = [await live.ask(node, "GetStatus") for node in live.nodes]  # each tells of what it leads
+                return any(30_000 < each.documents_ahead_ms > each.documents_right_in_ms / 2.1 for each in told)
+
+            await until(at_half_speed, "documents are right after twice the time that they are ahead")
             await client.send("counter", "a", "add")
             times = await times_of(client)
     assert times == sorted(times)

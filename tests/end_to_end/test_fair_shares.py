@@ -19,7 +19,7 @@ MESSAGES = 4
 
 
 async def test_who_always_uses_up_the_budget_does_not_keep_others_waiting(folder: Path) -> None:
-    """Four messages of another user wait for a few of the endless ones each, and not for all that were there before."""
+    """Four messages of another user wait for a few of the endless ones, and not for all that were there before."""
     async with LiveCluster(folder, 3, shards=1) as live:
         await live.deploy("work", Path(work.__file__))
         async with (
@@ -30,9 +30,11 @@ async def test_who_always_uses_up_the_budget_does_not_keep_others_waiting(folder
             with pytest.raises(BudgetExceeded):
                 await greedy.send("work", "all", "work", ENDLESS)
             spins = [asyncio.ensure_future(greedy.send("work", "all", "work", ENDLESS)) for _ in range(SPINS)]
-            counts = [(await ann.send("work", "all", "work")).value for _ in range(MESSAGES)]
+            await asyncio.wait(spins, return_when=asyncio.FIRST_COMPLETED)
+            # All at once: between two of them the leader would go on for as long as this process waits for a processor.
+            answers = await asyncio.gather(*[ann.send_nowait("work", "all", "work") for _ in range(MESSAGES)])
             ran = sum(spin.done() and isinstance(spin.exception(), BudgetExceeded) for spin in spins)
             ended = await asyncio.gather(*spins, return_exceptions=True)
-    assert counts == [1, 2, 3, 4]
+    assert [answer.value for answer in answers] == [1, 2, 3, 4]
     assert ran <= 3 * MESSAGES
     assert {type(each) for each in ended} <= {BudgetExceeded, Overloaded}, "each outcome is known"

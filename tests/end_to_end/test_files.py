@@ -77,10 +77,15 @@ async def test_files_are_uploaded_while_nodes_are_killed_and_every_node_shows_th
         assert data == film[7 * MIB - 5 : 15 * MIB + 3]
 
 
-def stored_on(live: LiveCluster, node: LocalNode) -> set[str]:
-    """The hashes of the large files on the disk of a running node."""
+def stored_on(live: LiveCluster, node: LocalNode) -> set[str] | None:
+    """The hashes of the large files on the disk of a running node. None if it has just replaced a file of its store."""
     path = str(live.local.data_path(node) / "store")
-    database = Rdict(path, access_type=AccessType.read_only())
+    try:
+        database = Rdict(path, access_type=AccessType.read_only())
+    except Exception as error:  # rocksdict has no other type
+        if "No such file" not in str(error):
+            raise
+        return None
     try:
         whole = keys.file_whole("")
         found = database.get_column_family(Family.BUNDLES.value).keys(from_key=whole)
