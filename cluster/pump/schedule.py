@@ -246,6 +246,7 @@ class Schedule:
             if deadline_ms <= now_ms:
                 self.ready[shard] = None
                 self.standing.add(shard)
+                replicas[shard].resting = False  # it may not stand after all, and only `look_at` gives its room back
             else:
                 self._arm(shard, deadline_ms)
         # Candidates without a majority stand again after the others. Quiescent groups wake before the next call and get room.

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
+from itertools import permutations
 
 import pytest
 
@@ -233,3 +234,15 @@ def test_a_stream_that_ends_concerns_only_the_shards_that_it_watched(monkeypatch
     assert told == [world.nodes[client.node.name].pump.router.shard_of("tally", "d31")]
     open_now = [len(replica.fanout) for node in world.nodes.values() for replica in node.pump.replicas.values()]
     assert sum(open_now) == 31
+
+
+def test_groups_that_cannot_stand_leave_their_room_to_others() -> None:
+    """The nodes do not hear each other at first, so groups come to their turn, and fall asleep without an election."""
+    world = World(shards=STANDING_MAX + 6)
+    world.cut.update(permutations(world.nodes, 2))
+    world.run(3_000)
+    world.cut.clear()
+    world.mend()
+    world.run(3_000)
+    leaders = [shard for node in world.nodes.values() for shard, replica in node.pump.replicas.items() if replica.leads]
+    assert sorted(leaders) == list(range(STANDING_MAX + 7))
