@@ -324,10 +324,12 @@ async def test_a_late_call_ends_before_its_caller_gives_up(monkeypatch: pytest.M
     calls = UnaryCalls(backend, Limits(), random.Random(1))
     answered: list[Reply] = []
     began_s = loop.time()
-    assert calls.start(Operation(0, Kind.READ.value, "text", "a", "alice@acme"), 2_000, answered.append)
+    with monkeypatch.context() as moment:
+        moment.setattr(loop, "time", lambda: began_s)
+        assert calls.start(Operation(0, Kind.READ.value, "text", "a", "alice@acme"), 2_000, answered.append)
     for before_ms, ended in ((2 * SWEEP_MS, 0), (SWEEP_MS, 1)):
         with monkeypatch.context() as moment:
-            moment.setattr(loop, "time", lambda at_s=began_s + 2 - before_ms / 1000: at_s)
+            moment.setattr(loop, "time", lambda at_s=began_s + (2_000 - before_ms) / 1000: at_s)
             calls._sweep()
         assert len(answered) == ended
 
