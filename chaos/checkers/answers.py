@@ -19,7 +19,7 @@ from chaos.checkers.history import NOWHERE, Call, Name, Place
 from chaos.checkers.violation import Violation
 from chaos.sim import random_documents, remains
 from cluster.errors import Overloaded
-from cluster.session.client_events import Settings
+from cluster.session.client_events import OVERLOADED_MS, Settings
 from cluster.session.operations import Consistency, Failure, Kind
 
 if TYPE_CHECKING:
@@ -173,4 +173,4 @@ def _found_no_room(call: Call, failure: Failure) -> bool:
         return False
     assert call.ended_ms is not None, "it was refused"
     again_ms = call.ended_ms + max(failure.retry_after_ms, PAUSE_MS_MAX)
-    return again_ms >= call.began_ms + Settings().overloaded_ms
+    return again_ms >= call.began_ms + OVERLOADED_MS

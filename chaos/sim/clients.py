@@ -18,6 +18,7 @@ from cluster.ids import NodeId
 from cluster.session.client import ClientSession
 from cluster.session.client_backoff import Pauses
 from cluster.session.client_events import (
+    OVERLOADED_MS,
     Answered,
     ArgumentsRefused,
     Changed,
@@ -75,6 +76,7 @@ class SessionClient:
             operation_timeout_ms=int(limits.operation_timeout_ms),
             reply_timeout_ms=int(limits.reply_timeout_ms),
             watch_credit_bytes=limits.watch_credit_bytes,
+            overloaded_ms=OVERLOADED_MS,
         )
         self._settings = settings
         self._lives = 1

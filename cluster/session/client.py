@@ -44,6 +44,7 @@ from cluster.session.client_events import (
     TimeReached,
     Unwatched,
     Watched,
+    overload_patience_ms,
 )
 from cluster.session.client_liveness import Liveness, Look
 from cluster.session.client_watch import After, Fit, WatchState
@@ -356,7 +357,7 @@ class ClientSession:
         if failure is None or failure.reason != Overloaded.reason or pending.ambiguous:
             return False
         asked_ms = pending.deadline_ms - self._settings.operation_timeout_ms
-        return again_ms >= asked_ms + self._settings.overloaded_ms
+        return again_ms >= asked_ms + overload_patience_ms(self._settings)
 
     def _on_read_reply(self, pending: Pending, reply: Reply) -> None:
         if pending.settled:

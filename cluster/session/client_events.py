@@ -33,6 +33,10 @@ class Intent(Struct, gc=False):
     traceparent: str = ""
 
 
+OVERLOADED_MS: Final = 8_000
+"""See `Settings.overloaded_ms`."""
+
+
 @dataclass(frozen=True, slots=True)
 class Settings:
     """Limits and times of one client.
@@ -53,6 +57,7 @@ class Settings:
     lost_reply_ms: a connection is closed when one reply is missing for this long, although the gateway is there. It counts as
         lost then. `reply_timeout_ms` is meant instead if that is longer.
     overloaded_ms: an operation that the cluster has no room for is not sent again after this time, and gets OVERLOADED.
+        None means eight seconds, or all of an `operation_timeout_ms` that is longer than usual.
     """
 
     window: int = 1000
@@ -64,7 +69,15 @@ class Settings:
     backoff_max_ms: int = 250
     watch_credit_bytes: int = 256 * 1024
     lost_reply_ms: int = 30_000
-    overloaded_ms: int = 8_000
+    overloaded_ms: int | None = None
+
+
+def overload_patience_ms(settings: Settings) -> int:
+    """For how long an operation is sent again to a cluster that has no room for it."""
+    if settings.overloaded_ms is not None:
+        return settings.overloaded_ms
+    is_patient = settings.operation_timeout_ms > Settings().operation_timeout_ms
+    return settings.operation_timeout_ms if is_patient else OVERLOADED_MS
 
 
 @dataclass(frozen=True, slots=True)

@@ -168,6 +168,21 @@ def test_a_read_that_an_overloaded_cluster_refuses_for_long_is_told_so() -> None
     assert answers(bench.step(Received([Reply(again.id, failure=overloaded)]))) == [(1, "OVERLOADED")]
 
 
+@pytest.mark.parametrize(
+    ("settings", "told"),
+    [
+        (Settings(), [(1, "OVERLOADED")]),
+        (Settings(operation_timeout_ms=120_000), []),
+        (Settings(operation_timeout_ms=120_000, overloaded_ms=8_000), [(1, "OVERLOADED")]),
+    ],
+)
+def test_who_has_raised_the_timeout_waits_for_an_overloaded_cluster_too(settings: Settings, told: list[object]) -> None:
+    bench = Bench(settings)
+    bench.connect()
+    (first,) = sent(bench.send(b"1"))
+    assert answers(bench.step(Received([Reply(first.id, failure=Failure("OVERLOADED", "", True, "no", 13_000))]))) == told
+
+
 def test_a_late_answer_to_an_earlier_attempt_is_ignored() -> None:
     bench = Bench()
     bench.connect()

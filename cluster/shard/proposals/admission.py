@@ -344,6 +344,12 @@ class Admission:
         if took_ms >= SLOW_MS:
             self._alert_until_ms = now_ms + ALERT_MS
         self._crowded_entries += 1
+        if not self.commands:
+            self._crowded_since_ms = None
+        elif self._crowded_since_ms is not None and self._crowded_entries < PATIENCE_ENTRIES:
+            # Many quick entries fit between two looks. If the process stood still after them, it would seem to have been too
+            # much all the time.
+            self._look_ms = now_ms
         if self._ended_ms is not None and took_ms >= PACE_LEAST_MS:
             self._wall_ms = PACE_KEPT * self._wall_ms + min(now_ms - self._ended_ms, PACE_MAX * took_ms)
             self._took_ms = PACE_KEPT * self._took_ms + took_ms

@@ -9,10 +9,9 @@ import pytest
 from chaos.checkers.answers import Answers
 from chaos.checkers.history import NOWHERE, Call
 from chaos.checkers.violation import Violation
-from cluster.session.client_events import Settings
+from cluster.session.client_events import OVERLOADED_MS
 from cluster.session.operations import Consistency, Failure, Kind, Reply
 
-UNTIL_MS = Settings().overloaded_ms
 ASKED = (Kind.SEND, ("ledger", "a"), "append", b"{}", Consistency.LINEARIZABLE)
 
 
@@ -23,12 +22,14 @@ def tell(after_ms: float, retry_after_ms: int, reason: str = "OVERLOADED") -> No
     Answers(SimpleNamespace()).answered(call)  # type: ignore[arg-type]
 
 
-@pytest.mark.parametrize(("after_ms", "retry_after_ms"), [(UNTIL_MS, 50), (UNTIL_MS - 2_000, 2_000), (1, UNTIL_MS)])
+@pytest.mark.parametrize(
+    ("after_ms", "retry_after_ms"), [(OVERLOADED_MS, 50), (OVERLOADED_MS - 2_000, 2_000), (1, OVERLOADED_MS)]
+)
 def test_a_session_may_give_up_if_its_next_attempt_would_be_too_late(after_ms: float, retry_after_ms: int) -> None:
     tell(after_ms, retry_after_ms)
 
 
-@pytest.mark.parametrize(("after_ms", "retry_after_ms"), [(UNTIL_MS - 500, 50), (UNTIL_MS - 2_001, 2_000), (1, 50)])
+@pytest.mark.parametrize(("after_ms", "retry_after_ms"), [(OVERLOADED_MS - 500, 50), (OVERLOADED_MS - 2_001, 2_000), (1, 50)])
 def test_a_session_that_could_try_again_in_time_may_not_give_up(after_ms: float, retry_after_ms: int) -> None:
     with pytest.raises(Violation, match="gives up what it could repeat"):
         tell(after_ms, retry_after_ms)
@@ -36,4 +37,4 @@ def test_a_session_that_could_try_again_in_time_may_not_give_up(after_ms: float,
 
 def test_only_a_lack_of_room_ends_the_attempts_of_a_session() -> None:
     with pytest.raises(Violation, match="gives up what it could repeat"):
-        tell(UNTIL_MS, UNTIL_MS, "UNAVAILABLE")
+        tell(OVERLOADED_MS, OVERLOADED_MS, "UNAVAILABLE")

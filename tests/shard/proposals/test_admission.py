@@ -222,6 +222,22 @@ def test_a_disk_that_hangs_once_refuses_nobody():
     assert not leader.refused
 
 
+@pytest.mark.parametrize("entries", range(8, 16))
+def test_a_process_that_stands_still_once_refuses_nobody(entries: int):
+    """A new leader knows no costs, so at first there seems to be too much. That is over long before the process stands."""
+    leader = Leader(commit_ms=1.0)
+    leader.send("ann", 300)
+    for _ in range(entries):
+        leader.step()
+        leader.send("ann", 20)
+    leader.costs["ann"] = 20.0
+    leader.step()
+    del leader.costs["ann"]
+    leader.send("ann", 1_000)
+    leader.finish()
+    assert not leader.refused
+
+
 def test_a_slow_disk_counts_as_time_that_commands_wait():
     quick, slow = (Leader(dict.fromkeys([f"u{user}" for user in range(150)], 10.0), commit_ms) for commit_ms in (5.0, 160.0))
     for leader in (quick, slow):
