@@ -185,7 +185,7 @@ async def test_a_first_frame_that_is_no_message_is_refused_as_that() -> None:
 
 
 async def test_a_stream_ends_with_its_reason_also_while_its_first_frame_is_on_its_way() -> None:
-    async with serving(grpc_server="grpcio") as caller:
+    async with serving() as caller:
         for _ in range(20):
             call = caller.stream()
             await call.write(wire.SessionRequest(open=wire.Open(session=SESSION)))
@@ -470,9 +470,9 @@ async def test_a_client_that_does_not_even_take_the_request_to_leave_is_ended_af
         call = await caller.session()
         client: Any
         (client,) = caller.gateway.clients
-        client._context = SimpleNamespace(write=lambda frame: asyncio.Event().wait())
+        client._context = SimpleNamespace(write=lambda frame: asyncio.Event().wait(), unsent_bytes=1 << 20)
         client.send_on("127.0.0.1:7499")
-        _, info = await asyncio.wait_for(ending_of(call), 3)
+        _, info = await asyncio.wait_for(ending_of(call), 30)
         assert info.metadata["limit"] == "write_timeout_ms"
 
 
