@@ -20,7 +20,8 @@ def variables_of(source: Path) -> Iterator[str]:
     """Names of environment variables that a module reads or sets: arguments of `environ.get(...)`, `environment[...]` and the
     like, and `envvar=...` of options.
     """
-    tree = ast.parse(source.read_text())
+    text = source.read_text()
+    tree = ast.parse(text if "environ" in text or "envvar" in text else "")
     constants = {
         target.id: node.value.value
         for node in ast.walk(tree)

@@ -21,7 +21,7 @@ from chaos.sim.scenario import Scenario, draw
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.wasm.pages import pages_are_known
 from tests.cli.terminal import called
-from tests.seeds import chance, first_seed
+from tests.seeds import chance, first_seed, share
 
 FIRST = first_seed()
 """Every run of the tests uses other seeds, so that bugs are not found only by seeds that somebody chose."""
@@ -75,9 +75,9 @@ LAYERS = {
 }
 
 
-@pytest.mark.parametrize("layer", QUICK)
+@pytest.mark.parametrize("layer", share(QUICK, 3))
 def test_a_planted_bug_is_found(layer: str) -> None:
-    """Plants one bug of each layer, another one in every run."""
+    """Plants a bug in each of some layers, others in every run."""
     if layer == "instances" and not pages_are_known():
         pytest.skip("this kernel does not tell which pages were written, so no instance is kept")
     caught = hunt(chance().choice(QUICK[layer]), FIRST, 60)

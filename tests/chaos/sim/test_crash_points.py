@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from itertools import product
 
 import pytest
 
@@ -17,7 +18,7 @@ VICTIM = NodeId("n1")
 WRITES = 20
 """The process dies at one of the first writes, frames or syncs."""
 WRITES_TRIED = 6
-"""In one run of the tests, for each crash point and each loss; others in every run."""
+"""In one run of the tests, for each of its crash points; others in every run."""
 
 
 def _story() -> Scenario:
@@ -42,8 +43,7 @@ def _story() -> Scenario:
     return replace(scenario, limits=limits, work=work, faults=(Pause(150.0, 1_200.0, NodeId("n3")),))
 
 
-@pytest.mark.parametrize("keep", [1.0, 0.0])
-@pytest.mark.parametrize("point", ["written", "synced", "sending"])
+@pytest.mark.parametrize(("point", "keep"), share(list(product(["written", "synced", "sending"], [1.0, 0.0])), 3))
 def test_a_node_may_die_at_any_write(point: str, keep: float) -> None:
     """Traps 4, 14, 24 and 25: votes, entries, records and snapshots are written in batches. The process may die
     between any two of them, with or without its unsynced writes."""

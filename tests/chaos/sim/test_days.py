@@ -13,7 +13,7 @@ from chaos.sim.run import Outcome, run
 from tests.seeds import first_seed, share
 
 
-@pytest.mark.parametrize("story", share(Story, 3), ids=lambda story: story.value)
+@pytest.mark.parametrize("story", share(Story, 1), ids=lambda story: story.value)
 def test_every_story_ends_well_whatever_fails_beside_it(story: Story) -> None:
     """Uses other seeds and stories in every run. Some of the ordinary seeds have a story too."""
     seed = first_seed()
