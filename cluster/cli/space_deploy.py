@@ -16,9 +16,11 @@ from cluster.cli.space_check import check_code, say_doubts
 from cluster.client import Client
 from cluster.documents.deploy.bundle import Bundle, classes_as_typed, code_hash, format_of, from_path
 from cluster.errors import Applied, ClusterError, CodeMissing, OutcomeUnknown, Unavailable, UnknownSpace
-from cluster.typescript.building import build
+from cluster.typescript.building import build, is_typescript
 
-CodePath = Annotated[Path, typer.Argument(help="A Python file, FILE.py:Class, or a package directory.", show_default=False)]
+CodePath = Annotated[
+    Path, typer.Argument(help="A Python file, FILE.py:Class, or the folder of a package or project.", show_default=False)
+]
 CALL_TIMEOUT_MS: Final = 30_000
 """A node answers earlier, also if it still compiles."""
 COMPILING_S_MAX: Final = 600
@@ -90,7 +92,7 @@ def deploy(
     if it might not run identically on all nodes, or if a changed field needs an upgrade hook that is missing.
 
     If documents hold values in a field that ends, or clients read a public name that ends, the command says so and asks.
-    Without a terminal it refuses to lose values, unless you say --drop-fields. A renamed field keeps them with `was=`.
+    Without a terminal it refuses to lose values, unless you say --drop-fields. A renamed field keeps them with `was`.
 
     Python runs in the processes of the nodes, with the rights that these have: deploy none that you would not run there. Code
     in WebAssembly reaches nothing but its document.
@@ -107,13 +109,13 @@ def deploy(
     checked_space(name)
     chosen = plan_of(plan)
     files = read_bundle(file)
-    bundle = files.encode()
+    bundle, was = files.encode(), ".was()" if is_typescript(file) else "was="
     with classes_as_typed(file):
         if check:
             return check_code(name, bundle, sample, force, address, folder, as_json)
         order = {"space": name, "bundle": bundle, "plan": chosen, "force": force}
         judged = run(_deploy(address, folder, **order, drop_fields=drop_fields, check_only=True))
-        agreed = _agreed(judged, drop_fields, force, as_json)
+        agreed = _agreed(judged, drop_fields, force, as_json, was)
         answer = run(_deploy(address, folder, **order, drop_fields=agreed))
     row = {**space_row(answer.space), "changed": answer.changed, "fields_dropped": list(answer.fields_dropped)}
     if as_json:
@@ -125,7 +127,7 @@ def deploy(
             say("new documents wait until most nodes have compiled it", "dim")
         _say_dropped(row["fields_dropped"])
         if row["fields_dropped"]:
-            say(f"back     write was= on the new fields, deploy that, then: moot space restore-fields {name}", "dim")
+            say(f"back     write {was} on the new fields, deploy that, then: moot space restore-fields {name}", "dim")
         say_doubts(name, bundle, address, folder)
         say(f"try      moot space show {name}; moot doc create {name}/KEY", "dim")
     else:
@@ -170,13 +172,13 @@ async def _is_replaced(client: Client, space: str, bundle: bytes, **_: Any) -> b
     return told.space.code_hash != wanted and any(each.code_hash == wanted for each in told.timeline)
 
 
-def _agreed(judged: Any, drop_fields: bool, force: bool, as_json: bool) -> bool:
-    """Whether documents may lose what they hold. judged: the answer to the same deployment as a check. Raises CommandFailed if
-    they would and nobody agrees.
+def _agreed(judged: Any, drop_fields: bool, force: bool, as_json: bool, was: str) -> bool:
+    """Whether documents may lose what they hold. judged: the answer to the same deployment as a check. was: what renames a
+    field in its language. Raises CommandFailed if they would and nobody agrees.
     """
     loses = bool(judged.fields_dropped) and not drop_fields
     # A node of an earlier release only names the fields.
-    told = "\n".join(judged.warnings) or f"documents would lose {', '.join(judged.fields_dropped)}; a renamed field needs was="
+    told = "\n".join(judged.warnings) or f"documents would lose {', '.join(judged.fields_dropped)}; a renamed field needs {was}"
     if not loses and (force or not judged.warnings):
         return drop_fields
     asks = not as_json and in_terminal()
@@ -188,7 +190,7 @@ def _agreed(judged: Any, drop_fields: bool, force: bool, as_json: bool) -> bool:
     raise CommandFailed(
         f"the code was not deployed:\n{told}" if not asks else "the code was not deployed",
         state="nothing was changed",
-        next_step="write was= on renamed fields; or --drop-fields" if loses else "",
+        next_step=f"write {was} on renamed fields; or --drop-fields" if loses else "",
         code=Exit.REFUSED,
         reason="FIELDS_LOST" if loses else "NOT_AGREED",
     )

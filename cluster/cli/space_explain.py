@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import asdict
+from pathlib import Path
 from textwrap import indent
 from typing import Annotated
 
 import typer
 
 from cluster.cli.output import AsJson, Exit, WrongUsage, add_row, command, out, print_json, say, styled, table
-from cluster.documents.deploy.lint_explanations import EXPLANATIONS, GROUPS, whole
+from cluster.documents.deploy.in_typescript import IN_TYPESCRIPT
+from cluster.documents.deploy.lint_explanations import EXPLANATIONS, GROUPS, Explanation, whole
+from cluster.typescript.building import is_typescript
 
 
 def register(app: typer.Typer) -> None:
@@ -24,7 +28,7 @@ def explain(
 ) -> Exit:
     """Explain why code is refused, with an example that breaks the rule and the corrected example.
 
-    Needs no cluster.
+    Needs no cluster. In the folder of a project in TypeScript it speaks of that language alone.
 
     Exit codes: 0. 2 there is no such code.
 
@@ -32,12 +36,17 @@ def explain(
     """
     if code and code not in EXPLANATIONS:
         raise WrongUsage(f"nothing is refused with the code {code!r}", next_step="moot space explain lists all codes")
+    only_typescript = is_typescript(Path()) and (not code or code in IN_TYPESCRIPT)
+    known = IN_TYPESCRIPT if only_typescript else EXPLANATIONS
     if as_json:
-        print_json(asdict(EXPLANATIONS[code]) if code else {"codes": [asdict(each) for each in EXPLANATIONS.values()]})
+        print_json(asdict(known[code]) if code else {"codes": [asdict(each) for each in known.values()]})
     elif code:
-        _print_one(code)
+        _print_one(known[code], str if only_typescript else whole)
+        if code in IN_TYPESCRIPT and not only_typescript:
+            say("\nIn TypeScript:\n", "bold")
+            _print_one(IN_TYPESCRIPT[code], str)
     else:
-        for title, group in GROUPS.items():
+        for title, group in ({"TypeScript": tuple(known.values())} if only_typescript else GROUPS).items():
             shown = table("=code", "refused", "instead", title=title)
             for each in group:
                 add_row(shown, styled(each.code, "bold"), each.refused, each.instead)
@@ -46,13 +55,12 @@ def explain(
     return Exit.DONE
 
 
-def _print_one(code: str) -> None:
-    found = EXPLANATIONS[code]
-    say(styled(code, "bold") + f"  {found.refused}")
+def _print_one(found: Explanation, as_file: Callable[[str], str]) -> None:
+    say(styled(found.code, "bold") + f"  {found.refused}")
     say(f"Write instead: {found.instead}.")
     say(found.why)
     modules = {"deployed before": found.deployed, "refused": found.broken, "accepted": found.repaired}
     for title, module in modules.items():
         if module:
             say(f"\n{title}:\n", "bold")
-            say(indent(whole(module).rstrip("\n"), "    "))
+            say(indent(as_file(module).rstrip("\n"), "    "))

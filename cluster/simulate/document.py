@@ -28,7 +28,8 @@ from cluster.documents.declaration.refusals import made_again
 from cluster.documents.deploy.bundle import decode, from_path, origins
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.deploy.same_code import as_deployed
-from cluster.documents.deploy.version_check import check_successor, handlers_lost, keeps_state
+from cluster.documents.deploy.spelling import spelt_for
+from cluster.documents.deploy.version_check import author_file, check_successor, handlers_lost, keeps_state
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.handlers.context import EPOCH
@@ -175,11 +176,12 @@ class Simulation:
         before = self._program
         if before is not None and before.code_hash != program.code_hash:
             if program.declaration.version == before.declaration.version and not keeps_state(before, program):
-                raise version_stands(self._node.pump.directory.space(self.space), program.declaration.version)
+                deployed = self._node.pump.directory.space(self.space)
+                raise version_stands(deployed, program.declaration.version, file=author_file(program))
             try:
                 check_successor([before], program, clients=None if force else before)
             except InvalidBundle as error:
-                error.message = error.message.replace("--force", "force=True")
+                error.message = error.message.replace("--force", spelt_for(author_file(program), "force=True"))
                 error.args = (error.message,)
                 raise
             armed = self._node.pending(self.space, handlers_lost(before, program))

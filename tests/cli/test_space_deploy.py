@@ -95,6 +95,15 @@ def test_a_refusal_names_the_command_that_explains_it(tmp_path: Path) -> None:
     assert called("space", "explain", "global", "--json", cwd=tmp_path).json["code"] == "global"
 
 
+def test_a_project_in_typescript_gets_examples_in_typescript(tmp_path: Path) -> None:
+    elsewhere = called("space", "explain", "upgrade", cwd=tmp_path).out
+    assert ("@on.upgrade" in elsewhere, "note.upgrade(1" in elsewhere) == (True, True)
+    (tmp_path / "package.json").write_text('{"moot": {"document": "note.ts"}}')
+    within = called("space", "explain", "upgrade", cwd=tmp_path).out
+    assert ("@on.upgrade" in within, "note.upgrade(1" in within) == (False, True)
+    assert "@on." not in called("space", "explain", cwd=tmp_path).out
+
+
 def test_codes_are_listed_for_whoever_names_none_or_a_wrong_one(tmp_path: Path) -> None:
     wrong = called("space", "explain", "globals", cwd=tmp_path)
     assert (wrong.code, "moot space explain" in wrong.err) == (Exit.USAGE, True)

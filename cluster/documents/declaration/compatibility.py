@@ -28,9 +28,9 @@ from cluster.documents.state.conversion import (
     Conversions,
     Unconvertible,
     alike,
+    for_new_field,
     members,
     name_before,
-    renamed,
     renumbered,
     shown,
     source_of,
@@ -123,8 +123,7 @@ def carried(old: Declaration, new: Declaration, run: Callable[[Callable[..., Any
                 conversions[name] = conversion
         elif not spec.has_default and not name.startswith("-"):
             what = f"field {name} is new and has no default" if source == name else f"field {name} was no {source} before"
-            was = renamed(alike(spec.type, old_types, new.fields))
-            instead = f"write {was} if that was its name, or give it a default" if was else "give it a default"
+            instead = for_new_field(alike(spec.type, old_types, new.fields))
             changes.append(Change(name, "upgrade", what, f"{instead}, or {_hook(old)}"))
     kept = set(sources.values())
     dropped = {name: alike(kind, new_types, sources) for name, kind in old_types.items() if name not in kept}

@@ -10,6 +10,8 @@ lint_rules.py         the names that the source may not use, with reasons
 outline.py            what a module with findings declares, so that it can be checked too
 patterns.py           refuses `case` patterns that would take a method of a built-in type
 lint_explanations.py  why code is refused, with examples; makes docs/authoring/refusals.md
+in_typescript.py      the same for the rules that documents in TypeScript can break
+spelling.py           findings as an author in TypeScript spells them
 allowed_modules.py    the modules of Python's library that a bundle may import, and their names
 importer.py           executes the modules of a bundle
 mutable_globals.py    finds what loaded modules hold that could change between commands

@@ -139,6 +139,8 @@ def from_path(path: Path, *, entry: str = "") -> Bundle:
     path, cls = document_and_class(path)
     if path.is_file():
         kind = path.suffix.lower()
+        if kind == ".ts":
+            raise InvalidBundle(f"a document in TypeScript is named by the folder with its package.json: write {path.parent}")
         if kind not in (".py", ".json"):
             raise InvalidBundle(f"{path} is no Python file by its name: call it {path.stem.partition('.')[0]}.py")
         found = _with_module(path) if kind == ".json" else _with_helpers(path)

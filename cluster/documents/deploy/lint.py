@@ -25,6 +25,7 @@ from typing import Final, TypeGuard
 from cluster.documents.deploy import allowed_modules, lint_rules
 from cluster.documents.deploy.names import imported_modules, unbound
 from cluster.documents.deploy.registries import run_when_loading
+from cluster.documents.deploy.spelling import spelt_for
 from cluster.documents.meter import SEMANTICS
 from cluster.documents.sandbox.author_builtins import BUILTIN_NAMES
 from cluster.documents.sandbox.date_formats import unread
@@ -54,7 +55,7 @@ class Finding:
     replacement: str
 
     def __str__(self) -> str:
-        return f"{self.file}:{self.line}: {self.code}: {self.reason}; {self.replacement}"
+        return f"{self.file}:{self.line}: {self.code}: {spelt_for(self.file, f'{self.reason}; {self.replacement}')}"
 
 
 class Linter(Visitor):

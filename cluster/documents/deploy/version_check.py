@@ -70,6 +70,11 @@ def document_place(program: Program) -> str:
     return f"{cls.__module__.partition('.')[2]}:{cls.__name__}"
 
 
+def author_file(program: Program) -> str:
+    """The file in which the author has written the document."""
+    return program.place_of("")[0] if isinstance(program, DocumentProgram) else ""
+
+
 def keeps_state(before: Program, after: Program) -> bool:
     """Whether documents have the same fields and types under both codes, so that new code may keep the version of the old.
 

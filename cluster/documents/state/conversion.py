@@ -122,6 +122,12 @@ def renamed(names: Iterable[str]) -> str:
     return " or ".join([f'was="{name}"' for name in names])
 
 
+def for_new_field(names: Iterable[str]) -> str:
+    """What to do about a new field without a default, which may have had one of these names."""
+    was = renamed(names)
+    return f"write {was} if that was its name, or give it a default" if was else "give it a default"
+
+
 class Conversions:
     """Finds how values are converted. hooks: the author's, by the record that they return.
 
@@ -206,8 +212,7 @@ class Conversions:
             if source not in old.fields:
                 if name not in new.defaults:
                     known = "is new and has no default" if source == name else f"was no {source} before"
-                    instead = renamed(alike(kind, old.fields, new.fields))
-                    raise Unconvertible(f"{new.name}.{name} {known}", instead and f"write {instead} if that was its name")
+                    raise Unconvertible(f"{new.name}.{name} {known}", for_new_field(alike(kind, old.fields, new.fields)))
                 continue
             if source in sources.values():
                 raise Unconvertible(f"two fields of {new.name} were {source}")

@@ -26,6 +26,7 @@ from cluster.documents.deploy.analysis import invalid
 from cluster.documents.deploy.bundle import Bundle
 from cluster.documents.deploy.importer import filename_of, namespace_of
 from cluster.documents.deploy.lint import Finding
+from cluster.documents.state import Record
 from cluster.documents.wasm.document_class import DocumentClasses, Place
 from cluster.documents.wasm.guest import Guest, Program, UnfitModule, compile_module
 from cluster.documents.wasm.manifest import Manifest
@@ -38,6 +39,8 @@ CODE: Final = "manifest"
 """Of all findings about manifests."""
 _HOW: Final = "see docs/authoring/wasm.md"
 _HOW_IN_TYPESCRIPT: Final = "see docs/authoring/typescript.md"
+_ADVISED_IN_TYPESCRIPT: Final = ("construct", "on-missing", "upgrade")
+"""Rules of classes whose advice also helps there, as deploy/spelling.py spells it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,6 +64,7 @@ class ManifestModule:
         self._is_authors = self.path in origins
         self._written = SourceMap.beside(self.path, dict(bundle.files))
         """Of a manifest that was generated: where its lines come from."""
+        self.is_generated = self._written is not None
         self.text = ""
         self.module = ModuleType(f"{self.namespace}.{self.path.removesuffix('.json')}")
         self.module.__file__ = self.filename
@@ -85,7 +89,9 @@ class ManifestModule:
         return 1 + self.text.count("\n", 0, at)
 
     def place_of(self, owner: type, member: str) -> tuple[str, int]:
-        """The file, and the line of a member of the document class."""
+        """The file, and the line of a member of the document class or of a record."""
+        if issubclass(owner, Record):
+            return self._author_place(("records", owner.__name__))
         return self._author_place(self.places.get(member, ("document",)))
 
     def _author_place(self, place: Place) -> tuple[str, int]:
@@ -97,7 +103,7 @@ class ManifestModule:
 
     def finding(self, place: Place, reason: str, instead: str = "") -> Finding:
         """A finding about a member of the manifest. Who has not written that is not sent to its page of the manual."""
-        instead = instead or (_HOW if self._written is None else _HOW_IN_TYPESCRIPT)
+        instead = instead or (_HOW_IN_TYPESCRIPT if self.is_generated else _HOW)
         return Finding(*self._author_place(place), CODE, f"{'.'.join(place)}: {reason}" if place else reason, instead)
 
     def discard(self) -> None:
@@ -199,7 +205,9 @@ def _declaration(module: ManifestModule, manifest: Manifest, given: CompiledMani
         aggregates = tuple(found.aggregates.values())
         made = read_class(found.document, found.refusals, found.events, aggregates, bundle.format, lambda cls: ClassSource())
     except InvalidDeclaration as error:
-        raise invalid([module.finding(_place_of(where, found), reason) for where, _, reason, _ in error.findings]) from None
+        advised = _ADVISED_IN_TYPESCRIPT if module.is_generated else ()
+        told = [(_place_of(where, found), why, how if code in advised else "") for where, code, why, how in error.findings]
+        raise invalid([module.finding(*each) for each in told]) from None
     made.documents = (found.document,)
     made.engine = guest.engine
     return made

@@ -18,6 +18,7 @@ from cluster.access import caller_of
 from cluster.documents.deploy.bundle import MANIFEST, Bundle, decode, format_of
 from cluster.documents.deploy.same_code import as_deployed
 from cluster.documents.deploy.version_check import (
+    author_file,
     check_successor,
     document_place,
     fields_dropped,
@@ -154,7 +155,7 @@ async def _check_follows(
     withdrawn = {each.code_hash for each in space.walked if each.withdrawn}
     stands = version < space.version_max or (version == space.version_max and not keeps_state(newest, after))
     if stands and after.code_hash not in withdrawn:
-        raise version_stands(space, version, _other_space(context, space, newest, after))
+        raise version_stands(space, version, _other_space(context, space, newest, after), file=author_file(after))
     check_successor(predecessors, after, clients=None if force else newest)
     lost = frozenset().union(*(handlers_lost(before, after) for before in predecessors))
     if lost:

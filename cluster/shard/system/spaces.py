@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Annotated
 
 from msgspec import Meta, Struct
 
+from cluster.documents.deploy.spelling import spelt_for
 from cluster.errors import InvalidBundle, InvalidRequest
 from cluster.ids import KEY_BYTES_MAX
 from cluster.shard.model.deployments import PLAN_KEYS_MAX, Deployment, Plan, Space, space_of
@@ -84,12 +85,14 @@ def deploy(
     return before.deployed(deployment)
 
 
-def version_stands(space: Space, version: int, other: str = "") -> InvalidBundle:
-    """The error for a version that does not rise. other: what to do if this is no new version of what the space has."""
-    wanted = space.version_max + 1
+def version_stands(space: Space, version: int, other: str = "", *, file: str = "") -> InvalidBundle:
+    """The error for a version that does not rise. other: what to do if this is no new version of what the space has. file:
+    where the author has written the document.
+    """
+    wanted = spelt_for(file, f"version={space.version_max + 1}")
     return InvalidBundle(
         f"version: the code is version {version}, and space {space.name} had version {space.version_max} already; "
-        f"write version={wanted}{other}",
+        f"write {wanted}{other}",
         findings=1,
         first="version",
     )

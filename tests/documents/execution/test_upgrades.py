@@ -367,7 +367,9 @@ def test_a_hook_makes_each_record_of_the_old_one_and_knows_the_new_enumeration()
     assert (seen["state"], seen["open"], seen["first"]) == ("paid", 1, "paid")
     assert fields_dropped(old, new) == ()
     without = program(changed(SHOP, {"version=1": "version=2", "cents: int": "euros: float"}))
-    with pytest.raises(InvalidBundle, match=r"field orders: Order.euros is new and has no default; write a hook"):
+    with pytest.raises(
+        InvalidBundle, match=r"field orders: Order.euros is new and has no default; give it a default, or write a hook"
+    ):
         check_successor([old], without)
 
 
