@@ -112,6 +112,8 @@ async def _serve(node: Any, look_at_files: Callable[[], bool], port: int, as_jso
     if not as_json:
         say(Text.assemble("try it at ", (url, "bold")), hint="Ctrl-C ends it")
         say("the first form creates the document `main`; for another one, add &key=NAME", "dim")
+        if node.has_page:
+            say(Text.assemble("its own page is at ", (f"{url.partition('?')[0]}dev/main/?as=alice", "bold")))
 
     def printed(text: str) -> None:
         if as_json:

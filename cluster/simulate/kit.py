@@ -49,15 +49,16 @@ class _Shown:
     def __init__(self, screen: Screen) -> None:
         self.screen = screen
         self._patches = self._events = 0
+        self._ended: Exception | None = None
 
     def news(self) -> dict[str, Any] | None:
         """What is new since the last call."""
         screen = self.screen
-        if (self._patches, self._events) == (len(screen.patches), len(screen.events)):
+        if (self._patches, self._events, self._ended) == (len(screen.patches), len(screen.events), screen.ended):
             return None
         events = [{"name": event.name, "fields": event.value} for event in screen.events[self._events :]]
-        self._patches, self._events = len(screen.patches), len(screen.events)
-        return {"view": screen.view, "events": events}
+        self._patches, self._events, self._ended = len(screen.patches), len(screen.events), screen.ended
+        return {"view": screen.view, "events": events} | ({"ended": _told(screen.ended)} if screen.ended else {})
 
 
 class TestKit:
@@ -90,6 +91,8 @@ class TestKit:
                 return simulation.deploy(self._class_at(request.path), force=request.force)
             case "advance":
                 return simulation.advance(timedelta(milliseconds=request.ms))
+            case "now":
+                return simulation.now
             case "restart":
                 return simulation.restart()
             case "state":

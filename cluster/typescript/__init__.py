@@ -9,6 +9,7 @@ reading.js     the same for what only reads
 others.js      links, and parts of other documents
 splice.js      what has changed in a long text
 call.js        the present call: its clock, its random numbers, its log
+languages.js   `localeCompare` and its like
 
 build.js       builds a document: its program and its manifest
 describe.js    the manifest, from the exports of the author's file

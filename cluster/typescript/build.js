@@ -34,10 +34,9 @@ async function build(folder) {
     const places = new Places(join(folder, TARGET), program, map);
     return { text, map, places, ...evaluated(text, program, places) };
   };
-  let { text, map, places, module, elsewhere } = await made([]);
-  const others = imported(module, places);
-  if (others.length > 0) ({ text, map, places, module, elsewhere } = await made(others));
-  const { manifest, parts } = described(module, elsewhere, places, {
+  const alone = await made([]), others = imported(alone.module, alone.places);
+  const { text, map, places, ...loaded } = others.length > 0 ? await made(others) : alone;
+  const { manifest, parts } = described(loaded, places, {
     document: stem.split(/[^A-Za-z0-9]+/).map((word) => word.charAt(0).toUpperCase() + word.slice(1)).join(""),
     module: program,
     ...(existsSync(join(folder, PAGE)) && { page: PAGE }),
@@ -116,23 +115,27 @@ async function compiled(bundle, source, others, program) {
   return { text, map: JSON.parse(map) };
 }
 
-/** Run the program as a node does, without anything around it. Returns the exports of the author's file, in their order, and the
-    parts of other documents. */
+/** Run the program as a node does, without anything around it. Returns the exports of the author's file, in their order, the
+    parts of other documents, and `outer`, which gives the value of a name that policies use. */
 function evaluated(text, program, places) {
   const mootDeclared = (part) => places.note(part, new Error().stack);
   const globals = vm.createContext({ mootDeclared, Intl: undefined, WebAssembly: undefined });
   try {
-    const { module, elsewhere } = vm.runInContext(text, globals, { filename: program, timeout: BEGIN_MS_MAX });
+    // All files are in one function, and esbuild lets no inner name hide one of theirs. Lines and columns stay as the map has them.
+    const end = text.lastIndexOf("})();"), last = text.lastIndexOf("return ", end);
+    const opened = `${text.slice(0, last)}globalThis.mootOuter = (mootName) => eval(mootName); ${text.slice(last)}`;
+    const { module, elsewhere } = vm.runInContext(opened, globals, { filename: program, timeout: BEGIN_MS_MAX });
     const order = [...places.parts()], at = ([, part]) => order.indexOf(part);
-    return { module: Object.fromEntries(Object.entries(module).sort((one, other) => at(one) - at(other))), elsewhere };
+    const sorted = Object.fromEntries(Object.entries(module).sort((one, other) => at(one) - at(other)));
+    return { module: sorted, elsewhere, outer: globals.mootOuter };
   } catch (error) {
     throw new Wrong(`${places.thrown(error)}: ${error.message ?? error}`);
   }
 }
 
-function described(module, elsewhere, places, file) {
-  const findings = [];
-  const description = new Description(module, elsewhere, file, (part, reason) => findings.push(`${places.of(part)}: ${reason}`));
+function described(loaded, places, file) {
+  const findings = [], { module } = loaded;
+  const description = new Description(loaded, file, (part, reason) => findings.push(`${places.of(part)}: ${reason}`));
   for (const part of places.parts()) {
     if (part.document === description.document && !Object.values(module).includes(part)) {
       findings.push(`${places.of(part)}: export this ${part.kind}, because its export is its name`);

@@ -2,6 +2,7 @@
 //
 // A program runs once, and each call begins with the memory that it has left. So a call changes variables, and nobody resets them.
 
+import { refuseLanguages } from "./languages.js";
 import { shown } from "./values.js";
 
 /** request: undefined while the program begins. */
@@ -43,6 +44,8 @@ export function below(stop) {
 export const newId = () => draw().toString(16).padStart(16, "0");
 
 Math.random = () => Number(draw() >> 11n) / 2 ** 53;
+
+refuseLanguages(); // before Date is another class
 
 globalThis.Date = class Date extends globalThis.Date {
   static now() {

@@ -1,6 +1,9 @@
 // Policies are arrow functions that a node asks for each row and viewer. So they become conditions of the manifest, which run without
-// the program. This reads the text of the function: comparisons, &&, || and ! of fields, the viewer and constants, and whether something
-// is in a field.
+// the program. This reads the text of the function: comparisons, &&, || and ! of fields, the viewer and constants, what is in a field,
+// and calls of other policies.
+//
+// A term is what a part of that text means. spelt: in the manifest. type: of a field. fields: of the document or a row. constant: what
+// the build knows already. found: the condition under which a lookup finds something.
 
 /** The name of the policy that guards a part. verb: what it admits to, such as `hears`. */
 export const policyName = (verb, name) => `${verb}_${name}`;
@@ -8,74 +11,177 @@ export const policyName = (verb, name) => `${verb}_${name}`;
 const TOKENS = [
   String.raw`(?<quote>["'\x60])(?:\\[^]|(?!\k<quote>|\$\{)[^\\])*\k<quote>`, // a text
   String.raw`\.?\d(?:[eE][+-]|[\w.])*`, // a number
-  String.raw`[\w$]+(?:\.[\w$]+)*`, // a name with its fields
-  String.raw`[!=]==|[<>]=?|&&|\|\||[^\s]`,
+  String.raw`void 0|[\w$]+`, // a name
+  String.raw`[!=]==?|=>|[<>]=?|&&|\|\||\?\.|[^\s]`,
 ];
 /** Between tokens. esbuild writes the names of constants into comments. */
-const SPACE = String.raw`(?:\s|/\*[^]*?\*/)*`;
-const TOKEN = new RegExp(`${SPACE}(?<token>${TOKENS.join("|")})${SPACE}`, "y");
+const SPACE = String.raw`(?:\s|/\*[^]*?\*/|//.*)*`;
+const TOKEN = new RegExp(`${SPACE}(?<token>${TOKENS.join("|")})${SPACE}`, "gy");
+const LITERAL = /^((["'`])[^]*\2|\.?\d.*|true|false|null|undefined|void 0)$/;
+const NAME = /^[A-Za-z_$][\w$]*$/;
 const COMPARED = { "===": "==", "!==": "!=", "<": "<", "<=": "<=", ">": ">", ">=": ">=" };
-const CONSTANTS = { true: "True", false: "False", null: "None" };
+/** No field can hold it, and it counts as false. */
+const UNDEFINED = "()";
+const CONSTANTS = new Map([[true, "True"], [false, "False"], [null, "None"], [undefined, UNDEFINED]]);
 
 /** Fields of these types compare in the manifest as their values do in TypeScript. */
 const COMPARABLE = /^(bool|str|int|float|Principal|Literal\[.*\])( \| None)?$/;
 
-/** How TypeScript asks whether something is in a field: the types that know this word, and that of what is in them. */
-const CONTAINED = {
-  has: ({ spelt, key, row, of }) => (row ? (key === undefined ? "str" : row.fields[key].spelt) : /^OrderedSet\[/.test(spelt) && of[0].spelt),
-  includes: ({ spelt, of }) => /^list\[.*\]$/.test(spelt) && of[0].spelt,
-  in: ({ spelt, of }) => /^dict\[.*\]$/.test(spelt) && of[0].spelt,
-};
+/** How TypeScript asks a collection for its size, whether something is in it, and for an entry. key: the type of what is asked for. */
+function collection({ spelt, kind, key, row, of }) {
+  if (kind === "table") return { size: "size", has: "has", get: "get", key: row.fields[key]?.spelt ?? "str", entry: row };
+  if (/^OrderedSet\[.*\]$/.test(spelt)) return { size: "size", has: "has", key: of[0].spelt };
+  if (/^list\[.*\]$/.test(spelt)) return { size: "length", has: "includes", get: "[", key: of[0].spelt, entry: of[0] };
+  return /^dict\[.*\]$/.test(spelt) ? { has: "in", get: "[", key: of[0].spelt, entry: of[1] } : {};
+}
+
+function speltConstant(value) {
+  if (CONSTANTS.has(value)) return CONSTANTS.get(value);
+  return typeof value === "string" || Number.isFinite(value) ? JSON.stringify(value) : undefined;
+}
 
 /** A condition as the manifest spells it. parameters: what each of the function means there, with the types of its fields if it has
-    some. Throws a TypeError. */
-export function condition(policy, parameters) {
-  const text = String(policy), [head, names] = /^\(?([\w\s$,]*?)\)?\s*=>\s*/.exec(text) ?? [];
-  if (head === undefined || text[head.length] === "{") throw new TypeError(`a policy is an arrow function of one expression: ${text}`);
-  const named = new Map(names.split(",").map((name, at) => [name.trim(), parameters[at]]));
-  const tokens = [];
-  TOKEN.lastIndex = head.length;
-  for (let found; (found = TOKEN.exec(text)); ) tokens.push(found.groups.token);
+    some. outer: gives the value of a name of the author's file, or throws. Throws a TypeError. */
+export function condition(policy, parameters, outer) {
+  return new Reader(policy, parameters.map(([spelt, fields]) => ({ spelt, fields })), outer).whole();
+}
 
-  const refuse = (what = "this end") => {
-    throw new TypeError(`a policy has fields, constants, comparisons, has, includes, in, &&, || and !, but not ${what}: ${text}`);
-  };
-  /** word: how the field is asked for what is in it, if it is not compared. */
-  const field = (token, word) => {
-    const [name, member, ...more] = token.split("."), [spelt, fields] = named.get(name) ?? refuse(token);
-    if (fields === undefined) return member === undefined && word === undefined ? spelt : refuse(token);
-    if (more.length > 0 || !Object.hasOwn(fields, member)) return refuse(token);
-    const type = fields[member], compared = word === undefined ? type.spelt : CONTAINED[word](type);
-    return COMPARABLE.test(compared) ? `${spelt}.${member}` : refuse(`${token}, which is a ${type.spelt}`);
-  };
-  const operand = () => {
-    const token = tokens.shift();
-    if (token === undefined) return refuse();
-    if (token === "!") return `(not ${operand()})`;
-    if (token === "(") {
-      const inner = either(), end = tokens.shift();
-      return end === ")" ? `(${inner})` : refuse(end);
+class Reader {
+  #text;
+  #tokens;
+  #at = 0;
+  #outer;
+  #named = new Map();
+
+  constructor(policy, terms, outer) {
+    this.#text = String(policy);
+    this.#tokens = Array.from(this.#text.matchAll(TOKEN), (found) => found.groups.token);
+    this.#outer = outer;
+    const arrow = this.#tokens.indexOf("=>"), head = this.#tokens.slice(0, arrow).join(" ").replace(/^\((.*)\)$/, "$1");
+    if (arrow < 0 || this.#tokens[arrow + 1] === "{" || !/^[\w$, ]*$/.test(head)) {
+      throw new TypeError(`a policy is an arrow function of one expression, as (doc, who) => doc.owner === who is: ${this.#text}`);
     }
-    if (Object.hasOwn(CONSTANTS, token)) return CONSTANTS[token];
-    if (/^((["'`])[^]*\2|\.?\d.*)$/.test(token)) return JSON.stringify(Function(`return ${token}`)());
-    if (token === "-" && /^[\d.]/.test(tokens[0])) return `-${operand()}`;
-    const [, container, word] = /^(.*)\.(has|includes)$/.exec(tokens[0] === "(" ? token : "") ?? [];
-    return word === undefined ? field(token) : `(${operand()} in ${field(container, word)})`; // what is asked for is in brackets
-  };
-  const comparison = () => {
-    const left = operand();
-    if (tokens[0] === "in") return `${left} in ${field(tokens.splice(0, 2)[1] ?? refuse(), "in")}`;
-    return Object.hasOwn(COMPARED, tokens[0]) ? `${left} ${COMPARED[tokens.shift()]} ${operand()}` : left;
-  };
-  const joined = (next, operator, word) => () => {
-    const parts = [next()];
-    while (tokens[0] === operator) {
-      tokens.shift();
-      parts.push(next());
+    head.split(",").forEach((name, at) => this.#named.set(name.trim(), terms[at]));
+    this.#at = arrow + 1;
+  }
+
+  whole() {
+    const found = this.#value(this.#either());
+    return this.#next === undefined ? found : this.#refuse(this.#next);
+  }
+
+  get #next() { return this.#tokens[this.#at]; }
+
+  #took(...tokens) { return tokens.includes(this.#next) && this.#tokens[this.#at++]; }
+
+  #refuse(what = "this end") {
+    const way = "Let a handler store the answer in a field";
+    throw new TypeError(`a policy compares and looks up fields and constants, and cannot have ${what}: ${this.#text}. ${way}`);
+  }
+
+  /** A term as something that is compared. */
+  #value(term) {
+    const spelt = "constant" in term ? speltConstant(term.constant) : term.spelt;
+    if (spelt === undefined || (term.type ? !COMPARABLE.test(term.type.spelt) : term.fields)) this.#refuse(term.written);
+    return term.found ? `(${spelt} if ${term.found} else ${UNDEFINED})` : spelt;
+  }
+
+  #joined(next, operator, word) {
+    const terms = [next()];
+    while (this.#took(operator)) terms.push(next());
+    return terms.length === 1 ? terms[0] : { spelt: terms.map((term) => this.#value(term)).join(` ${word} `), isJoined: true };
+  }
+
+  #either() { return this.#joined(() => this.#joined(() => this.#comparison(), "&&", "and"), "||", "or"); }
+
+  #comparison() {
+    const left = this.#operand(), operator = this.#took("in", ...Object.keys(COMPARED));
+    if (!operator) return left;
+    const right = this.#operand();
+    if (operator === "in") return this.#contained(left, right, "in") ?? this.#refuse(`in ${right.written}`);
+    return { spelt: `${this.#value(left)} ${COMPARED[operator]} ${this.#value(right)}`, isJoined: true };
+  }
+
+  /** What is before a closing token, as one operand. */
+  #until(...ends) {
+    const term = this.#either();
+    if (!ends.includes(this.#next)) this.#refuse(this.#next);
+    this.#at += 1;
+    return term.isJoined ? { spelt: `(${term.spelt})` } : term;
+  }
+
+  #terms(end) {
+    const terms = [];
+    if (!this.#took(end)) do terms.push(this.#until(",", end)); while (this.#tokens[this.#at - 1] === ",");
+    return terms;
+  }
+
+  #operand() {
+    if (this.#took("!")) return { spelt: `(not ${this.#value(this.#operand())})` };
+    const begin = this.#at;
+    let term = this.#first();
+    for (;;) {
+      const written = this.#tokens.slice(begin, this.#at).join(""), step = this.#took(".", "?.", "[", "(");
+      term = { ...(term ?? this.#refuse(written)), written };
+      if (!step) return term;
+      if (step === "[") term = this.#entry(term, this.#until("]"), "[");
+      else if (step === "(") term = this.#called(term);
+      else term = this.#member(term, this.#tokens[this.#at++], step === "?.");
     }
-    return parts.join(` ${word} `);
-  };
-  const either = joined(joined(comparison, "&&", "and"), "||", "or");
-  const found = either();
-  return tokens.length > 0 ? refuse(tokens[0]) : found;
+  }
+
+  #first() {
+    const token = this.#tokens[this.#at++] ?? this.#refuse();
+    if (token === "(") return this.#until(")");
+    if (token === "[") {
+      const terms = this.#terms("]");
+      return terms.every((term) => "constant" in term) ? { constant: terms.map((term) => term.constant) } : undefined;
+    }
+    if (token === "-") {
+      const { constant } = this.#operand();
+      return Number.isFinite(constant) ? { constant: -constant } : undefined;
+    }
+    if (LITERAL.test(token)) return { constant: Function(`return ${token}`)() };
+    if (this.#named.has(token)) return this.#named.get(token) ?? this.#refuse(`${token}, because only policies of tables get a row`);
+    if (!NAME.test(token)) return undefined;
+    try {
+      return { constant: this.#outer(token) };
+    } catch {
+      return undefined;
+    }
+  }
+
+  /** Another policy is written out in place. */
+  #called({ constant, written }) {
+    if (typeof constant !== "function" || !String(constant).includes("=>")) this.#refuse(`${written}(), which is no policy`);
+    return { spelt: `(${new Reader(constant, this.#terms(")"), this.#outer).whole()})` };
+  }
+
+  /** mayLack: whether what is missing has it as undefined. Otherwise that is an error, which means no. */
+  #member(term, name, mayLack) {
+    const { spelt, fields, type, constant, found } = term;
+    if (fields && Object.hasOwn(fields, name)) return { spelt: `${spelt}.${name}`, type: fields[name], found: mayLack && found };
+    if (["has", "includes", "get"].includes(name) && this.#took("(")) {
+      return name === "get" ? this.#entry(term, this.#until(")"), name) : this.#contained(this.#until(")"), term, name);
+    }
+    if (type && !found && collection(type).size === name) return { spelt: `len(${spelt})` };
+    return Object(constant) === constant && Object.hasOwn(constant, name) ? { constant: constant[name] } : undefined;
+  }
+
+  #contained(asked, { spelt, type, constant, found }, word) {
+    if (Array.isArray(constant) && word === "includes") {
+      const all = constant.map((each) => this.#value({ constant: each, written: JSON.stringify(constant) }));
+      return { spelt: `(${this.#value(asked)} in [${all.join(", ")}])` };
+    }
+    const { has, key } = collection(type ?? {});
+    return has === word && !found && COMPARABLE.test(key) ? { spelt: `(${this.#value(asked)} in ${spelt})` } : undefined;
+  }
+
+  /** An entry of a field of the document. */
+  #entry({ spelt, type }, asked, word) {
+    const { get, key, entry, size } = collection(type ?? {}), isList = size === "length", at = this.#value(asked);
+    if (get !== word || !/^self\.\w+$/.test(spelt) || !(isList || COMPARABLE.test(key))) return undefined;
+    const found = isList ? `0 <= ${at} < len(${spelt})` : `${at} in ${spelt}`;
+    return { spelt: `${spelt}[${at}]`, type: entry, fields: entry.fields, found };
+  }
 }

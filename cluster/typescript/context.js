@@ -60,6 +60,14 @@ export function contextOf(names) {
       tell({ do: "emit", event: name, fields: written(event.fields, fields), ...to });
     },
     random: below,
+    shuffled(items) {
+      const all = Array.from(items);
+      for (let at = all.length - 1; at > 0; at--) {
+        const other = below(at + 1);
+        [all[at], all[other]] = [all[other], all[at]];
+      }
+      return all;
+    },
     newId,
   };
 }

@@ -25,10 +25,12 @@ export class Description {
   #records = new Map();
   #refuse;
   #names;
+  #outer;
 
-  /** elsewhere: space and name of the parts of other documents. file: what the manifest says of the file itself, such as its name.
-      refuse: told of all that is wrong: the part, and why. */
-  constructor(module, elsewhere, file, refuse) {
+  /** elsewhere: space and name of the parts of other documents. outer: see `condition`. file: what the manifest says of the file itself,
+      such as its name. refuse: told of all that is wrong: the part, and why. */
+  constructor({ module, elsewhere, outer }, file, refuse) {
+    this.#outer = outer;
     this.#refuse = refuse;
     this.#names = new Map([...Object.entries(module).map(([name, part]) => [part, { name }]), ...elsewhere]);
     const documents = Object.values(module).filter((part) => part?.kind === "document");
@@ -126,7 +128,7 @@ export class Description {
 
   #condition(policy, part, ...parameters) {
     try {
-      return condition(policy, parameters);
+      return condition(policy, parameters, this.#outer);
     } catch (error) {
       this.#refuse(part, error.message);
       return "False";

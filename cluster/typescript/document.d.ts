@@ -41,7 +41,8 @@ export declare const duration: Type<number, string>;
 /** A day: "2030-01-31". */
 export declare const date: Type<string>;
 export declare const uuid: Type<string>;
-export declare const principal: Type<Principal>;
+/** Pages and tests have it as a plain text, such as `client.principal`. */
+export declare const principal: Type<Principal, string>;
 /** One of these texts. */
 export declare function literal<const L extends readonly string[]>(...values: L): Type<L[number]>;
 /** A value or null, which it is if nobody has given it. */
@@ -95,6 +96,7 @@ export interface Table<R, K = string, G = R> extends ReadonlyTable<R, K> {
   /** Deletes all rows. */
   clear(): void;
   entries(): [K, R][];
+  values(): R[];
   [Symbol.iterator](): Iterator<R>;
 }
 /** A table as views see it. Looking up a row reads only that row. */
@@ -103,6 +105,8 @@ export interface ReadonlyTable<R, K = string> extends Iterable<Readonly<R>> {
   has(key: K): boolean;
   readonly size: number;
   entries(): [K, Readonly<R>][];
+  keys(): K[];
+  values(): Readonly<R>[];
   readonly where: NotYet<"tables have no indexes: go through the rows, or keep a dict beside them">;
 }
 export interface TableType<R, K, W, G = any> extends Type<Table<R, K, G>, W> {
@@ -141,20 +145,28 @@ export declare const anyone: Anyone;
 export interface Anyone {
   readonly anyone: true;
 }
-/** What a condition has of a value: itself, or what says whether something is in it. */
+/** What a condition has of a value: itself, or what it can ask a collection. */
 type Asked<V> = [V] extends [string | number | boolean | null]
   ? V
   : [V] extends [Set<infer T>]
-    ? { has(value: T): boolean }
-    : [V] extends [ReadonlyTable<any, infer K>]
-      ? { has(key: K): boolean }
+    ? { has(value: T): boolean; readonly size: number }
+    : [V] extends [ReadonlyTable<infer R, infer K>]
+      ? { has(key: K): boolean; get(key: K): Conditional<R> | undefined; readonly size: number }
       : [V] extends [readonly (infer T)[]]
-        ? { includes(value: T): boolean }
-        : {} extends V // a dictionary, for `who in doc.roles`
-          ? object
-          : never;
-type Conditional<S> = { readonly [K in keyof S as [Asked<S[K]>] extends [never] ? never : K]: Asked<S[K]> };
-/** A condition: an arrow function of comparisons, `has`, `includes`, `in`, &&, || and !. The build reads its text, so it calls nothing else. */
+        ? ListInPolicy<T>
+        : {} extends V // a dictionary
+          ? { readonly [K in keyof V]: Entry<V[K]> }
+          : NotYet<"policies cannot use a field of this type: let a handler store the answer in another one">;
+type Entry<T> = [T] extends [string | number | boolean | null] ? T : Conditional<T>;
+interface ListInPolicy<T> extends Readonly<Record<"some" | "every" | "find" | "filter" | "map" | "indexOf", NoLoops>> {
+  includes(value: T): boolean;
+  readonly length: number;
+  readonly [at: number]: Entry<T>;
+}
+type NoLoops = NotYet<"policies go through nothing: ask a table by its key, or let a handler store the answer in a field">;
+type Conditional<S> = { readonly [K in keyof S]: Asked<S[K]> };
+/** A condition: an arrow function that compares and looks up fields and constants. The build reads its text, so it calls nothing but other
+    policies. */
 export type Policy<S extends Fields> = Anyone | ((doc: Conditional<Values<S>>, who: Principal) => boolean);
 type RowPolicy<S extends Fields, R> = Anyone | ((doc: Conditional<Values<S>>, who: Principal, row: Conditional<R>) => boolean);
 type PolicyFor<S extends Fields, T> = T extends TableType<infer R, any, any> ? RowPolicy<S, R> : Policy<S>;
@@ -166,14 +178,16 @@ export declare const minutes: (count: number) => number;
 export declare const hours: (count: number) => number;
 export declare const days: (count: number) => number;
 
-type Args<A extends Fields> = {} extends Given<A> ? [args?: Given<A>, options?: AlarmOptions] : [args: Given<A>, options?: AlarmOptions];
+/** `{}` would take every object, also options in the place of arguments. */
+type Exactly<A extends Fields> = [keyof A] extends [never] ? Record<string, never> : Given<A>;
+type Args<A extends Fields> = {} extends Given<A> ? [args?: Exactly<A>, options?: AlarmOptions] : [args: Given<A>, options?: AlarmOptions];
 export interface AlarmOptions {
   /** A second alarm with the same id replaces the first one. Without an id there can be many. */
   id?: string;
 }
 
 type SendArgs<A extends Fields, R> = {} extends Given<A>
-  ? [args?: Given<A>, options?: SendOptions<R>]
+  ? [args?: Exactly<A>, options?: SendOptions<R>]
   : [args: Given<A>, options?: SendOptions<R>];
 export interface SendOptions<R> {
   /** Gets the result, or null if the message has not run: see `ctx.refused`. Only messages with a result tell that. */
@@ -204,9 +218,11 @@ export interface Ctx {
   /** Asks a principal, such as a program outside. then: gets the answer, or null if there was none within so many milliseconds. */
   ask(who: Principal, request: unknown, then: Answer<any>, within: number): void;
   /** Shows an event to those who look at the document. */
-  emit<F extends Fields>(event: Event<F>, fields: Values<F>): void;
+  emit<F extends Fields>(event: Event<F>, ...fields: {} extends F ? [fields?: Empty] : [fields: Values<F>]): void;
   /** A whole number from 0 to stop - 1, each equally likely. */
   random(stop: number): number;
+  /** A new array with these items, each order equally likely. */
+  shuffled<T>(items: Iterable<T>): T[];
   /** 16 random digits, as rows without a key have them. */
   newId(): string;
   /** Sends a message to another document, when this command has ended. message: an export of its file. to: its key. */
@@ -382,7 +398,7 @@ export interface Document<S extends Fields, V = unknown, T = unknown> {
     run(doc: Reading<S>, who: Principal, args: Values<A>): NoInfer<R>;
   }): ViewPart<A, R, W>;
   /** to: who gets it, of those who look. */
-  event<F extends Fields>(of: { fields: F; to?: Policy<S> }): Event<F>;
+  event<F extends Fields = Empty>(of: { fields?: F; to?: Policy<S> }): Event<F>;
   /** A value for other documents, which link to it. to: for whom. */
   export<R, W>(of: { returns: Type<R, W>; to?: Policy<S>; run(doc: Reading<S>): NoInfer<R> }): Export<R, W>;
   /** Follows what another document exports. key: says which one; null or "" for none. */

@@ -26,8 +26,9 @@ const namedIn = (path) => Object.fromEntries(Array.from(path.matchAll(/\{(\w+)\}
 export function document(of) {
   const made = { visible: {}, add: {}, ...of, kind: "document" };
   const maker = (kind, more) => (part) => declared({ args: {}, ...more, ...part, kind, document: made });
-  const kinds = ["construct", "message", "alarm", "view", "personal", "event", "export", "presence", "connect", "disconnect"];
+  const kinds = ["construct", "message", "alarm", "view", "personal", "export", "presence", "connect", "disconnect"];
   for (const kind of kinds) made[kind] = maker(kind);
+  made.event = maker("event", { fields: {} });
   made.answer = (part) => maker("answer", { args: { value: maybe(part.value) } })(part);
   const route = (kind, method) => (path, part) =>
     maker(kind, { body: plain, returns: response })({ ...part, method, path, args: { ...namedIn(path), ...part.args } });

@@ -2,7 +2,7 @@
 // M is the type of its module: `import type * as auction from "./auction"`, then `typeof auction`.
 
 import type {
-  Aggregate, Anyone, Blob, Construct, Document, Event, Fields, Flat, Measure, Message, Optional, Presence, Principal, TableType, ViewPart, Wire,
+  Aggregate, Anyone, Blob, Construct, Document, Event, Fields, Flat, Measure, Message, Optional, Presence, TableType, ViewPart, Wire,
 } from "./document.js";
 
 type DocumentOf<M> = { [K in keyof M]: M[K] extends Document<any, any, any> ? M[K] : never }[keyof M];
@@ -24,9 +24,7 @@ export type ViewOf<M> = Flat<
 export type PresenceOf<M> = { [K in keyof M]: M[K] extends Presence<infer W> ? W : never }[keyof M];
 /** A file that is sent: see `upload` of the client for browsers. */
 type SentFile = { data: string; media_type: string } | (Blob & { upload: string });
-/** Pages have principals as plain texts, which the node checks. */
-type Typed<W> = W extends Principal ? (Principal extends W ? string : W) : W;
-type Sent<T> = Wire<T> extends Blob ? SentFile : Typed<Wire<T>>;
+type Sent<T> = Wire<T> extends Blob ? SentFile : Wire<T>;
 type Parameters<A extends Fields> = Flat<{ [K in Exclude<keyof A, Optional<A>>]: Sent<A[K]> } & { [K in Optional<A>]?: Sent<A[K]> }>;
 /** What somebody can send. */
 export type MessagesOf<M> = Flat<{

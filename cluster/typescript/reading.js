@@ -68,7 +68,11 @@ class Rows {
     return key === undefined ? Object.entries(all) : Object.values(all).map((row) => [row[key], row]);
   }
 
-  [Symbol.iterator]() { return Object.values(this.#rows()).values(); }
+  keys() { return this.entries().map(([key]) => key); }
+
+  values() { return Object.values(this.#rows()); }
+
+  [Symbol.iterator]() { return this.values().values(); }
 
   toJSON() { return this.#rows(); }
 

@@ -140,7 +140,11 @@ class Table {
     return this.#map((row) => [key === undefined ? row.row : row.now[key], row.now]);
   }
 
-  [Symbol.iterator]() { return this.#map((row) => row.now).values(); }
+  keys() { return this.entries().map(([key]) => key); }
+
+  values() { return this.#map((row) => row.now); }
+
+  [Symbol.iterator]() { return this.values().values(); }
 
   toJSON() { return Object.fromEntries(this.entries()); }
 

@@ -1,12 +1,12 @@
 // The types of test.js: tests of a document, in vitest or another runner.
 
-import type { Page } from "../moot.js";
-import type { Principal, Request } from "./document.js";
+import type { Page, Refused } from "../moot.js";
+import type { Request } from "./document.js";
 import type { AggregatesOf, CreationOf, EventsOf, Listed, Measured, MessagesOf, PresenceOf, ViewOf } from "./outside.js";
 
 export interface Options {
   /** Who creates the document. Default: "creator@test". */
-  by?: Principal;
+  by?: string;
   /** Of all that is random. Default: 0. */
   seed?: number;
   /** The document's name in its space. Default: "document". */
@@ -20,15 +20,17 @@ type Creation<M, O> = {} extends CreationOf<M> ? [args?: CreationOf<M>, options?
 export function simulate<M>(...given: Creation<M, Options>): Promise<Simulation<M>>;
 
 export interface Simulation<M> {
-  /** Somebody with a connection. */
-  visitor(who: Principal): Visitor<M>;
+  /** Somebody with a connection: "ann@acme". */
+  visitor(who: string): Visitor<M>;
   /** Creates another document in the same cluster, for links and messages. Time passes for both. */
   beside<O = M>(...given: Creation<O, Omit<Options, "seed">>): Promise<Simulation<O>>;
   /** Deploys other code to its space: by default this project's. force: also if messages of the old code would be refused. Resolves to
       the same simulation, with the types of the new code. */
-  deploy<N>(options?: { path?: string; force?: boolean }): Promise<Simulation<N>>;
+  deploy<N = M>(options?: { path?: string; force?: boolean }): Promise<Simulation<N>>;
   /** Lets so many milliseconds pass. Alarms ring at their times. */
   advance(ms: number): Promise<void>;
+  /** The time that handlers have now. */
+  now(): Promise<Date>;
   /** Restarts the node. Nothing may be lost. */
   restart(): Promise<void>;
   /** Runs the whole log again. Resolves to whether everything was as before. */
@@ -80,6 +82,8 @@ type Shown<E> = { [N in keyof E]: { name: N; fields: E[N] } }[keyof E];
 export interface Screen<M> {
   /** What it shows since the last call that was awaited. */
   readonly view: ViewOf<M>;
+  /** Why it follows no longer: the gate has closed, or the document was deleted. `view` stays as it was. */
+  readonly error: Refused | undefined;
   readonly events: readonly Shown<EventsOf<M>>[];
   /** Shows the others something; null ends that. Of more than 30 values in a second, the last one is shown when time has passed. */
   present(value: PresenceOf<M> | null): Promise<void>;

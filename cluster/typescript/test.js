@@ -36,9 +36,9 @@ async function ask(request) {
   const answered = answer();
   kit.stdin.write(`${JSON.stringify(request)}\n`);
   const { ok, error, screens: news = {} } = await answered;
-  for (const [number, { view, events }] of Object.entries(news)) {
+  for (const [number, { view, events, ended }] of Object.entries(news)) {
     const shown = screens.get(+number) ?? { events: [] };
-    screens.set(+number, { view, events: [...shown.events, ...events] });
+    screens.set(+number, { view, events: [...shown.events, ...events], error: ended && refused(ended) });
   }
   if (error) throw refused(error);
   return ok;
@@ -69,6 +69,7 @@ async function created(how, args = {}, { by, seed, key, path } = {}) {
         return {
           get view() { return screens.get(number).view; },
           get events() { return screens.get(number).events; },
+          get error() { return screens.get(number).error; },
           present: (value) => on({ do: "present", screen: number, value }),
           close: () => on({ do: "close", screen: number }),
         };
@@ -80,7 +81,8 @@ async function created(how, args = {}, { by, seed, key, path } = {}) {
       delete: () => on({ do: "delete", who }),
     }),
     deploy: ({ path, force } = {}) => on({ do: "deploy", path, force }).then(() => simulation),
-    advance: (ms) => on({ do: "advance", ms }),
+    advance: (ms) => on({ do: "advance", ms: Math.round(ms) }),
+    now: () => on({ do: "now" }).then((time) => new Date(time)),
     restart: () => on({ do: "restart" }),
     replay: () => on({ do: "replay" }),
     state: () => on({ do: "state" }),

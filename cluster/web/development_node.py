@@ -180,6 +180,11 @@ class DevelopmentNode:
         }
 
     @property
+    def has_page(self) -> bool:
+        """Whether the first document class has a page for everybody."""
+        return any(self._programs[space].declaration.routes.page for space in self._spaces[:1])
+
+    @property
     def simulated(self) -> SimulatedNode:
         """The node itself. `start_over` makes a new one."""
         return self._node

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Any
 
@@ -37,7 +38,9 @@ def test_answers_bring_what_has_changed_on_screens(auction: TestKit) -> None:
     assert ask(auction, "view", of=of, who=ANN)["ok"]["bids"] == {}
     assert "screens" not in ask(auction, "state", of=of)
     ask(auction, "restart", of=of)
+    before = datetime.fromisoformat(ask(auction, "now", of=of)["ok"])
     later = ask(auction, "advance", of=of, ms=10 * MINUTE_MS)["screens"][number]["view"]
+    assert datetime.fromisoformat(ask(auction, "now", of=of)["ok"]) - before == timedelta(minutes=10)
     assert (later["closed"], later["bids"][BOB]["cents"]) == (True, 5)
     (asked,) = ask(auction, "asks", of=of, who="payments@acme")["ok"]
     assert asked["request"] == {"bidder": BOB, "cents": 5}
@@ -62,6 +65,18 @@ def test_a_screen_shows_something_until_it_is_closed() -> None:
     shown = ask(page, "present", of=of, screen=ann, value={"at": 3})["screens"][str(bob)]["view"]["cursors"]
     assert [cursor["at"] for cursor in shown.values()] == [3]
     assert ask(page, "close", of=of, screen=ann)["screens"][str(bob)]["view"]["cursors"] == {}
+
+
+def test_a_screen_is_told_that_the_gate_has_closed(tmp_path: Path) -> None:
+    (tmp_path / "door.py").write_text(
+        "from moot import Command, Document, Principal, on, read\nclass Door(Document):\n shut: bool = False\n"
+        " @read.gate\n def enter(self, who: Principal) -> bool:\n  return not self.shut\n"
+        " @on.message\n def close(self, ctx: Command) -> None:\n  self.shut = True"
+    )
+    door = TestKit(load(tmp_path / "door.py"))
+    of = ask(door, "simulate")["ok"]
+    assert "ended" not in ask(door, "watch", of=of, who=BOB)["screens"]["0"]
+    assert ask(door, "send", of=of, who=ANN, name="close")["screens"]["0"]["ended"]["reason"] == "PERMISSION_DENIED"
 
 
 def test_documents_beside_another_one_have_its_clock(auction: TestKit) -> None:

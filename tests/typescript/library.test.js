@@ -130,6 +130,12 @@ test("the clock and chance are those of the command, and views have none", () =>
   assert.match(host.read("view", "clock").failed, /^Error: what only reads has no clock: store it in a field\n/);
 });
 
+test("a shuffle keeps all items, and changes their order", () => {
+  const dealt = new Host("wrong/build").send("dealt"), all = [...Array(20).keys()];
+  assert.notDeepEqual(dealt, all);
+  assert.deepEqual(dealt.toSorted((one, other) => one - other), all);
+});
+
 test("an object may be stored first, and removed elsewhere afterwards", () => {
   const host = new Host("wrong/build");
   host.write("construct", "");
@@ -152,6 +158,8 @@ const FAILURES = {
   lacking: "TypeError: count is missing",
   alien: 'TypeError: "take" is no message of this document',
   more: "TypeError: there is no size, but count",
+  swedish: "RangeError: documents have no languages or options for localeCompare: sort and format for people in the page",
+  zoned: "RangeError: documents have no languages or options for toLocaleTimeString: sort and format for people in the page",
   late: "TypeError: a handler answers at once, so it cannot be async",
 };
 

@@ -11,6 +11,7 @@ import pytest
 
 from cluster.documents.declaration.document import Document
 from cluster.documents.deploy.bundle import from_path
+from cluster.documents.deploy.in_typescript import IN_TYPESCRIPT
 from cluster.documents.handlers.links import KEYS_MAX
 from cluster.documents.http.requests import BadRequest
 from cluster.errors import HandlerFailed, InvalidBundle, InvalidPayload, PermissionDenied
@@ -236,7 +237,10 @@ def test_documents_and_their_records_are_upgraded_in_place(installed: Path) -> N
     for number in range(0, ORDERS, 100):
         ann.order(number=number)
     (made / "note.ts").write_text(NEW)
-    note.deploy(load(made), force=True)
+    second = load(made)
+    with pytest.raises(InvalidBundle, match=r"^note.ts:5: message: message order is gone: .* with { force: true }$"):
+        note.deploy(second)
+    note.deploy(second, force=True)
     ann.star()
     assert ann.view() == {"owner": "ann 2.5", "points": 12}
     orders = list(note.state["orders"].values())
@@ -245,8 +249,50 @@ def test_documents_and_their_records_are_upgraded_in_place(installed: Path) -> N
     assert note.replay().equal
 
 
-def test_a_handler_that_fails_names_its_line(installed: Path) -> None:
+SEATED = """import { document, int, list, type Policy, principal, record, str, table } from "moot-client/document";
+const SEATS = 2;
+const Role = record("Role", { who: principal, name: str });
+const state = { seats: list(principal), turn: int.default(0), roles: table(Role, "who") };
+const seated: Policy<typeof state> = (doc, who) => doc.seats.includes(who);
+export const game = document({
+  gate: (doc, who) => seated(doc, who) || doc.seats.length < SEATS,
+  state,
+  visible: { turn: (doc, who) => doc.roles.get(who)?.name === "host" },
+});
+export const join = game.message({ returns: list(str), run(doc, ctx) {
+  doc.roles.put({ who: ctx.sender, name: doc.seats.push(ctx.sender) === 1 ? "host" : "guest" });
+  return [...doc.roles.keys(), ...doc.roles.values().map((role) => role.name)];
+} });
+export const play = game.message({ allow: (doc, who) => doc.seats[doc.turn] === who, run(doc) { doc.turn += 1; } });
+"""
+
+
+def test_policies_count_look_up_and_use_names_of_their_file(installed: Path) -> None:
+    game = load(project(installed, "seated", SEATED)).simulate()
+    ann, bob, eve = (game.visitor(f"{name}@acme") for name in ("ann", "bob", "eve"))
+    host, late = ann.watch(), eve.watch()
+    assert host.view == {}
+    ann.join()
+    assert (host.view, late.ended) == ({"turn": 0}, None)
+    assert bob.join() == ["ann@acme", "bob@acme", "host", "guest"]
+    assert isinstance(late.ended, PermissionDenied)
+    for player, other in ((ann, bob), (bob, ann)):
+        with pytest.raises(PermissionDenied):
+            other.play()
+        player.play()
+    assert (host.view, bob.view()) == ({"turn": 2}, {})
+
+
+def test_new_versions_are_refused_in_the_words_of_typescript(installed: Path) -> None:
+    example = IN_TYPESCRIPT["version"]
+    note = load(project(installed, "untitled", example.deployed)).simulate()
+    with pytest.raises(InvalidBundle, match=r"write `version: 2` in document\(\)$"):
+        note.deploy(load(project(installed, "titled", example.broken)))
+
+
+def test_a_handler_that_fails_names_its_line_and_texts_are_sorted_as_in_browsers(installed: Path) -> None:
     wrong = load(project(installed, "wrong")).simulate(by="ann@acme")
+    assert wrong.visitor("ann@acme").sorted() == ["apfel", "Äpfel", "apple", "b", "B", "Zebra"]
     with pytest.raises(HandlerFailed) as failed:
         wrong.visitor("ann@acme").half()
     line = 1 + (DOCUMENTS / "wrong.ts").read_text().partition("5 / 2")[0].count("\n")
@@ -264,9 +310,9 @@ export const it = document({
 });
 """
 FINDINGS = {
-    "calls": ("(doc) => doc.title.trim() === ''", "", "it.ts:3: a policy has fields, constants, comparisons, has"),
+    "calls": ("(doc) => doc.title.trim() === ''", "", "it.ts:3: a policy compares and looks up fields and constants"),
     "block": ("(doc) => { return true; }", "", "it.ts:3: a policy is an arrow function of one expression"),
-    "duration": ("(doc) => doc.lasts > 5", "", "but not doc.lasts, which is a timedelta"),
+    "duration": ("(doc) => doc.lasts > 5", "", "cannot have doc.lasts:"),
     "hidden": ("anyone", "const ring = it.alarm({ run() {} });", "it.ts:8: export this alarm, because its export is its name"),
     "record": (
         "anyone",
@@ -285,6 +331,8 @@ FINDINGS = {
         "export const a = it.view({ args: { who: str }, returns: str, run() {} });",
         "it.ts:8: manifest: views.a: an argument",
     ),
+    "unset": ("anyone", "", "no constructor that sets it; give it a .default(), or write a construct() that sets it"),
+    "closure": ("((mine) => (doc) => doc.title === mine)('a')", "export const mine = 'b';", "cannot have mine"),
     "link": ("anyone", "export const a = it.link(undefined, {});", "it.ts:8: a link begins with an export of a document"),
     "path": ("anyone", 'export const a = it.get("notes", { run() {} });', "it.ts:8: manifest: routes.a: the path"),
     "path_type": (

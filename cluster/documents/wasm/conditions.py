@@ -1,8 +1,9 @@
 """Policies of a manifest: conditions such as `self.closed or who == row.bidder`.
 
-They compare constants, `who`, and declared fields of `self` and `row`, and join comparisons by `and`, `or` and `not`. They call
-nothing, so they always end. They are spelt as in Python, and run like the policies of a document in Python: the same
-instructions are inserted, which charge for them by the size of what they compare.
+They compare constants, `who`, and declared fields of `self` and `row`, and join comparisons by `and`, `or` and `not`. From
+format 3 on they also have `len`, entries such as `self.members[who].role`, and `if ... else`. They call nothing else, so they
+always end. They are spelt as in Python, and run like the policies of a document in Python: the same instructions are inserted,
+which charge for them by the size of what they compare.
 
 The host evaluates them because a module would be asked once for each row and viewer, and each call needs an instance.
 """
@@ -36,8 +37,14 @@ _JOINED: Final = (
 )
 
 
-def parse_condition(text: str, fields: Collection[str], row_fields: Collection[str]) -> ast.expr:
-    """Raises ValueError unless it is a condition over these fields of `self` and of a row."""
+def parse_condition(
+    text: str, fields: Collection[str], row_fields: Collection[str], entries: Mapping[str, Collection[str]] | None = None
+) -> ast.expr:
+    """Raises ValueError unless it is a condition over these fields of `self` and of a row.
+
+    entries: the fields of `self` in which it may look something up, each with the fields of its entries. None for the formats
+    that neither look up nor count.
+    """
     if len(text) > CONDITION_CHARACTERS_MAX:
         raise ValueError(f"a condition has at most {CONDITION_CHARACTERS_MAX} characters")
     try:
@@ -52,6 +59,16 @@ def parse_condition(text: str, fields: Collection[str], row_fields: Collection[s
             case ast.Attribute(value=ast.Name(id=owner), attr=name) if owner in known:
                 if name not in known[owner]:
                     raise ValueError(f"{owner} has no field {name!r}")
+            case ast.Attribute(value=ast.Subscript(value=ast.Attribute(attr=field)) as entry, attr=name) if entries:
+                if name not in entries.get(field, ()):
+                    raise ValueError(f"{ast.unparse(entry)} has no field {name!r}")
+                pending.append(entry)
+            case ast.Subscript(value=ast.Attribute(value=ast.Name(id="self"), attr=field)) if entries and field in entries:
+                pending += [node.value, node.slice]
+            case ast.Call(func=ast.Name(id="len"), args=[counted], keywords=[]) if entries is not None:
+                pending.append(counted)
+            case ast.IfExp() if entries is not None:
+                pending.extend(ast.iter_child_nodes(node))
             case ast.Name(id="who") | ast.Constant(value=str() | int() | float() | None):
                 pass
             case ast.UnaryOp(op=ast.USub(), operand=ast.Constant(value=int() | float())):

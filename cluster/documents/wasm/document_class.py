@@ -8,7 +8,7 @@ Everything that does not fit is reported together, each with the place in the ma
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import field as dataclass_field
 from dataclasses import make_dataclass
@@ -26,7 +26,10 @@ from cluster.documents.handlers.context import Command, Maybe
 from cluster.documents.http.requests import Request, Response
 from cluster.documents.state import Event, FieldOptions, Record, Refused, StateType, latest, state_type
 from cluster.documents.state.annotations import TableType
+from cluster.documents.state.dicts import DictType
 from cluster.documents.state.fields import ABSENT
+from cluster.documents.state.lists import ListType
+from cluster.documents.state.record import RecordType
 from cluster.documents.wasm import manifest as declared
 from cluster.documents.wasm.aggregates import aggregate_class
 from cluster.documents.wasm.calls import Declared, GuestFunction, Parameter, Read, entry_types
@@ -217,7 +220,7 @@ class DocumentClasses:
                 check_name(name)
                 self._take_name(name, *place)
                 fields = () if place == (LISTING,) else manifest.fields  # it is asked about no document
-                conditions[name] = parse_condition(text, fields, self._row_fields(name))
+                conditions[name] = parse_condition(text, fields, self._row_fields(name), self._entries())
                 lines[name] = line_of(place)
                 if name == GATE and asks_for_rows(conditions[name]):
                     raise ValueError("a gate is asked about the document, which is no row")
@@ -225,6 +228,15 @@ class DocumentClasses:
         self._body |= {name: _DECORATORS.get(self.places[name], read.policy)(policy) for name, policy in made.items()}
         named = {name: policy for name, policy in made.items() if self.places[name] not in _DECORATORS}
         self.declared.policies = named | {anyone.__name__: anyone}
+
+    def _entries(self) -> dict[str, Collection[str]] | None:
+        """See `parse_condition`."""
+        if self._semantics < 3:
+            return None
+        held = {name: _entry_of(kind) for name, kind in self._types.items()}
+        return {
+            name: entry.fields if isinstance(entry, RecordType) else () for name, entry in held.items() if entry is not None
+        }
 
     def _row_fields(self, policy: str) -> set[str]:
         """The fields that all rows have about which a policy is asked."""
@@ -555,6 +567,13 @@ class DocumentClasses:
 
 def _field_of(given: str | declared.Field) -> declared.Field:
     return declared.Field(given) if isinstance(given, str) else given
+
+
+def _entry_of(kind: StateType) -> StateType | None:
+    """What a table, a dictionary or a list holds."""
+    if isinstance(kind, TableType):
+        return kind.row
+    return kind.value if isinstance(kind, DictType) else kind.item if isinstance(kind, ListType) else None
 
 
 def _default(given: declared.Argument, kind: StateType) -> Any:

@@ -51,6 +51,9 @@ def policy(condition: str) -> dict[str, Any]:
         (policy("self._moot_root"), "policies.may_see: self has no field '_moot_root'"),
         (policy("who.authority == 'acme'"), "policies.may_see: who.authority cannot be part of a condition"),
         (policy("[one for one in self.bids]"), "cannot be part of a condition"),
+        (policy("self.bids[who]._moot_root"), "policies.may_see: self.bids[who] has no field '_moot_root'"),
+        (policy("self.title[0]"), "policies.may_see: self.title[0] cannot be part of a condition"),
+        (policy("len(self.bids[who.authority].cents)"), "policies.may_see: who.authority cannot be part of a condition"),
         (policy("self.closed or true"), "policies.may_see: write True"),
         (policy("row.cents > -who"), "policies.may_see: -who cannot be part of a condition"),
         ({"policies": MANIFEST["policies"] | {"anyone": "who == 'ann@acme'"}}, "policies.anyone: the name anyone is taken"),
@@ -185,5 +188,9 @@ def test_code_of_an_older_format_has_nothing_that_older_nodes_would_refuse() -> 
     newer = decode(bundle(presence={"here": {"value": "Bid"}}))
     assert BundleLoader().load(newer.encode()).declaration.presence is not None
     assert "presence: this is newer than the format" in refusal(replace(newer, format=2).encode())
+    for condition in ("len(self.bids) > 1", "self.bids[who].cents > 1", "True if self.closed else False"):
+        counting = decode(bundle(**policy(condition)))
+        BundleLoader().load(counting.encode())
+        assert "cannot be part of a condition" in refusal(replace(counting, format=2).encode())
     for messages, told in (({"pass": {}}, "'pass' is no name"), ({"kick": {"args": {"who": "str"}}}, "cannot be called who")):
         assert told in refusal(replace(decode(bundle(messages=messages)), format=2).encode())

@@ -29,8 +29,9 @@ document({ gate: (doc, who) => doc.tags.includes(who) || doc.seen.has(who) || wh
 document({ gate: (doc, who) => doc.tags.has(who), state: lists });
 // @ts-expect-error: it holds principals
 document({ gate: (doc) => doc.seen.has("ann"), state: lists });
+document({ gate: (doc, who) => doc.tags.length > doc.seen.size || doc.bids.get(who)?.cents === 5 || doc.roles[who] === doc.tags[0], state: lists });
 // @ts-expect-error: policies go through nothing
-document({ gate: (doc) => doc.tags.length > 5, state: lists });
+document({ gate: (doc) => doc.tags.some(Boolean), state: lists });
 // @ts-expect-error: a default has the type of its field
 int.default("5");
 
@@ -63,6 +64,8 @@ export const bid = auction.message({
     // @ts-expect-error: there is no such argument
     cents.text;
     ctx.send(texts, "other", {}, { then: told });
+    // @ts-expect-error: options come behind the arguments
+    ctx.send(texts, "other", { then: told });
     // @ts-expect-error: its argument is missing
     ctx.send(bid, "other");
     // @ts-expect-error: it takes another result

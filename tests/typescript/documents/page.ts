@@ -16,6 +16,9 @@ auction.send("bid", { cents: 500 }).then((answer: null) => answer);
 auction.send("bid", { cents: "500" });
 // @ts-expect-error: it has an argument
 auction.send("bid");
+auction.create({ title: auction.key });
+// @ts-expect-error: it is created with a title
+auction.create({ titel: "A vase" });
 // @ts-expect-error: alarms are no messages
 auction.send("close", {});
 
@@ -56,4 +59,5 @@ connect().query<Listed<typeof Wealth>>("purse", "Wealth/listed").watch((rows) =>
 
 const { principal } = connect();
 club.subscribe((view) => view?.members[principal]?.talk?.votes[principal]);
+club.view?.seen.includes(principal);
 club.send("vote", { speaker: principal });

@@ -100,5 +100,12 @@ export const unset = wrong.message({ returns: str, run: (doc) => doc.last });
 export const late = wrong.message({ run: (async () => {}) as never });
 
 export const chance = wrong.message({ returns: list(float), run: (_doc, ctx) => [Math.random(), ctx.random(6), Math.random()] });
+export const dealt = wrong.message({ returns: list(int), run: (_doc, ctx) => ctx.shuffled(Array(20).keys()) });
+export const sorted = wrong.message({
+  returns: list(str),
+  run: () => ["Zebra", "Äpfel", "b", "B", "apfel", "apple"].sort((one, other) => one.localeCompare(other)),
+});
+export const swedish = wrong.message({ returns: int, run: () => "ä".localeCompare("z", "sv") });
+export const zoned = wrong.message({ returns: str, run: (_doc, ctx) => ctx.now.toLocaleTimeString(undefined, { timeZone: "CET" }) });
 export const time = wrong.message({ returns: int, run: () => new Date().getTime() });
 export const clock = wrong.view({ returns: int, run: () => Date.now() });
