@@ -47,7 +47,9 @@ def test_vite_passes_on_only_its_own_pages_as_those_of_moot_dev(tmp_path: Path) 
     script = Path(__file__).with_name("vite_origins.mjs")
     command = ["node", str(script), (tmp_path / "made" / plugin).as_uri(), "http://localhost:5173", *others]
     told = subprocess.run(command, env={**os.environ, "MOOT": str(program)}, capture_output=True, text=True, check=True)
-    assert json.loads(told.stdout.splitlines()[-1]) == 2 * [["http://127.0.0.1:7480", *others]]
+    seen = json.loads(told.stdout.splitlines()[-1])
+    assert seen["origins"] == 2 * [["http://127.0.0.1:7480", *others]]
+    assert seen["printed"] == ["EMFILE", "ECONNREFUSED"], "all but the ends of its own sockets"
 
 
 def test_versions_are_spelled_as_npm_wants_them() -> None:

@@ -1,14 +1,26 @@
-// Prints the origins with which the plugin for Vite passes on requests. Arguments: the plugin, and the origins of pages.
+// Prints the origins with which the plugin for Vite passes on requests, and the errors of its proxy that Vite may print.
+// Arguments: the plugin, and the origins of pages.
 import { EventEmitter } from "node:events";
 
 const [plugin, ...origins] = process.argv.slice(2);
-const { server } = await (await import(plugin)).default().config({}, { command: "serve" });
+const made = (await import(plugin)).default();
+const { server } = await made.config({}, { command: "serve" });
 const proxy = new EventEmitter();
 server.proxy["^/-/"].configure(proxy);
 const passed = (kind, origin) => {
   const headers = { host: "localhost:5173", origin };
-  proxy.emit(kind, { setHeader: (name, value) => (headers[name] = value) }, { headers: { ...headers } });
+  proxy.emit(kind, { setHeader: (name, value) => (headers[name] = value) }, { headers: { ...headers } }, new EventEmitter());
   return headers.origin;
 };
-console.log(JSON.stringify(["proxyReq", "proxyReqWs"].map((kind) => origins.map((origin) => passed(kind, origin)))));
+const printed = [];
+const logger = { error: (text) => printed.push(text) };
+made.configResolved({ logger });
+const socket = new EventEmitter();
+proxy.emit("proxyReqWs", {}, { headers: { host: "localhost:5173" } }, socket);
+for (const [source, code] of [[socket, "EPIPE"], [proxy, "ECONNRESET"], [proxy, "EMFILE"], [undefined, "ECONNREFUSED"]]) {
+  const error = Object.assign(new Error(), { code });
+  source?.emit("error", error);
+  logger.error(code, { error });
+}
+console.log(JSON.stringify({ printed, origins: ["proxyReq", "proxyReqWs"].map((kind) => origins.map((origin) => passed(kind, origin))) }));
 process.exit();

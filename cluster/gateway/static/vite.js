@@ -11,6 +11,7 @@ import { createInterface } from "node:readline";
 import { promisify } from "node:util";
 
 const MISSING = "moot is not installed here: activate its environment, or name the program in the variable MOOT";
+const ENDINGS = new Set(["ECONNABORTED", "ECONNREFUSED", "ECONNRESET", "EPIPE"]);
 
 const nodes = new Set(); // processes of `moot dev`, which shall not outlive this one
 process.on("exit", () => nodes.forEach((node) => node.kill()));
@@ -31,6 +32,7 @@ export default function moot({ source = ".", types = "web/document.ts" } = {}) {
   const program = process.env.MOOT ?? [".venv/bin/moot", ".venv/Scripts/moot.exe"].find(existsSync) ?? "moot";
   let node;
   let written;
+  const expected = new WeakSet(); // errors of sockets that end with a page or with `moot dev`. Pages connect again by themselves
 
   async function writeTypes() {
     try {
@@ -46,7 +48,9 @@ export default function moot({ source = ".", types = "web/document.ts" } = {}) {
     await once(node, "spawn").catch(() => {
       throw new Error(MISSING);
     });
-    nodes.add(node);
+    const started = node;
+    nodes.add(started);
+    started.on("exit", () => nodes.delete(started) && console.error("moot dev has ended: start Vite again"));
     return new Promise((resolve, reject) => {
       const lines = createInterface({ input: node.stdout });
       lines.on("close", () => reject(new Error("moot dev has ended")));
@@ -70,9 +74,19 @@ export default function moot({ source = ".", types = "web/document.ts" } = {}) {
       const target = new URL(url).origin;
       // Pages of other sites keep their origin, so that `moot dev` refuses them.
       const asOwnPage = (passed, request) => isOwn(request) && passed.setHeader("origin", target);
-      const configure = (proxy) => proxy.on("proxyReq", asOwnPage).on("proxyReqWs", asOwnPage);
+      const note = (error) => ENDINGS.has(error.code) && expected.add(error);
+      const configure = (proxy) => {
+        proxy.on("proxyReq", asOwnPage).on("proxyReqWs", asOwnPage).on("error", note);
+        proxy.on("proxyReqWs", (passed, request, socket) => socket.on("error", note));
+      };
       const toNode = { target, changeOrigin: true, ws: true, configure };
       return { server: { proxy: { "^/-/": toNode, "^/[a-z][^/]*/[^/]+/-": toNode } } };
+    },
+
+    /** Vite prints a stack trace for each error of a proxy, and has no setting for that. */
+    configResolved({ logger }) {
+      const print = logger.error.bind(logger);
+      logger.error = (text, options) => expected.has(options?.error) || print(text, options);
     },
 
     configureServer(server) {
