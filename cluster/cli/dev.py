@@ -105,13 +105,16 @@ async def _serve(node: Any, look_at_files: Callable[[], bool], port: int, as_jso
         listening = listen(port)
     except OSError as error:
         raise cannot_listen(HOST, port, error) from None
-    url = f"http://{HOST}:{listening.getsockname()[1]}/?as=alice&as=ben"
+    site = f"http://{HOST}:{listening.getsockname()[1]}"
+    url = f"{site}/?as=alice&as=ben"
     if as_json:
         print_line({"url": url})
     told(node.code())
     if not as_json:
         say(Text.assemble("try it at ", (url, "bold")), hint="Ctrl-C ends it")
         say("the first form creates the document `main`; for another one, add &key=NAME", "dim")
+        for page in node.pages():
+            say(f"your own page is at {site}{page}?as=alice")
 
     def printed(text: str) -> None:
         if as_json:

@@ -68,7 +68,7 @@ from cluster.gateway.http_files import Calls, HttpFiles, Outcome
 from cluster.gateway.http_ranges import extent_of, in_part
 from cluster.gateway.http_watch import AGGREGATE_PATH, BEGINS_ANEW, Watches, asks_to_follow
 from cluster.gateway.http_watch import PATH as WATCH_PATH
-from cluster.gateway.identity import PLAIN_TOKEN, PRINCIPAL_METADATA, key_of_call, principals_of
+from cluster.gateway.identity import PLAIN_TOKEN, PRINCIPAL_METADATA, key_of_call, principals_of, whole_name
 from cluster.gateway.limits import IDEMPOTENCY_KEY_BYTES_MAX
 from cluster.gateway.stream_proof import StreamProof
 from cluster.gateway.token_identity import MISSING, NOBODY, SCHEME, TOKEN_METADATA, TokenIdentity
@@ -115,8 +115,8 @@ RULES: Final = Rules(
     headers=(
         (
             b"content-security-policy",
-            b"default-src 'self'; img-src 'self' data: blob:; object-src 'none'; base-uri 'none'; "
-            b"form-action 'self'; frame-ancestors 'none'",
+            b"default-src 'self'; img-src 'self' data: blob:; media-src 'self' blob:; object-src 'none'; "
+            b"base-uri 'none'; form-action 'self'; frame-ancestors 'none'",
         ),
         (b"cross-origin-opener-policy", b"same-origin"),
         (b"cross-origin-resource-policy", b"same-origin"),
@@ -390,7 +390,8 @@ class HttpEdge:
             caller = self._identity.authenticate(peer, proof)
             caller.check(space)
             return caller.principal, False
-        said = {text for text in (_principal_of_header(headers), query.pop(AS, None)) if text is not None}
+        named = whole_name(query.pop(AS)) if AS in query else None
+        said = {text for text in (_principal_of_header(headers), named) if text is not None}
         if len(said) > 1:
             raise Unauthenticated(f"{PRINCIPAL_METADATA} and ?{AS}= name different principals")
         by_referer = not said
@@ -539,7 +540,7 @@ def _principals_of_referer(headers: Mapping[str, str]) -> set[str]:
         named = fields_of(rest.partition("?")[2].partition("#")[0].encode("latin-1")).get(AS)
     except BadRequest:
         return set()
-    return set() if named is None else {named}
+    return set() if named is None else {whole_name(named)}
 
 
 def _idempotency_key(headers: Mapping[str, str]) -> bytes:

@@ -30,6 +30,8 @@ REMEMBERED_MAX = 4096
 PRINCIPAL_METADATA = "moot-principal"
 PLAIN_TOKEN = "plain:"
 """Begins what pages get in a plain cluster when they ask for a token. It proves nothing: the same page works everywhere."""
+LOCAL = "local"
+"""The authority of somebody whom a page names without one."""
 
 
 class Caller(NamedTuple):
@@ -109,6 +111,11 @@ class InsecureHeader:
         if len(values) != 1 or not isinstance(values[0], str):
             raise Unauthenticated(f"exactly one {PRINCIPAL_METADATA!r} header of the form agent@authority is needed")
         return Caller(client_principal(values[0]))
+
+
+def whole_name(name: str) -> str:
+    """The principal that a page means by a name: `?as=bob` is bob@local, in `moot dev` and in a plain cluster."""
+    return f"{name}@{LOCAL}" if name and "@" not in name else name
 
 
 def principals_of(metadata: Iterable[tuple[str, str | bytes]]) -> list[str | bytes]:

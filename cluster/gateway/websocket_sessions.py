@@ -36,7 +36,7 @@ from cluster.gateway.backend import Backend
 from cluster.gateway.calls import Identity, has_account
 from cluster.gateway.grpc_errors import internal_failure
 from cluster.gateway.guard import Headers, Site, crowded, note_refusal
-from cluster.gateway.identity import Caller, host_of
+from cluster.gateway.identity import PRINCIPAL_METADATA, Caller, host_of, whole_name
 from cluster.gateway.limits import Limits
 from cluster.gateway.rations import Rations
 from cluster.gateway.session import MOVING_S, Clock, Session, Surroundings, goaway
@@ -404,6 +404,7 @@ class WebSocketConnection:
         """Who calls. When a token expires, the session ends, unless a new one came before. Raises what `Identity` raises."""
         identity = self._sessions.identity
         given = [(name.lower(), value) for name, value in metadata.items() if value]  # nobody has an empty name
+        given = [(name, whole_name(value) if name == PRINCIPAL_METADATA else value) for name, value in given]
         if not given and isinstance(identity, TokenIdentity):
             given = identity.visitor_proof()
         caller, self._proof = proven(identity, self.peer, given, self._disproven)

@@ -90,6 +90,7 @@ class _Writer:
         self.answers = names.take(f"{document}Answers")
         self.bind = names.take(f"bind{document}")
         self.arguments = names.take(f"{document}Arguments") if arguments_of(schema) else ""
+        self.names = names
         self.enums = Enums(names)
         self.sending = False
         """Whether the type of a parameter is written. A blob then has its bytes, not its hash, and records may lack members."""
@@ -107,6 +108,7 @@ class _Writer:
             *self._passing(),
             *self._document(),
             *self._binding(),
+            *self._creation(),
         ]
         version = self.schema["version"]
         head = [
@@ -188,6 +190,12 @@ class _Writer:
             result = self._type(description["result"], channel)
             lines.append(f"  {channel}: {{ parameters: {self._parameters(description)}; result: {result} }};")
         return [*lines, "}"]
+
+    def _creation(self) -> list[str]:
+        """Its name is taken last, so the author's types keep theirs."""
+        parameters = self._parameters(self.schema["construct"])
+        name = self.names.take(f"{self.document}Creation")
+        return ["", f"/** What {self.document} is created with. */", f"export type {name} = {parameters};"]
 
     def _parameters(self, description: Schema) -> str:
         parameters = description["parameters"]

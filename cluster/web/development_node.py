@@ -27,6 +27,7 @@ from cluster.errors import (
     Unavailable,
 )
 from cluster.gateway.codec import ShownBlob, ShownFile, shown_blob
+from cluster.gateway.identity import whole_name
 from cluster.ids import DocumentId, Position, Principal, check_key
 from cluster.replay.timeline import shown, steps
 from cluster.session.failures import error_of, failure_of
@@ -48,14 +49,12 @@ PAYLOAD_SHOWN_MAX: Final = 2_000
 FAILURES_KEPT_MAX: Final = 100
 HISTORY_MAX: Final = 5_000
 """The longest history that the page can show. It is run again for each step; use `moot doc show` for a longer one."""
-AUTHORITY: Final = "local"
-"""The authority of principals that are named without one."""
 OWN_AUTHORITY: Final = "moot"
 
 
 def principal_of(text: str) -> str:
     """`alice` and `alice@acme` as principals. Raises InvalidName, or PermissionDenied for the cluster's own."""
-    principal = Principal.parse(text if "@" in text else f"{text}@{AUTHORITY}")
+    principal = Principal.parse(whole_name(text))
     if principal.authority == OWN_AUTHORITY:
         raise PermissionDenied(f"nobody acts for {OWN_AUTHORITY} but the cluster itself")
     return str(principal)
@@ -179,6 +178,15 @@ class DevelopmentNode:
             "needs_fresh_start": self.needs_fresh_start,
         }
 
+    def pages(self) -> list[str]:
+        """The paths at which the classes that have a page of their own show the document `main`."""
+        routes = {space: self._programs[space].declaration.routes for space in self._spaces}
+        return [
+            f"/{space}/main/"
+            for space, own in routes.items()
+            if own.page or any((route.method, route.path) == ("GET", "/") for route in own.all)
+        ]
+
     @property
     def simulated(self) -> SimulatedNode:
         """The node itself. `start_over` makes a new one."""
@@ -242,8 +250,11 @@ class DevelopmentNode:
         return DocumentId(space, key)
 
     def space(self, name: str) -> str:
-        """The space that a name means. See SPACE."""
-        return self._spaces[0] if name == SPACE and self._spaces and SPACE not in self._spaces else name
+        """The space that a name means. See SPACE. A class that has kept its documents under a new name is found by that too."""
+        if name in self._spaces or not self._spaces:
+            return name
+        first = self._spaces[0]
+        return first if name in (SPACE, space_of(self._programs[first].declaration.cls)) else name
 
     def position(self, document: DocumentId) -> Position:
         """It grows with each command."""

@@ -508,6 +508,10 @@ def test_a_page_reads_what_a_refusal_carries_by_name_and_in_order(refusal: Refus
     assert _told("refusal.mjs", frame) == [type(refusal).__name__, arguments, fields]
 
 
+def test_an_addition_that_went_with_a_refused_opening_is_sent_again() -> None:
+    assert _told("added_at_refusal.mjs") == 1
+
+
 def test_an_addition_whose_answer_was_lost_is_not_repeated() -> None:
     assert _told("added_once.mjs") == {
         "ended": "OUTCOME_UNKNOWN unknown",

@@ -148,6 +148,7 @@ async def test_every_answer_forbids_frames_foreign_scripts_and_guesses_of_its_ty
         ]
         for answer in answers:
             assert "default-src 'self'" in answer.headers["content-security-policy"]
+            assert "media-src 'self' blob:" in answer.headers["content-security-policy"], "films, where people log in"
             assert "frame-ancestors 'none'" in answer.headers["content-security-policy"]
             assert answer.headers["x-content-type-options"] == "nosniff"
             assert "access-control-allow-origin" not in answer.headers
@@ -363,7 +364,7 @@ async def test_who_asks_is_named_once_and_is_not_the_cluster() -> None:
         assert refused.headers["www-authenticate"] == "moot-principal"
         assert (await browser.get("/notes/one/?as=bob@acme")).body == b"<p>bob@acme</p>"
         assert (await browser.get("/notes/one/?as=bob@acme", {"moot-principal": "alice@acme"})).status == 401
-        for name in ("bob", "system:time@moot", "", "@", "a@b%7f"):
+        for name in ("bob@", "system:time@moot", "", "@", "a@b%7f"):
             assert (await browser.get(f"/notes/one/?as={name}")).status == 401, name
 
 

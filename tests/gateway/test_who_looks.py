@@ -75,6 +75,16 @@ async def test_a_plain_cluster_gives_a_token_that_is_only_a_name() -> None:
         assert (await page.refusal())["reason"] == "UNAUTHENTICATED", "it proves nothing"
 
 
+async def test_a_plain_cluster_reads_a_name_without_an_authority_as_moot_dev_does() -> None:
+    async with serving() as caller, socket(caller.port, first=HELLO | {"metadata": {"moot-principal": "bob"}}) as page:
+        assert (await page.message())["opened"]["principal"] == "bob@local"
+    async with browsing() as browser:
+        browser.who = ""
+        by_its_page = {"referer": f"http://127.0.0.1:{browser.port}/pages/a/?as=bob"}
+        assert (await browser.post("/pages/a/-token?as=bob")).body == b"plain:bob@local"
+        assert (await browser.post("/pages/a/-token", headers=by_its_page)).body == b"plain:bob@local"
+
+
 async def test_pages_are_told_where_people_log_in() -> None:
     around = Surroundings(logins=providers(KNOWN, [LOGIN, Login("staff", "none"), Login("gone", "none")]))
     async with secure(KNOWN, surroundings=lambda: around, origins=["https://app.example"]) as caller:

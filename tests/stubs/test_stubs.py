@@ -112,6 +112,7 @@ def test_typescript_clients_pass_strict_type_checking(tmp_path: Path) -> None:
     compiler = packages.MODULES / "typescript" / "bin" / "tsc"
     for name, path in SOURCES.items():
         (tmp_path / f"{name}.ts").write_text(typescript_stub(schema_of(path), name))
+    (tmp_path / "market.ts").write_text(typescript_stub(schema_of(ROOT / "cluster" / "examples" / "market.py"), "market"))
     (tmp_path / "use.ts").write_text(
         'import { bindCards, type CardsView, type Transport } from "./cards";\n'
         "export async function play(transport: Transport): Promise<CardsView> {\n"
@@ -134,6 +135,12 @@ def test_typescript_clients_pass_strict_type_checking(tmp_path: Path) -> None:
         '// @ts-expect-error a card is needed\nawait table.send("play");\n'
         '// @ts-expect-error there is no such channel\nawait table.send("plai", {});\n'
         "connect().document().subscribe((view) => view.anything);\n"
+        "await table.create();\nawait table.create({ unchecked: true });\n"
+        'import type { AuctionCreation } from "./market";\n'
+        "const auction = connect().document<unknown, {}, unknown, AuctionCreation>();\n"
+        'await auction.create({ title: "vase" });\n'
+        "// @ts-expect-error a title is needed\nawait auction.create();\n"
+        '// @ts-expect-error there is no such parameter\nawait auction.create({ title: "vase", hours: 1 });\n'
     )
     (tmp_path / "lists_and_files.ts").write_text(
         'import { connect, newBlob, type IndexRow } from "./moot";\nimport type { AlbumMessages, AlbumView } from "./album";\n'

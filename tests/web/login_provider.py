@@ -101,6 +101,7 @@ class LoginProvider:
         now_s = int(time.time())
         token: dict[str, Any] = {
             "access_token": self.made.token(now_s, exp=now_s + self.life_s),
+            "id_token": self.made.token(now_s, aud=CLIENT, name="Änne"),
             "refresh_token": self.tokens[-1],
             "expires_in": self.life_s,
             "token_type": "Bearer",

@@ -64,6 +64,15 @@ def test_classes_keep_their_documents_while_others_come_and_go(tmp_path: Path) -
     assert add(node, "table") == 2
 
 
+def test_it_names_the_pages_of_the_author(tmp_path: Path) -> None:
+    save(tmp_path / "game.py", "Lobby")
+    tests = Path(__file__).parent
+    for path, pages in ((tmp_path / "game.py", []), (tests / "clicks", ["/clicks/main/"]), (tests / "notes", ["/notes/main/"])):
+        node = DevelopmentNode(path, lambda: 1_800_000_000_000, seed=1)
+        node.look_at_files()
+        assert node.pages() == pages
+
+
 def test_a_class_that_is_alone_keeps_its_documents_under_a_new_name(tmp_path: Path) -> None:
     save(tmp_path / "game.py", "Lobby")
     node = DevelopmentNode(tmp_path / "game.py", lambda: 1_800_000_000_000, seed=1)
@@ -72,7 +81,7 @@ def test_a_class_that_is_alone_keeps_its_documents_under_a_new_name(tmp_path: Pa
     save(tmp_path / "game.py", "Hall")
     node.look_at_files()
     assert node.code()["schema"]["document"] == "Hall"
-    assert add(node, "") == 2
+    assert (add(node, ""), add(node, "hall")) == (2, 3), "pages may name it as they will after the next start"
 
 
 JOURNAL = """

@@ -218,8 +218,8 @@ async def test_people_log_in_at_a_page_of_another_site_and_stay(tmp_path: Path) 
                 assert page.complaints == []
 
 
-async def test_after_a_logout_the_provider_asks_who_it_is_until_somebody_has_logged_in(tmp_path: Path) -> None:
-    """It still knows who was here, and would let the next one at this computer in under that name."""
+async def test_tabs_share_a_login_and_after_a_logout_the_provider_asks_until_somebody_has_logged_in(tmp_path: Path) -> None:
+    """The provider still knows who was here, and would let the next one at this computer in under that name."""
     async with logging_in() as (provider, port, keys):
         provider.callbacks.append(f"https://127.0.0.1:{port}/-/login")
         address = f"https://127.0.0.1:{port}/dev/main/"
@@ -232,7 +232,12 @@ async def test_after_a_logout_the_provider_asks_who_it_is_until_somebody_has_log
 
         async with browsing(address, tmp_path, "window.client", trusted_key=keys) as page:
             await comes_back(page, "connected")
+            second = await page.another(address)
+            await second.until("client.status === 'connected'")
+            assert await second.run("[client.principal, client.profile.name]") == [f"{provider.made.agent}@acme", "Änne"]
+            assert "renewal" not in await second.run("sessionStorage['moot-login']"), "what renews a token counts once"
             await page.run("void client.logout()")
+            await second.until("client.status === 'login'")
             provider.gives_up = True
             await comes_back(page, "login")
             provider.gives_up = False
@@ -302,10 +307,11 @@ async def test_whose_login_is_over_is_not_taken_for_anybody_else(tmp_path: Path)
 
 
 async def sends_when_it_opens(page: Tab, address: str) -> None:
-    """Opens the page with a script that clicks at once, and notes in the tab if the browser would ask before it is left."""
+    """Opens the page with a script that clicks and adds at once, and notes in the tab if the browser would ask to stay."""
     source = """
         Object.defineProperty(window, "openedAt", { set() {
             document.querySelector("#click").click();
+            client.document().add("visits");
             addEventListener("beforeunload", (event) => event.defaultPrevented && (sessionStorage.asked = location.href));
         } });
     """
@@ -316,7 +322,9 @@ async def sends_when_it_opens(page: Tab, address: str) -> None:
 async def clicks_when_all_are_answered(page: Tab) -> Any:
     await page.until("window.client?.status === 'connected' && client.unsent === 0")
     assert await page.run("sessionStorage.asked ?? ''") == ""
-    return await page.run("client.document().read().then((view) => view.count)")
+    view = await page.run("client.document().read()")
+    assert view["visits"] == view["count"]
+    return view["count"]
 
 
 async def test_what_a_page_sends_when_it_opens_waits_for_the_login(tmp_path: Path) -> None:

@@ -18,6 +18,9 @@ auction.send("bid", { cents: "500" });
 auction.send("bid");
 // @ts-expect-error: alarms are no messages
 auction.send("close", {});
+auction.create({ title: "vase" });
+// @ts-expect-error: it needs a title
+auction.create();
 
 const club: Live<typeof clubs> = connect().document("club/chess");
 club.subscribe((view) => {

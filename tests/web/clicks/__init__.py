@@ -1,6 +1,6 @@
 """Clicks, whose page is for everybody and says nothing about who looks at it."""
 
-from cluster import Command, Document, anyone, field, on
+from cluster import Command, Document, Tally, anyone, field, on
 
 
 class Clicks(Document, on_missing="create", page="static/index.html"):
@@ -9,6 +9,7 @@ class Clicks(Document, on_missing="create", page="static/index.html"):
     gate = anyone
 
     count: int = field.public(0)
+    visits: Tally = field.public(add=anyone)
 
     @on.message
     def click(self, ctx: Command) -> int:

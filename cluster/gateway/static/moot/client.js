@@ -313,7 +313,7 @@ export class Client {
     if (this.next === link) this.next = undefined;
     if (this.link !== link) return;
     this.link = undefined;
-    this.step({ type: "disconnected" });
+    this.step({ type: "disconnected", untaken: link.untaken });
   }
 
   hangUp() {
@@ -464,7 +464,7 @@ export class Client {
   /** The gateway says why it ends the connection. */
   refused(link, error) {
     const ahead = Number(error.details?.ahead_ms);
-    const isNew = !link.isOpen;
+    const isNew = (link.untaken = !link.isOpen);
     this.drop(link);
     if (isNew && link.isFirst && error.reason === "UNAUTHENTICATED" && !this.kept) {
       this.begun = false; // what went with the opening was never sent, so it can wait for a login

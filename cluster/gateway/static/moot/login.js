@@ -1,8 +1,9 @@
 // Who looks at this page, if neither its script nor its address says so. Pages load this file when they need it.
 //
-// People log in at a provider of OpenID Connect, by the code flow with PKCE. What the provider gives stays in this tab. For pages of
-// nodes, a proxy may know who it is. In a plain cluster any name will do.
+// People log in at a provider of OpenID Connect, by the code flow with PKCE. What the provider gives stays in this tab, which lends
+// its token to others (tabs.js). For pages of nodes, a proxy may know who it is. In a plain cluster any name will do.
 
+import { borrow, endLogins, lend } from "./tabs.js";
 import { takeBack, Written } from "./written.js";
 
 export { restore } from "./written.js";
@@ -21,6 +22,7 @@ export async function identify(client) {
   const was = kept()?.token;
   const token = await ofProvider(client);
   if (was && !token) return client.awaitLogin(); // what somebody has written is never sent under another name
+  if (token) share(client);
   const known = token ?? (await ofNode(client));
   if (known) {
     import("./offline.js").catch(() => {}); // `logout` needs it, maybe when the node of this page is dead
@@ -31,6 +33,17 @@ export async function identify(client) {
   if (name) return openAgain(client, addressFor(name));
   if (!secure || providers.length) client.awaitLogin();
   else client.end({ reason: "UNAUTHENTICATED", message: NO_WAY_IN });
+}
+
+/** Tells the page who has logged in, and other tabs that ask. What renews the token is never lent: it may count only once. */
+function share(client) {
+  client.profile = kept()?.profile;
+  const offer = async () => {
+    if (kept()?.refresh) await ofProvider(client);
+    const { id, token, renewAt, endsAt, profile } = kept() ?? {};
+    return { id, token, renewAt, endsAt, profile, isLent: true };
+  };
+  lend(client, offer, () => leave(client));
 }
 
 /** Replaces a page that has only just opened. Its script runs again and writes the same, so only what came later is kept. */
@@ -46,13 +59,13 @@ function openAgain(client, address) {
 
 /** authority: of the provider, if there are several. scope: what is asked for there. callback: the address that the provider knows
  * for this site, if it is neither that of the page nor /-/login of a node. */
-export async function login(client, { authority, scope = "openid", callback } = {}) {
+export async function login(client, { authority, scope = "openid profile", callback } = {}) {
   const { secure, providers } = await ways(client);
   if (!secure) {
     const name = prompt("Who are you?", "ann@acme")?.trim();
     if (!name) return;
     Written.keep(client);
-    return openAs(name.includes("@") ? name : `${name}@local`); // as `moot dev` reads it; a cluster would refuse the page
+    return openAs(name.includes("@") ? name : `${name}@local`); // nodes of 0.2.0 take no other
   }
   const provider = providers.find((each) => !authority || each.authority === authority);
   if (!provider) throw new Error(`nobody can log in here: ${ADD_LOGIN}`);
@@ -73,10 +86,18 @@ export async function login(client, { authority, scope = "openid", callback } = 
   location.assign(address);
 }
 
-/** Forgets who it was, and what pages have kept. The provider may still know, so the next login tells it to ask again. */
+/** Somebody has logged out in another tab. */
+function leave(client) {
+  forget();
+  Written.forget(client);
+  openAs("");
+}
+
+/** Forgets who it was in all open tabs, and what pages have kept. The provider may still know, so the next login tells it to ask again. */
 export async function logout(client) {
   forget();
   Written.forget(client);
+  endLogins(client);
   await client.forget();
   openAs("");
   localStorage.setItem(LOGGED_OUT, ""); // last, because a storage that is full throws
@@ -92,7 +113,7 @@ let asking; // a code counts once, and some tokens for renewal too
 const ofProvider = (client) => (asking ??= tokenOf(kept(), client).finally(() => (asking = undefined)));
 
 async function tokenOf(login, client) {
-  if (!login) return;
+  if (!login) return client.principal || LOGGED_OUT in (globalThis.localStorage ?? {}) ? undefined : borrowed(client);
   const isRefused = client.denied; // why the cluster has refused the last token, if it has
   const { token, refresh, from, state, verifier, redirect_uri } = login;
   const answer = new URLSearchParams(location.search);
@@ -110,12 +131,21 @@ async function tokenOf(login, client) {
   if (isRefused === "revoked") return forget(); // an operator wants a new login, so the old one gives no more tokens
   if (token && !isRefused && Date.now() < login.renewAt) return token;
   if (refresh) return exchange(login, { grant_type: "refresh_token", refresh_token: refresh });
+  const newer = login.isLent && (await borrowed(client, login));
+  if (newer) return newer;
   if (token && !isRefused && Date.now() < login.endsAt) return token;
   return forget(); // somebody has left the provider without a login, or was here for too long
 }
 
+/** The token of another tab. had: what this one has; then only a newer token of the same login will do. */
+async function borrowed(client, had) {
+  const login = await borrow(client, ({ id, endsAt }) => endsAt > (had?.endsAt ?? 0) && endsAt > Date.now() && (!had || id === had.id));
+  if (login) keep(login);
+  return login?.token;
+}
+
 /** Gets tokens, and returns the one for the cluster. If the provider refuses, somebody has to log in again. */
-async function exchange({ client_id, audience, token_endpoint, refresh }, grant) {
+async function exchange({ client_id, audience, token_endpoint, refresh, profile, id = random() }, grant) {
   const response = await fetch(token_endpoint, { method: "POST", body: new URLSearchParams({ client_id, ...grant }) });
   if (isBusy(response)) throw new Error(`the provider answers with ${response.status}`);
   const { access_token, id_token, refresh_token = refresh, expires_in = LIFE_S, error_description, error } = await response.json();
@@ -126,8 +156,16 @@ async function exchange({ client_id, audience, token_endpoint, refresh }, grant)
   const token = audience === client_id ? id_token : access_token; // the only one that is for this client itself
   const life = 1000 * expires_in;
   const times = { renewAt: Date.now() + USED * life, endsAt: Date.now() + life };
-  keep({ client_id, audience, token_endpoint, token, refresh: refresh_token, ...times });
+  keep({ client_id, audience, token_endpoint, id, token, refresh: refresh_token, profile: claimsOf(id_token) ?? profile, ...times });
   return token;
+}
+
+/** What an ID token says. Nothing checks it: it is only shown to the one whom it is about. */
+function claimsOf(token) {
+  try {
+    const bytes = Uint8Array.from(atob(token.split(".")[1].replaceAll("-", "+").replaceAll("_", "/")), (each) => each.charCodeAt(0));
+    return JSON.parse(new TextDecoder().decode(bytes));
+  } catch {} // not every answer has one
 }
 
 const kept = () => JSON.parse(globalThis.sessionStorage?.getItem(LOGIN) ?? "null");

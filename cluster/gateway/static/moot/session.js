@@ -343,9 +343,9 @@ export class Session {
     return size > most && failure("TOO_LARGE", `a payload has at most ${most} bytes`, "no");
   }
 
-  /** Takes back a write that was never sent. Another one goes on. */
+  /** Takes back a write or an addition that was never sent. Another one goes on. */
   withdrawn({ ticket }) {
-    for (const { waiting } of this.documents.values()) {
+    for (const { waiting } of [...this.documents.values(), { waiting: this.reads }]) {
       const place = waiting.findIndex((pending) => pending.intent.ticket === ticket && !pending.attempts);
       if (place >= 0) this.conclude(waiting.splice(place, 1)[0], { error: { reason: "WITHDRAWN" } });
     }
@@ -430,17 +430,20 @@ export class Session {
     }
   }
 
-  /** The connection is lost. What was under way may have run or not. */
-  disconnected() {
+  /** The connection is lost. What was under way may have run or not. untaken: the gateway has refused to open it, so nothing has. */
+  disconnected({ untaken } = {}) {
     this.connected = false;
     for (const pending of this.inFlight.values()) {
       if (pending.intent.read) {
         this.reads.push(pending);
-      } else if (!pending.intent.write) {
-        this.conclude(pending, IN_DOUBT); // it has no number, so it is sent once
-      } else {
+      } else if (pending.intent.write) {
         pending.ambiguous = true;
         pending.document.interrupted(this.now);
+      } else if (untaken) {
+        pending.attempts = 0;
+        this.reads.push(pending);
+      } else {
+        this.conclude(pending, IN_DOUBT); // it has no number, so it is sent once
       }
     }
     this.inFlight.clear();

@@ -25,10 +25,11 @@ export class Written {
     client.flush();
     const { session, written } = client;
     if (session.connected || client.kept?.who) return; // it is on its way, or offline.js has it
-    const waiting = [...session.documents.values()].flatMap((document) => document.waiting.filter(({ attempts }) => !attempts));
+    const writes = [...session.documents.values()].flatMap((document) => document.waiting);
+    const waiting = [...writes, ...session.reads.filter(({ intent }) => intent.add)].filter(({ attempts }) => !attempts);
     if (!waiting.length || (!written && keyOf(client) in sessionStorage)) return; // somebody else's messages wait there
     const by = client.principal || written?.by;
-    const messages = waiting.map(({ intent: { space, key, write } }) => ({ document: `${space}/${key}`, write }));
+    const messages = waiting.map(({ intent: { space, key, write, add } }) => ({ document: `${space}/${key}`, write, add }));
     try {
       sessionStorage.setItem(keyOf(client), JSON.stringify({ by, messages }));
     } catch {
@@ -62,11 +63,11 @@ export class Written {
 export function restore(client) {
   const { by, messages } = JSON.parse(sessionStorage.getItem(keyOf(client)));
   const tickets = new Set();
-  for (const { document, write } of messages) {
+  for (const { document, ...wanted } of messages) {
     const refused = (error) => {
       if (error !== client.error) throw error; // if the client ends, the next page has the message
     };
-    client.submit(client.document(document), { write }).catch(refused);
+    client.submit(client.document(document), wanted).catch(refused);
     tickets.add(client.lastTicket);
   }
   client.flush();
