@@ -6,16 +6,7 @@ import type { CreationOf, EventsOf, MessagesOf, PresenceOf, ViewOf } from "./out
 export * from "../moot.js";
 export type { Listed, Measured, ViewOf } from "./outside.js";
 
-declare module "../moot.js" {
-  interface LiveDocument<V, M, E> {
-    /** "kanban" and "red" of kanban/red. */
-    readonly space: string;
-    readonly key: string;
-  }
-}
-
 /** A document in a page: `const auction: Live<typeof module> = connect().document()`, after `import type * as module from "../auction"`. */
-export interface Live<M> extends LiveDocument<ViewOf<M>, MessagesOf<M>, EventsOf<M>> {
-  create(parameters?: CreationOf<M> & object): Promise<void>;
+export interface Live<M> extends LiveDocument<ViewOf<M>, MessagesOf<M>, EventsOf<M>, CreationOf<M>> {
   present(value: (PresenceOf<M> & object) | null): void;
 }

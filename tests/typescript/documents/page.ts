@@ -21,6 +21,9 @@ auction.create({ title: auction.key });
 auction.create({ titel: "A vase" });
 // @ts-expect-error: alarms are no messages
 auction.send("close", {});
+auction.create({ title: "vase" });
+// @ts-expect-error: it needs a title
+auction.create();
 
 const club: Live<typeof clubs> = connect().document("club/chess");
 club.subscribe((view) => {
