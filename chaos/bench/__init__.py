@@ -16,6 +16,7 @@ aggregate.py  how long it takes to ask for an aggregate over many documents
 crowd.py      what many users of one process cost: a connection each, a stream each, one stream
 overload.py   what is left of a cluster that is asked for more than it can do: `moot bench crowd --overload`
 watch.py      what pages cost that watch documents: CPU for a delta, its way in ms, memory
+query.py      live queries: how soon pages follow a change, and CPU beside watching a document
 links.py      how soon a document sees a change of another one, and what that costs
 services.py   three small services as documents, together and apart, and as processes with gRPC
 tally.py      additions to one tally, with a gateway that is killed
@@ -23,7 +24,7 @@ views.py      what a change costs in large documents and with many viewers (one 
 wasm.py       what a document costs in each language (one process, no nodes)
 
 What they use, and comparisons:
-query.py      live queries: how soon pages follow a change, and CPU beside watching a document
+measuring.py  what all of them need, and what a benchmark is
 lists.py      the load generator of `query`
 pages.py      the load generator of `watch`: many WebSockets in a process of its own
 relay.py      the document type of `links`

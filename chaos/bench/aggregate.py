@@ -19,7 +19,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
-from chaos.bench.send import LoadFailed, Say
+from chaos.bench.measuring import RunFailed, Say
 from chaos.live.processes import LiveCluster
 from chaos.sim.documents import score
 from cluster.client import Client, Counted
@@ -35,7 +35,7 @@ CHANGED: Final = 100
 
 
 async def bench_aggregate(folder: Path, say: Say, *, documents: int, shards: int, seconds: float) -> dict[str, Any]:
-    """Run the benchmark in an empty folder. Raises LoadFailed if an answer is wrong."""
+    """Run the benchmark in an empty folder. Raises RunFailed if an answer is wrong."""
     async with LiveCluster(folder / "moot", NODES, shards=shards) as live:
         await live.deploy(SPACE, Path(score.__file__))
         async with live.client(*live.nodes[1:], settings=PATIENT) as client:
@@ -111,7 +111,7 @@ async def _disturbed(live: LiveCluster, client: Client, documents: int, seconds:
 
 
 async def _compare(client: Client, documents: int) -> None:
-    """Raise LoadFailed unless the aggregate is what all documents have together."""
+    """Raise RunFailed unless the aggregate is what all documents have together."""
     numbers = [0] * documents
 
     async def read(number: int) -> None:
@@ -124,7 +124,7 @@ async def _compare(client: Client, documents: int) -> None:
         if told == before:  # a message that was on its way when the changes ended has arrived
             break
     if (told.documents, told.value["total"]) != (documents, sum(numbers)) or not _has_best(told, numbers):
-        raise LoadFailed(f"{documents} documents have {sum(numbers)} together, and {told} was told")
+        raise RunFailed(f"{documents} documents have {sum(numbers)} together, and {told} was told")
 
 
 def _has_best(told: Counted, numbers: list[int]) -> bool:

@@ -18,6 +18,7 @@ from grpc import aio
 from chaos.bench import h2load
 from chaos.bench.h2load import Shape
 from chaos.bench.load import KEY_PREFIX, PRINCIPAL, SPACE, payload
+from chaos.bench.measuring import RunFailed
 from cluster.v1 import documents_pb2 as wire
 
 SERVICE: Final = "cluster.v1.DocumentService"
@@ -25,12 +26,8 @@ ECHO: Final = "bench.Echo/Echo"
 METADATA: Final = {"moot-principal": PRINCIPAL}
 
 
-class CallsLost(Exception):
-    """A server answered calls that took no effect."""
-
-
 def load_moot(port: int, in_flight: int, seconds: float) -> dict[str, Any]:
-    """Send messages to one document for about `seconds`. Raises CallsLost if the document did not get each exactly once."""
+    """Send messages to one document for about `seconds`. Raises RunFailed if the document did not get each exactly once."""
     document = wire.Document(space=SPACE, key=f"{KEY_PREFIX}0")
     request = wire.SendRequest(document=document, channel="put", payload=payload()).SerializeToString()
     with grpc.insecure_channel(f"127.0.0.1:{port}") as channel:
@@ -40,26 +37,20 @@ def load_moot(port: int, in_flight: int, seconds: float) -> dict[str, Any]:
             index: int = read(wire.ReadRequest(document=document), metadata=tuple(METADATA.items())).position.index
             return index
 
-        requests = _requests(port, f"{SERVICE}/Send", request, in_flight, seconds)
+        requests = h2load.requests_for(seconds, port, f"{SERVICE}/Send", request, Shape.of(in_flight), METADATA)
         before = position()
         load = h2load.run(port, f"{SERVICE}/Send", request, Shape.of(in_flight), requests, METADATA)
         verified = position() - before
     if verified != requests or load.succeeded != requests:
-        raise CallsLost(f"sent {requests} messages, h2load saw {load.succeeded} succeed, the document got {verified}")
+        raise RunFailed(f"sent {requests} messages, h2load saw {load.succeeded} succeed, the document got {verified}")
     return asdict(load)
 
 
 def load_echo(port: int, in_flight: int, seconds: float) -> dict[str, Any]:
     """The same load to the echo."""
     request = payload()
-    requests = _requests(port, ECHO, request, in_flight, seconds)
+    requests = h2load.requests_for(seconds, port, ECHO, request, Shape.of(in_flight), METADATA)
     return asdict(h2load.run(port, ECHO, request, Shape.of(in_flight), requests))
-
-
-def _requests(port: int, method: str, request: bytes, in_flight: int, seconds: float) -> int:
-    """h2load wants to know how many: a short run tells the rate."""
-    probe = h2load.run(port, method, request, Shape.of(in_flight), max(300, 10 * in_flight), METADATA)
-    return max(in_flight, int(probe.per_s * seconds))
 
 
 class EchoServer:

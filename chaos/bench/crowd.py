@@ -9,20 +9,17 @@ from __future__ import annotations
 
 import asyncio
 import gc
-import json
 import statistics
-import sys
 import time
 from contextlib import AsyncExitStack
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 from unittest.mock import patch
 
 import psutil
-import uvloop
 
-from chaos.bench.send import Say, generate
+from chaos.bench.measuring import Say, cpu_s, do_job, generate
 from chaos.live.processes import LiveCluster
 from cluster.cli.local_commands import example
 from cluster.client import Client, connect
@@ -71,7 +68,7 @@ class Report:
     unanswered: int
 
 
-async def bench_crowd(folder: Path, say: Say, *, users: int = 2_000, rounds: int = 5) -> dict[str, Any]:
+async def bench_crowd(folder: Path, say: Say, *, users: int, rounds: int) -> dict[str, Any]:
     """Run the benchmark in an empty folder. Returns a report for each way."""
     found: dict[str, Any] = {"users": users, "rounds": rounds}
     async with LiveCluster(folder, 3) as live:
@@ -79,7 +76,7 @@ async def bench_crowd(folder: Path, say: Say, *, users: int = 2_000, rounds: int
         for way, text in WAYS.items():
             say(f"{users:,} users send at the same moment, {rounds} times: {text}")
             job = Job(way, live.addresses, {node.node_id: node.pid for node in live.nodes}, users, rounds)
-            found[way] = await asyncio.to_thread(generate, "chaos.bench.crowd", asdict(job))
+            found[way] = await asyncio.to_thread(generate, job)
     return found
 
 
@@ -116,9 +113,9 @@ async def run(job: Job) -> Report:
 
         async def cost(work: Any) -> tuple[float, float]:
             """CPU seconds of this process and of the nodes."""
-            before = _cpu_s(own), sum(map(_cpu_s, nodes))
+            before = cpu_s(own), cpu_s(*nodes)
             await work
-            return _cpu_s(own) - before[0], sum(map(_cpu_s, nodes)) - before[1]
+            return cpu_s(own) - before[0], cpu_s(*nodes) - before[1]
 
         clients: list[Client] = []
 
@@ -146,10 +143,5 @@ async def run(job: Job) -> Report:
         )
 
 
-def _cpu_s(process: psutil.Process) -> float:
-    times = process.cpu_times()
-    return float(times.user + times.system)
-
-
 if __name__ == "__main__":
-    print(json.dumps(asdict(uvloop.run(run(Job(**json.load(sys.stdin)))))))
+    do_job(Job, run)

@@ -32,6 +32,7 @@ import psutil
 
 from chaos.bench import h2load
 from chaos.bench.h2load import Load, Shape
+from chaos.bench.measuring import RunFailed, cpu_s
 
 PUT = "etcdserverpb.KV/Put"
 RANGE = "etcdserverpb.KV/Range"
@@ -42,7 +43,7 @@ HEALTHY_WITHIN_S = 30
 CALL_TIMEOUT_S = 5
 
 
-class EtcdFailed(Exception):
+class EtcdFailed(RunFailed):
     """etcd did not become healthy, or what it stored is not what was sent."""
 
 
@@ -157,11 +158,6 @@ class Member:
     def revision(self) -> int:
         """The store's revision, which rises with every put of any key. RangeResponse: header = 1 (revision = 3)."""
         return number(message(self.call(RANGE, encode_range(b"health")), 1), 3)
-
-    def cpu_s(self) -> float:
-        """CPU time of the process so far, user and system."""
-        times = psutil.Process(self.process.pid).cpu_times()
-        return times.user + times.system
 
 
 @dataclass(frozen=True, slots=True)
@@ -281,25 +277,23 @@ class EtcdCluster:
     def put(self, in_flight: int, seconds: float, value_bytes: int = VALUE_BYTES) -> EtcdResult:
         """Put one key at the leader for about `seconds` with `in_flight` requests open, and verify the count.
 
-        A short run first estimates the rate, because h2load needs the number of requests.
         Raises EtcdFailed if a request was not applied exactly once.
         """
         shape = Shape.of(in_flight)
         leader = self.leader()
         key = f"bench-{in_flight}".encode()
         request = encode_put(key, b"v" * value_bytes)
-        probe = h2load.run(leader.client_port, PUT, request, shape, max(300, 10 * in_flight))
-        requests = max(in_flight, int(probe.per_s * seconds))
-        versions, cpu_s = leader.versions(key), self._cpu_s()
+        requests = h2load.requests_for(seconds, leader.client_port, PUT, request, shape)
+        versions, before_s = leader.versions(key), self._cpu_s()
         load = h2load.run(leader.client_port, PUT, request, shape, requests)
-        server_cpu_s = self._cpu_s() - cpu_s
+        server_cpu_s = self._cpu_s() - before_s
         verified = leader.versions(key) - versions
         if verified != requests or load.succeeded != requests:
             raise EtcdFailed(f"sent {requests} puts, h2load saw {load.succeeded} succeed, etcd applied {verified}")
         return EtcdResult(PUT, value_bytes, load, verified, server_cpu_s)
 
     def _cpu_s(self) -> float:
-        return sum(member.cpu_s() for member in self.members)
+        return cpu_s(*(psutil.Process(member.process.pid) for member in self.members))
 
 
 def measure(in_flight: Iterable[int], seconds: float, folder: Path) -> tuple[str, list[EtcdResult]]:

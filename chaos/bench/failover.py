@@ -14,11 +14,8 @@ At the end the number of applied writes is checked: all acknowledged writes must
 from __future__ import annotations
 
 import asyncio
-import os
-import platform
 import random
 import signal
-import statistics
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
@@ -31,7 +28,7 @@ from grpc import aio
 
 from chaos.bench.etcd import MOVE_LEADER, PUT, EtcdCluster, Member, encode_id, encode_put
 from chaos.bench.load import PRINCIPAL, SPACE, payload
-from chaos.bench.send import Say
+from chaos.bench.measuring import RunFailed, Say, machine, pauses
 from chaos.live.processes import LiveCluster, NotReached, until
 from cluster.cli.local import LocalNode
 from cluster.cli.local_commands import example
@@ -51,10 +48,6 @@ PHASE_S_MAX: Final = 0.5
 """The longest random delay before an event, so that events fall into all phases of heartbeats."""
 
 Write = Callable[[], Awaitable[Any]]
-
-
-class Lost(Exception):
-    """Acknowledged writes are missing, or more writes were applied than were sent."""
 
 
 class Contender(Protocol):
@@ -138,19 +131,17 @@ class Writers:
 
 
 async def bench_failover(
-    folder: Path, say: Say, *, kills: int = 20, kinds: tuple[str, ...] = KINDS, etcd: bool = False, seed: int | None = None
+    folder: Path, say: Say, *, kills: int, kinds: tuple[str, ...], etcd: bool, seed: int | None
 ) -> dict[str, Any]:
     """Run the benchmark in an empty folder, with `kills` events of each kind. seed: decides the moments.
 
-    Raises Lost, NotReached, EtcdFailed or ToolMissing.
+    Raises RunFailed, NotReached, EtcdFailed or ToolMissing.
     """
     found: dict[str, Any] = {
         "kills": kills,
         "members": 3,
         "write_interval_ms": 1000 * WRITE_INTERVAL_S,
-        "cores": os.cpu_count(),
-        "machine": platform.machine(),
-        "python": platform.python_version(),
+        **machine(),
         "kinds": {kind: {} for kind in kinds},
     }
     # Made first, because it raises ToolMissing if etcd is not installed.
@@ -178,14 +169,14 @@ async def _measure(
             for number in range(1, kills + 1):
                 gaps_ms.append(1000 * await _event(contender, writers, kind, source))
                 say(f"{contender.name}: {kind} {number} of {kills}: {gaps_ms[-1]:.0f} ms")
-            found[kind][contender.name] = _summary(gaps_ms)
+            found[kind][contender.name] = pauses("gaps_ms", gaps_ms)
     finally:
         running.cancel()
         await asyncio.gather(running, return_exceptions=True)
         await writers.settle()
     applied = await contender.applied()
     if not writers.acknowledged <= applied <= writers.sent:
-        raise Lost(f"{contender.name}: {writers.acknowledged} acknowledged of {writers.sent} sent, {applied} applied")
+        raise RunFailed(f"{contender.name}: {writers.acknowledged} acknowledged of {writers.sent} sent, {applied} applied")
 
 
 async def _event(contender: Contender, writers: Writers, kind: str, source: random.Random) -> float:
@@ -211,15 +202,6 @@ async def _event(contender: Contender, writers: Writers, kind: str, source: rand
         await contender.transfer()
         gap_s = await writers.flow(FLOWING_S)
     return gap_s
-
-
-def _summary(gaps_ms: list[float]) -> dict[str, Any]:
-    return {
-        "p50_ms": round(statistics.median(gaps_ms), 1),
-        "max_ms": round(max(gaps_ms), 1),
-        "min_ms": round(min(gaps_ms), 1),
-        "gaps_ms": [round(gap, 1) for gap in gaps_ms],
-    }
 
 
 class MootCluster:

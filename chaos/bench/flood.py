@@ -17,7 +17,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from chaos.bench.load import payload
-from chaos.bench.send import Say, load
+from chaos.bench.measuring import Say
+from chaos.bench.send import load
 from chaos.live.processes import LiveCluster
 from cluster.cli.local_commands import example
 from cluster.client import connect
@@ -34,10 +35,8 @@ LEAD_S: Final = 1.5
 PATIENT: Final = Settings(operation_timeout_ms=120_000)
 
 
-async def bench_flood(
-    folder: Path, say: Say, *, others: int = 8, seconds: float = 3.0, repeat: int = 3, limit: int = 0
-) -> dict[str, Any]:
-    """Run the benchmark in an empty folder. limit: operations a second of one principal; 0 finds one. Raises LoadFailed."""
+async def bench_flood(folder: Path, say: Say, *, others: int, seconds: float, repeat: int, limit: int) -> dict[str, Any]:
+    """Run the benchmark in an empty folder. limit: operations a second of one principal; 0 finds one. Raises RunFailed."""
     runs: dict[str, list[float]] = {"alone": [], "limited": [], "unlimited": []}
     floods: dict[str, list[float]] = {"limited": [], "unlimited": []}
     async with LiveCluster(folder / "unlimited", 1, shards=1) as free:

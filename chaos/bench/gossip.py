@@ -9,19 +9,15 @@ from __future__ import annotations
 
 import asyncio
 import json
-import os
-import platform
 import random
-import statistics
 import subprocess
 import time
-from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any, Final, Protocol
 
 from chaos.bench.etcd import free_ports
 from chaos.bench.h2load import require
-from chaos.bench.send import Say
+from chaos.bench.measuring import Say, machine, pauses
 from chaos.live.processes import LiveCluster, until
 from cluster.errors import ClusterError
 from cluster.v1 import admin_pb2
@@ -44,9 +40,7 @@ class Contender(Protocol):
     async def dead(self, observer: int) -> set[int]: ...
 
 
-async def bench_gossip(
-    folder: Path, say: Say, *, rounds: int = 10, serf: bool = False, seed: int | None = None
-) -> dict[str, Any]:
+async def bench_gossip(folder: Path, say: Say, *, rounds: int, serf: bool, seed: int | None) -> dict[str, Any]:
     """Run the benchmark in an empty folder. seed: decides which members are killed, and when. Raises NotReached or
     ToolMissing.
     """
@@ -54,12 +48,10 @@ async def bench_gossip(
         "rounds": rounds,
         "members": 3,
         "poll_ms": 1000 * POLL_S,
-        "cores": os.cpu_count(),
-        "machine": platform.machine(),
-        "python": platform.python_version(),
+        **machine(),
     }
-    async with MootMembers(folder / "moot") as moot:
-        found["moot"] = await _measure(moot, say, rounds, random.Random(seed))
+    async with LiveCluster(folder / "moot", 3, shards=1) as live:
+        found["moot"] = await _measure(MootMembers(live), say, rounds, random.Random(seed))
     if serf:
         async with SerfMembers(folder / "serf") as other:
             found["serf"] = await _measure(other, say, rounds, random.Random(seed))
@@ -85,12 +77,7 @@ async def _measure(contender: Contender, say: Say, rounds: int, source: random.R
         times_ms.append(1000 * (time.monotonic() - began_s))
         say(f"{contender.name}: {number} of {rounds}: {times_ms[-1]:.0f} ms")
         await contender.start(victim)
-    return {
-        "p50_ms": round(statistics.median(times_ms), 1),
-        "max_ms": round(max(times_ms), 1),
-        "min_ms": round(min(times_ms), 1),
-        "times_ms": [round(each, 1) for each in times_ms],
-    }
+    return pauses("times_ms", times_ms)
 
 
 async def _all_alive(contender: Contender) -> bool:
@@ -102,16 +89,8 @@ class MootMembers:
 
     name = "moot"
 
-    def __init__(self, folder: Path) -> None:
-        self._live = LiveCluster(folder, 3, shards=1)
-        self._stack = AsyncExitStack()
-
-    async def __aenter__(self) -> MootMembers:
-        await self._stack.enter_async_context(self._live)
-        return self
-
-    async def __aexit__(self, *error: Any) -> None:
-        await self._stack.aclose()
+    def __init__(self, live: LiveCluster) -> None:
+        self._live = live
 
     async def kill(self, member: int) -> None:
         await self._live.kill(self._live.nodes[member])

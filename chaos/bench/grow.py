@@ -31,7 +31,8 @@ from typing import Any, Final
 
 from chaos.bench.idle import process_of, quiet
 from chaos.bench.load import KEY_PREFIX, SPACE
-from chaos.bench.send import Say, load
+from chaos.bench.measuring import Say
+from chaos.bench.send import load
 from chaos.live.processes import LiveCluster, until
 from cluster.cli.leader import ShardLeader
 from cluster.cli.local import LocalNode
@@ -77,24 +78,16 @@ Created = Callable[[int], None]
 
 
 async def bench_grow(
-    folder: Path,
-    say: Say,
-    *,
-    documents: int = 1_000_000,
-    shards: int = 64,
-    active: int = 1_000,
-    seconds: float = 5.0,
-    create_s: float = 900.0,
-    created: Created = lambda _: None,
+    folder: Path, say: Say, *, documents: int, shards: int, active: int, seconds: float, create_s: float, created: Created
 ) -> dict[str, Any]:
     """Run the benchmark in an empty folder.
 
     documents: how many exist at the end, including the active ones. active: documents that are written to after each step.
     seconds: length of each load. create_s: time limit for creating documents, for all steps together. When it is over, the last
-    step has fewer documents. Raises LoadFailed, NotReached, or CommandFailed if the disk is too small or a node exits.
+    step has fewer documents. Raises RunFailed, NotReached, or CommandFailed if the disk is too small or a node exits.
     """
     _check_room(folder, documents)
-    async with LiveCluster(folder, NODES, shards=shards, settings=SETTINGS) as live:
+    async with LiveCluster(folder / "moot", NODES, shards=shards, settings=SETTINGS) as live:
         await live.deploy(SPACE, example(SPACE))
         cluster = _Cluster(live, active, seconds, created)
         steps = []
@@ -120,10 +113,10 @@ async def bench_grow(
 
 
 def _check_room(folder: Path, documents: int) -> None:
-    free, needed = shutil.disk_usage(folder.parent).free, documents * DISK_BYTES_PER_DOCUMENT
+    free, needed = shutil.disk_usage(folder).free, documents * DISK_BYTES_PER_DOCUMENT
     if free < needed:
         raise CommandFailed(
-            f"{documents:,} documents may take {needed >> 20:,} MiB for a while, and {folder.parent} has {free >> 20:,} MiB",
+            f"{documents:,} documents may take {needed >> 20:,} MiB for a while, and {folder} has {free >> 20:,} MiB",
             state="nothing was started",
             next_step="fewer --documents, or another disk: --folder DIR",
             code=Exit.USAGE,

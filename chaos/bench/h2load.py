@@ -16,7 +16,7 @@ import shutil
 import subprocess
 import tempfile
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from pathlib import Path
 from types import MappingProxyType
 
@@ -63,19 +63,13 @@ class Summary:
 
 
 @dataclass(frozen=True, slots=True)
-class Load:
+class Load(Summary):
     """The result of one run. generator_cpu_s: CPU time of h2load itself."""
 
     shape: Shape
     requests: int
-    succeeded: int
-    failed: int
-    wall_s: float
-    per_s: float
-    mean_ms: float
     p50_ms: float
     p99_ms: float
-    max_ms: float
     generator_cpu_s: float
 
 
@@ -133,6 +127,14 @@ def run(
     return post(port, f"/{method}", grpc_body(message), shape, requests, grpc)
 
 
+def requests_for(
+    seconds: float, port: int, method: str, message: bytes, shape: Shape, headers: Mapping[str, str] = MappingProxyType({})
+) -> int:
+    """How many calls take about so long. h2load needs that number, so a short run estimates the rate."""
+    probe = run(port, method, message, shape, max(300, 10 * shape.in_flight), headers)
+    return max(shape.in_flight, int(probe.per_s * seconds))
+
+
 def post(
     port: int, path: str, content: bytes, shape: Shape, requests: int, headers: Mapping[str, str], *, http1: bool = False
 ) -> Load:
@@ -164,15 +166,10 @@ def post(
     if not times:
         raise ValueError(f"h2load had no successful request: {report[:400]}")
     return Load(
+        **asdict(summary),
         shape=shape,
         requests=requests,
-        succeeded=summary.succeeded,
-        failed=summary.failed,
-        wall_s=summary.wall_s,
-        per_s=summary.per_s,
-        mean_ms=summary.mean_ms,
         p50_ms=percentile(times, 50),
         p99_ms=percentile(times, 99),
-        max_ms=summary.max_ms,
         generator_cpu_s=after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime,
     )

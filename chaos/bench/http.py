@@ -10,8 +10,6 @@ ratio    the median of what this is to the run of gRPC in the same turn
 from __future__ import annotations
 
 import asyncio
-import os
-import platform
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
@@ -19,11 +17,11 @@ from statistics import median
 from typing import Any, Final
 
 from chaos.bench import h2load
-from chaos.bench.calls import METADATA, SERVICE, CallsLost
+from chaos.bench.calls import METADATA, SERVICE
 from chaos.bench.h2load import Load, Shape
 from chaos.bench.idle import process_of
 from chaos.bench.load import payload
-from chaos.bench.send import Say
+from chaos.bench.measuring import RunFailed, Say, cpu_s, machine
 from chaos.live.processes import LiveCluster
 from cluster.documents.deploy import bundle
 from cluster.v1 import documents_pb2 as wire
@@ -57,10 +55,8 @@ Send = Callable[[int, int], Load]
 """Sends so many messages, with so many in flight."""
 
 
-async def bench_http(
-    folder: Path, say: Say, *, levels: Sequence[int] = (1, 64), seconds: float = 2.0, repeat: int = 5
-) -> dict[str, Any]:
-    """Run the benchmark in an empty folder. Raises CallsLost if the document did not get each message exactly once."""
+async def bench_http(folder: Path, say: Say, *, levels: Sequence[int], seconds: float, repeat: int) -> dict[str, Any]:
+    """Run the benchmark in an empty folder. Raises RunFailed if the document did not get each message exactly once."""
     async with LiveCluster(folder, 1, shards=1) as live, live.client() as client:
         await live.deploy_bundle(SPACE, bundle.from_source(SOURCE, name=SPACE).encode())
         first = await client.create(SPACE, KEY)
@@ -77,21 +73,19 @@ async def bench_http(
             for turn in range(repeat):
                 say(f"run {turn + 1}/{repeat}: {in_flight} in flight")
                 for way, send in ways.items():
-                    before = sum(node.cpu_times()[:2])
+                    before = cpu_s(node)
                     load = await asyncio.to_thread(send, requests[way], in_flight)
-                    cpu_s = sum(node.cpu_times()[:2]) - before
-                    runs[way].append((load.per_s, 1e6 * cpu_s / load.requests))
+                    used_s = cpu_s(node) - before
+                    runs[way].append((load.per_s, 1e6 * used_s / load.requests))
                     sent += load.requests
             found.append({"in_flight": in_flight, **{way: _summary(runs[way], runs["grpc"]) for way in ways}})
         got = (await client.read(SPACE, KEY)).position.index - first.position.index
     if got != sent:
-        raise CallsLost(f"sent {sent} messages, and the document got {got}")
+        raise RunFailed(f"sent {sent} messages, and the document got {got}")
     return {
         "seconds": seconds,
         "repeat": repeat,
-        "cores": os.cpu_count(),
-        "machine": platform.machine(),
-        "python": platform.python_version(),
+        **machine(),
         "levels": found,
     }
 

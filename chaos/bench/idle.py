@@ -23,7 +23,7 @@ from typing import Any, Final
 
 import psutil
 
-from chaos.bench.send import Say
+from chaos.bench.measuring import Say, cpu_s
 from chaos.live.processes import LiveCluster, NotReached
 from cluster.cli.local_commands import example, exited
 from cluster.cli.output import CommandFailed
@@ -57,9 +57,7 @@ class Usage:
     first_use_ms: list[float]
 
 
-async def bench_idle(
-    folder: Path, say: Say, *, groups: int = 10_000, nodes: int = 3, seconds: float = 30.0, wakes: int = 5
-) -> dict[str, Any]:
+async def bench_idle(folder: Path, say: Say, *, groups: int, nodes: int, seconds: float, wakes: int) -> dict[str, Any]:
     """Run the benchmark in an empty folder.
 
     groups: how many shards of documents; there is also the system shard. seconds: how long CPU time is measured. wakes: how
@@ -191,17 +189,12 @@ async def quiet(live: LiveCluster, say: Say, seconds: float) -> None:
 async def _cpu_percent(live: LiveCluster, seconds: float) -> dict[str, float]:
     """CPU time of each node during some seconds, in percent of one core."""
     processes = {node.node_id: process_of(live, node.node_id) for node in live.nodes}
-    began = {name: (time.monotonic(), _cpu_s(process)) for name, process in processes.items()}
+    began = {name: (time.monotonic(), cpu_s(process)) for name, process in processes.items()}
     await asyncio.sleep(seconds)
     return {
-        name: round(100 * (_cpu_s(process) - began[name][1]) / (time.monotonic() - began[name][0]), 2)
+        name: round(100 * (cpu_s(process) - began[name][1]) / (time.monotonic() - began[name][0]), 2)
         for name, process in processes.items()
     }
-
-
-def _cpu_s(process: psutil.Process) -> float:
-    times = process.cpu_times()
-    return float(times.user + times.system)
 
 
 def process_of(live: LiveCluster, name: str) -> psutil.Process:

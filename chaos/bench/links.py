@@ -21,7 +21,7 @@ from typing import Any, Final
 from chaos.bench import relay
 from chaos.bench.h2load import percentile
 from chaos.bench.idle import process_of
-from chaos.bench.send import Say
+from chaos.bench.measuring import Say, cpu_s
 from chaos.live.processes import LiveCluster, until
 from cluster.client import Client
 from cluster.client.watch import Watch
@@ -33,7 +33,7 @@ SILENCE_S: Final = 1.0
 RING_NUMBER: Final = 1_000_000_000
 
 
-async def bench_links(folder: Path, say: Say, *, chain: int = 10, seconds: float = 5.0) -> dict[str, Any]:
+async def bench_links(folder: Path, say: Say, *, chain: int, seconds: float) -> dict[str, Any]:
     """Run the benchmark in an empty folder. chain: how many documents. seconds: of each measurement."""
     async with LiveCluster(folder, 2, shards=2) as live:
         await live.deploy(SPACE, Path(relay.__file__))
@@ -72,10 +72,11 @@ async def _measured(live: LiveCluster, client: Client, keys: Sequence[str], seco
         for number in range(1, WARM_UP + 1):
             await _pass_on(client, keys[0], number, last)
         took_ms: list[float] = []
-        began_s, cpu_s = time.perf_counter(), _cpu_s(live)
+        nodes = [process_of(live, node.node_id) for node in live.nodes]
+        began_s, before_s = time.perf_counter(), cpu_s(*nodes)
         while time.perf_counter() - began_s < seconds:
             took_ms.append(await _pass_on(client, keys[0], WARM_UP + 1 + len(took_ms), last))
-        cpu_us = 1e6 * (_cpu_s(live) - cpu_s) / (len(took_ms) * len(keys))
+        cpu_us = 1e6 * (cpu_s(*nodes) - before_s) / (len(took_ms) * len(keys))
     took_ms.sort()
     return {
         "writes": len(took_ms),
@@ -93,12 +94,6 @@ async def _pass_on(client: Client, first: str, number: int, last: Watch) -> floa
         if change.view["shown"] == number:
             break
     return (time.perf_counter() - began_s) * 1000
-
-
-def _cpu_s(live: LiveCluster) -> float:
-    """The CPU time that all nodes have used."""
-    times = [process_of(live, node.node_id).cpu_times() for node in live.nodes]
-    return sum(each.user + each.system for each in times)
 
 
 async def _ring(client: Client, keys: Sequence[str]) -> dict[str, Any]:

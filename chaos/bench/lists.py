@@ -7,18 +7,16 @@ document is the time at which it was sent, so the last one that has changed is t
 from __future__ import annotations
 
 import asyncio
-import json
-import sys
 import time
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from itertools import chain
 from typing import Any, Final
 
 import psutil
-import uvloop
 
 from chaos.bench.h2load import percentile
-from chaos.bench.pages import SETTLE_S, Deltas, Waiting, cpu_of, open_pages, opening
+from chaos.bench.measuring import cpu_s, do_job
+from chaos.bench.pages import SETTLE_S, Deltas, Waiting, open_pages, opening
 from cluster.client import Client, connect
 
 SPACE: Final = "score"
@@ -60,14 +58,14 @@ class Report:
 
 async def run(job: Job) -> Report:
     """Do the job on documents that exist already."""
-    nodes = {name: psutil.Process(pid) for name, pid in job.pids.items()}
+    nodes = [psutil.Process(pid) for pid in job.pids.values()]
     async with connect(*(f"127.0.0.1:{port}" for port in job.ports), principal="writer@bench") as client:
         if job.batches:
             return Report(batch_cpu_us=[await _batches(client, job, nodes, bool(turn % 2)) for turn in range(job.batches)])
-        deltas = [Deltas(Waiting(process.pid)) for process in nodes.values()]
+        deltas = [Deltas(Waiting(process.pid)) for process in nodes]
         await open_pages(job.ports, range(job.connections), lambda number: _first(job, number), deltas)
         await asyncio.sleep(SETTLE_S)
-        before, changes, ends = cpu_of(nodes), 0, time.monotonic() + job.seconds
+        before, changes, ends = cpu_s(*nodes), 0, time.monotonic() + job.seconds
         while time.monotonic() < ends:
             stamp = time.monotonic_ns()
             for each in deltas:
@@ -76,7 +74,7 @@ async def run(job: Job) -> Report:
             changes += 1
             await asyncio.sleep(job.pause_s)
         await asyncio.sleep(SETTLE_S)
-        used_s = sum(cpu_of(nodes).values()) - sum(before.values())
+        used_s = cpu_s(*nodes) - before
     found: list[float] = sorted(chain.from_iterable(each.times for each in deltas))
     if not found:
         raise SystemExit("no delta came in the measured time")
@@ -100,7 +98,7 @@ def _first(job: Job, number: int) -> bytes:
     return opening(number, {"space": SPACE}, job.watches, query=LIST, arguments=page)
 
 
-async def _batches(client: Client, job: Job, nodes: dict[str, psutil.Process], watched_first: bool) -> list[float]:
+async def _batches(client: Client, job: Job, nodes: list[psutil.Process], watched_first: bool) -> list[float]:
     """The CPU time for each write of some batches, in microseconds: while nobody watches the list, and while somebody does. The
     machine drifts, so one time the first is measured first, and the next time the second.
     """
@@ -119,21 +117,16 @@ async def _take(watch: Any) -> None:
         pass
 
 
-async def _batch(client: Client, job: Job, nodes: dict[str, psutil.Process]) -> float:
-    before, writes, ends = cpu_of(nodes), 0, time.monotonic() + job.seconds
+async def _batch(client: Client, job: Job, nodes: list[psutil.Process]) -> float:
+    before, writes, ends = cpu_s(*nodes), 0, time.monotonic() + job.seconds
     while time.monotonic() < ends:
         stamp = time.monotonic_ns()
         sent = [client.send_nowait(SPACE, _key(writes + at, job), "put", {"number": stamp + at}) for at in range(BATCH)]
         for answer in sent:
             await answer
         writes += BATCH
-    return 1e6 * (sum(cpu_of(nodes).values()) - sum(before.values())) / writes
-
-
-def main() -> None:
-    """Run the job on stdin, and print its report."""
-    json.dump(asdict(uvloop.run(run(Job(**json.load(sys.stdin))))), sys.stdout)
+    return 1e6 * (cpu_s(*nodes) - before) / writes
 
 
 if __name__ == "__main__":
-    main()
+    do_job(Job, run)

@@ -9,17 +9,15 @@ from __future__ import annotations
 
 import asyncio
 import gc
-import json
-import sys
 import time
 from collections import deque
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass
 from typing import Any, Final
 
 import psutil
-import uvloop
 
 from chaos.bench.h2load import percentile
+from chaos.bench.measuring import cpu_of, do_job
 from cluster.client import Client, PendingAnswer, connect
 from cluster.client.channel import open_channel
 from cluster.client.credentials import Credentials, Metadata
@@ -64,12 +62,8 @@ class Report:
     p50_ms: float
     p99_ms: float
     max_ms: float
-    cpu_s: dict[str, float] = field(default_factory=dict)
-
-    @property
-    def cpu_us_per_message(self) -> dict[str, float]:
-        """CPU time of each process per message."""
-        return {name: round(1e6 * seconds / max(1, self.acknowledged), 1) for name, seconds in self.cpu_s.items()}
+    cpu_s: dict[str, float]
+    cpu_us_per_message: dict[str, float]
 
 
 def payload() -> bytes:
@@ -158,16 +152,17 @@ async def _measure(job: Job, loop: _Loop, running: asyncio.Future[Any]) -> Repor
     await _run_for(running, min(WARM_UP_S, job.seconds))
     gc.collect()
     gc.disable()
-    before, began = _cpu(processes), time.perf_counter()
+    before, began = cpu_of(processes), time.perf_counter()
     loop.measuring = True
     await _run_for(running, job.seconds)
     loop.measuring = False
-    wall_s, after = time.perf_counter() - began, _cpu(processes)
+    wall_s, after = time.perf_counter() - began, cpu_of(processes)
     loop.stop = True
     await running
     times = sorted(loop.times)
     if not times:
         raise SystemExit("no message was acknowledged in the measured time")
+    used_s = {name: after[name] - before[name] for name in processes}
     return Report(
         job.mode,
         job.in_flight,
@@ -177,7 +172,8 @@ async def _measure(job: Job, loop: _Loop, running: asyncio.Future[Any]) -> Repor
         1000 * percentile(times, 50),
         1000 * percentile(times, 99),
         1000 * times[-1],
-        {name: after[name] - before[name] for name in processes},
+        used_s,
+        {name: round(1e6 * seconds / len(times), 1) for name, seconds in used_s.items()},
     )
 
 
@@ -188,16 +184,5 @@ async def _run_for(running: asyncio.Future[Any], seconds: float) -> None:
         running.result()
 
 
-def _cpu(processes: dict[str, psutil.Process]) -> dict[str, float]:
-    return {name: sum(process.cpu_times()[:2]) for name, process in processes.items()}
-
-
-def main() -> None:
-    """Run the job on stdin, and print its report."""
-    job = Job(**json.load(sys.stdin))
-    report = uvloop.run(run(job))
-    json.dump({**asdict(report), "cpu_us_per_message": report.cpu_us_per_message}, sys.stdout)
-
-
 if __name__ == "__main__":
-    main()
+    do_job(Job, run)

@@ -10,17 +10,13 @@ cluster is as quick as before.
 from __future__ import annotations
 
 import asyncio
-import json
-import sys
 import time
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from itertools import count
 from pathlib import Path
 from typing import Any, Final
 
-import uvloop
-
-from chaos.bench.send import Say, generate
+from chaos.bench.measuring import Say, do_job, generate
 from chaos.live.processes import LiveCluster
 from chaos.sim.documents import work
 from cluster.client import Client, connect
@@ -86,14 +82,7 @@ class Report:
 
 
 async def bench_overload(
-    folder: Path,
-    say: Say,
-    *,
-    rounds: int = 1,
-    at_once: int = 5_000,
-    users: int = 200,
-    work_ms: float = 10.0,
-    seconds: float = 15.0,
+    folder: Path, say: Say, *, rounds: int, at_once: int, users: int = 200, work_ms: float = 10.0, seconds: float = 15.0
 ) -> list[dict[str, Any]]:
     """Run the benchmark in an empty folder. Returns a report for each round."""
     found = []
@@ -104,7 +93,7 @@ async def bench_overload(
             await live.deploy(SPACE, Path(work.__file__))
             say(f"round {number}: {at_once:,} users at once, then {users} who ask for {TIMES} times what is possible")
             job = Job(live.addresses, at_once, users, work_ms, seconds)
-            found.append(await asyncio.to_thread(generate, "chaos.bench.overload", asdict(job)))
+            found.append(await asyncio.to_thread(generate, job))
     return found
 
 
@@ -208,4 +197,4 @@ async def run(job: Job) -> Report:
 
 
 if __name__ == "__main__":
-    print(json.dumps(asdict(uvloop.run(run(Job(**json.load(sys.stdin)))))))
+    do_job(Job, run)

@@ -17,17 +17,16 @@ import json
 import os
 import re
 import socket
-import sys
 import time
 from collections.abc import Callable, Iterable
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from itertools import chain
 from typing import Final, cast
 
 import psutil
-import uvloop
 
 from chaos.bench.h2load import percentile
+from chaos.bench.measuring import cpu_of, do_job
 from cluster.client import Client, connect
 from cluster.session.identity import RANDOM_BYTES, new_identity
 
@@ -367,15 +366,5 @@ def _waited(waiting: dict[str, Waiting]) -> dict[str, float]:
     return {name: each.ns() / 1e9 for name, each in waiting.items()}
 
 
-def cpu_of(processes: dict[str, psutil.Process]) -> dict[str, float]:
-    """The CPU time of each, in seconds."""
-    return {name: sum(process.cpu_times()[:2]) for name, process in processes.items()}
-
-
-def main() -> None:
-    """Run the job on stdin, and print its report."""
-    json.dump(asdict(uvloop.run(run(Job(**json.load(sys.stdin))))), sys.stdout)
-
-
 if __name__ == "__main__":
-    main()
+    do_job(Job, run)

@@ -6,19 +6,13 @@ sent while nobody watches, and while somebody does.
 
 from __future__ import annotations
 
-import json
-import os
 import statistics
-import subprocess
-import sys
-from collections.abc import Callable
-from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
 from chaos.bench.lists import SPACE, Job
+from chaos.bench.measuring import Say, generate
 from chaos.bench.pages import OPEN_TIMEOUT_S
-from chaos.bench.send import LoadFailed
 from chaos.live.processes import LiveCluster
 from chaos.sim.documents import score
 
@@ -27,18 +21,18 @@ SPARE_S = 120
 
 async def bench_query(
     folder: Path,
-    say: Callable[[str], None],
+    say: Say,
     *,
-    pages: int = 1_000,
-    watches: int = 1,
+    pages: int,
+    watches: int,
     documents: int = 50,
     shards: int = 4,
-    nodes: int = 3,
-    pause_s: float = 0.4,
-    seconds: float = 10.0,
-    repeat: int = 3,
+    nodes: int,
+    pause_s: float,
+    seconds: float,
+    repeat: int,
 ) -> dict[str, Any]:
-    """Run the benchmark in an empty folder. watches: how many pages share one connection. Raises LoadFailed."""
+    """Run the benchmark in an empty folder. watches: how many pages share one connection. Raises RunFailed."""
     found: dict[str, list[dict[str, Any]]] = {"list": [], "document": []}
     async with LiveCluster(folder / "moot", nodes, shards=shards) as live:
         await live.deploy(SPACE, Path(score.__file__))
@@ -85,18 +79,4 @@ async def bench_query(
 
 def _load(job: Job) -> dict[str, Any]:
     """Run the load generator once."""
-    environment = {**os.environ, "PYTHONPATH": str(Path(__file__).parents[2])}
-    limit_s = 2 * job.seconds * max(1, job.batches) + OPEN_TIMEOUT_S + SPARE_S
-    done = subprocess.run(
-        [sys.executable, "-m", "chaos.bench.lists"],
-        input=json.dumps(asdict(job)),
-        capture_output=True,
-        text=True,
-        timeout=limit_s,
-        env=environment,
-        check=False,
-    )
-    if done.returncode != 0:
-        raise LoadFailed(f"the load process exited with {done.returncode}: {done.stderr.strip()[-600:]}")
-    report: dict[str, Any] = json.loads(done.stdout)
-    return report
+    return generate(job, 2 * job.seconds * max(1, job.batches) + OPEN_TIMEOUT_S + SPARE_S)

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from chaos.bench.load import SPACE, payload
-from chaos.bench.send import Say
+from chaos.bench.measuring import Say
 from chaos.live.processes import LiveCluster, until
 from cluster.cli.local_commands import example
 from cluster.client import Client, PendingAnswer
@@ -28,9 +28,9 @@ IN_FLIGHT: Final = 1000
 RECOVER_TIMEOUT_S: Final = 600.0
 
 
-async def bench_recover(folder: Path, say: Say, *, messages: int = 100_000, nodes: int = 3) -> dict[str, Any]:
+async def bench_recover(folder: Path, say: Say, *, messages: int, nodes: int) -> dict[str, Any]:
     """Run the benchmark in an empty folder. Raises NotReached if it does not recover, ClusterError if messages are lost."""
-    async with LiveCluster(folder, nodes, shards=1, settings={"checkpoints": "off"}) as live:
+    async with LiveCluster(folder / "moot", nodes, shards=1, settings={"checkpoints": "off"}) as live:
         await live.deploy(SPACE, example(SPACE))
         say(f"sending {messages} messages to one document")
         async with live.client(settings=Settings(operation_timeout_ms=120_000)) as client:

@@ -2,47 +2,32 @@
 
 There are three real nodes with fsync. Messages have 100 bytes, and the client is a process of its own. For the comparison both
 clusters run at the same time and are loaded in turn, so that other work on the machine affects both alike. The results are
-medians of several runs.
+medians of several runs. By default there is one Raft group and one document, as etcd has one key.
 """
 
 from __future__ import annotations
 
 import contextlib
-import json
-import os
-import platform
 import statistics
-import subprocess
-import sys
-from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
 from chaos.bench import calls
 from chaos.bench.etcd import EtcdCluster
-from chaos.bench.load import KEY_PREFIX, PRINCIPAL, SPACE
+from chaos.bench.load import KEY_PREFIX, PRINCIPAL, SPACE, Job
+from chaos.bench.measuring import Say, generate, machine
 from chaos.live.processes import LiveCluster
 from cluster.cli.local_commands import example
 
-DOCUMENTS: Final = 1
-SHARDS: Final = 1
-"""As in the benchmark of etcd: one Raft group, and one key that is written again and again."""
 UNLIMITED: Final = {"principal_operations_per_second": 1 << 30}
 """Settings of a secure node that one client may load as much as it can."""
-LOAD_TIMEOUT_S: Final = 180
 UNARY_IN_FLIGHT_MAX: Final = 256
 
 TOKEN_MS: Final = 86_400_000
 
 Proof = dict[str, str]
 """For a secure cluster, `token` and `ca` of a `Job`; empty for a plain one."""
-Say = Callable[[str], None]
-"""Reports progress, one line at a time."""
-
-
-class LoadFailed(Exception):
-    """The load generator failed. The message has the end of its error output."""
 
 
 @dataclass(slots=True)
@@ -124,23 +109,31 @@ async def bench_send(
     folder: Path,
     say: Say,
     *,
-    nodes: int = 3,
-    shards: int = SHARDS,
-    seconds: float = 10.0,
-    levels: tuple[int, ...] = (1, 256, 1000),
-    repeat: int = 3,
-    documents: int = DOCUMENTS,
-    unary: bool = True,
-    etcd: bool = False,
-    tls: bool = False,
+    nodes: int,
+    shards: int,
+    seconds: float,
+    levels: tuple[int, ...],
+    repeat: int,
+    documents: int,
+    unary: bool,
+    etcd: bool,
+    tls: bool,
 ) -> dict[str, Any]:
-    """Run the benchmark in an empty folder. Raises LoadFailed, EtcdFailed or ToolMissing.
+    """Run the benchmark in an empty folder. Raises RunFailed, EtcdFailed or ToolMissing.
 
     tls: measure a secure cluster too, in turn with the plain one.
     """
+
+    async def measure(live: LiveCluster, proof: Proof, row: Level, turn: int) -> None:
+        kind = " to the secure cluster" if proof else ""
+        runs = {"session": row.session_tls, "unary": row.unary_tls} if proof else {"session": row.session, "unary": row.unary}
+        for mode, reports in runs.items():
+            if mode == "session" or (unary and row.in_flight <= UNARY_IN_FLIGHT_MAX):
+                say(f"run {turn + 1}/{repeat}: {mode}{kind}, {row.in_flight} in flight")
+                reports.append(load(live, mode, row.in_flight, documents, seconds, await _leader_first(live), proof))
+
     rows = [Level(in_flight) for in_flight in levels]
     (folder / "etcd").mkdir()
-    version = ""
     async with contextlib.AsyncExitStack() as stack:
         other = stack.enter_context(EtcdCluster(folder / "etcd")) if etcd else None
         echo = stack.enter_context(calls.EchoServer()) if etcd and unary else None
@@ -157,7 +150,7 @@ async def bench_send(
             for turn in range(repeat):
                 for row in rows:
                     for cluster, proof in clusters if turn % 2 == 0 else reversed(clusters):
-                        await _one(cluster, proof, row, turn, repeat, seconds, documents, unary, say)
+                        await measure(cluster, proof, row, turn)
                     if other is not None:
                         say(f"run {turn + 1}/{repeat}: etcd, {row.in_flight} in flight")
                         row.etcd.append(other.put(row.in_flight, seconds).to_dict())
@@ -174,34 +167,12 @@ async def bench_send(
         "documents": documents,
         "seconds": seconds,
         "repeat": repeat,
-        "cores": os.cpu_count(),
-        "machine": platform.machine(),
-        "python": platform.python_version(),
+        **machine(),
         "levels": [row.to_dict() for row in rows],
     }
     if etcd:
         found["etcd_version"] = version
     return found
-
-
-async def _one(
-    live: LiveCluster,
-    proof: Proof,
-    row: Level,
-    turn: int,
-    repeat: int,
-    seconds: float,
-    documents: int,
-    unary: bool,
-    say: Say,
-) -> None:
-    kind = " to the secure cluster" if proof else ""
-    runs = {"session": row.session_tls, "unary": row.unary_tls} if proof else {"session": row.session, "unary": row.unary}
-    for mode, reports in runs.items():
-        if mode == "unary" and not (unary and row.in_flight <= UNARY_IN_FLIGHT_MAX):
-            continue
-        say(f"run {turn + 1}/{repeat}: {mode}{kind}, {row.in_flight} in flight")
-        reports.append(load(live, mode, row.in_flight, documents, seconds, await _leader_first(live), proof))
 
 
 async def _proof(live: LiveCluster) -> Proof:
@@ -229,28 +200,7 @@ def load(
 ) -> dict[str, Any]:
     """Run the load generator once. addresses: of gateways; the load goes to the first. proof: for a secure cluster.
 
-    Raises LoadFailed.
+    Raises RunFailed.
     """
-    job = {
-        "addresses": addresses or live.addresses,
-        "pids": {node.node_id: node.pid for node in live.nodes},
-        "mode": mode,
-        "in_flight": in_flight,
-        "documents": documents,
-        "seconds": seconds,
-        **(proof or {}),
-    }
-    return generate("chaos.bench.load", job)
-
-
-def generate(module: str, job: dict[str, Any]) -> dict[str, Any]:
-    """Run a load generator in a process of its own, which reads its job and prints a report. Raises LoadFailed."""
-    environment = {**os.environ, "PYTHONPATH": str(Path(__file__).parents[2])}
-    command = [sys.executable, "-m", module]
-    done = subprocess.run(
-        command, input=json.dumps(job), capture_output=True, text=True, timeout=LOAD_TIMEOUT_S, env=environment, check=False
-    )
-    if done.returncode != 0:
-        raise LoadFailed(f"the load process exited with {done.returncode}: {done.stderr.strip()[-600:]}")
-    report: dict[str, Any] = json.loads(done.stdout)
-    return report
+    pids = {node.node_id: node.pid for node in live.nodes}
+    return generate(Job(addresses or live.addresses, pids, mode, in_flight, documents, seconds, **proof or {}))

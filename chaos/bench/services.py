@@ -15,8 +15,6 @@ from __future__ import annotations
 import ast
 import asyncio
 import io
-import os
-import platform
 import statistics
 import subprocess
 import sys
@@ -33,9 +31,8 @@ import psutil
 from grpc import aio
 
 from chaos.bench import grpc_shop
-from chaos.bench.calls import CallsLost
 from chaos.bench.h2load import percentile
-from chaos.bench.send import Say
+from chaos.bench.measuring import RunFailed, Say, cpu_of, machine
 from chaos.live.processes import LiveCluster
 from cluster.cli.local import environment_of_children
 from cluster.client.watch import Watch
@@ -158,7 +155,7 @@ async def processes(folder: Path) -> AsyncIterator[Services]:
                     async def place() -> None:
                         order = {"order": str(next(numbers)), "customer": who, "product": "tea", "count": 1}
                         if (await call(order))["status"] != "confirmed":
-                            raise CallsLost("the stock is sold out")
+                            raise RunFailed("the stock is sold out")
 
                     yield place
 
@@ -173,10 +170,8 @@ async def processes(folder: Path) -> AsyncIterator[Services]:
             process.communicate()
 
 
-async def bench_services(
-    folder: Path, say: Say, *, levels: Sequence[int] = (1, 32), seconds: float = 5.0, repeat: int = 3
-) -> dict[str, Any]:
-    """Run the benchmark in an empty folder. levels: orders in flight. Raises CallsLost if the stock is wrong."""
+async def bench_services(folder: Path, say: Say, *, levels: Sequence[int], seconds: float, repeat: int) -> dict[str, Any]:
+    """Run the benchmark in an empty folder. levels: orders in flight. Raises RunFailed if the stock is wrong."""
     (folder / "grpc").mkdir()
     async with AsyncExitStack() as stack:
         alone = await stack.enter_async_context(LiveCluster(folder / "alone", 1, shards=len(CLASSES)))
@@ -197,13 +192,11 @@ async def bench_services(
                     services.runs.setdefault(level, []).append(await _run(services, level, seconds))
         for name, services in forms.items():
             if (taken := FULL - await services.left()) != services.ordered:
-                raise CallsLost(f"{name}: {services.ordered} were ordered, and {taken} taken from the stock")
+                raise RunFailed(f"{name}: {services.ordered} were ordered, and {taken} taken from the stock")
     return {
         "seconds": seconds,
         "repeat": repeat,
-        "cores": os.cpu_count(),
-        "machine": platform.machine(),
-        "python": platform.python_version(),
+        **machine(),
         "lines": {"documents": code_lines(Path(shop.__file__)), "grpc": code_lines(Path(grpc_shop.__file__))},
         "levels": [
             {"in_flight": level, **{name: _summary(services.runs[level]) for name, services in forms.items()}}
@@ -228,15 +221,15 @@ async def _run(services: Services, in_flight: int, seconds: float) -> dict[str, 
             async with asyncio.timeout(seconds + TIMEOUT_S):
                 await asyncio.gather(*(order(place, until_s) for _ in range(in_flight)))
         except TimeoutError:
-            raise CallsLost(f"an order was not confirmed within {TIMEOUT_S:.0f} s") from None
+            raise RunFailed(f"an order was not confirmed within {TIMEOUT_S:.0f} s") from None
         services.ordered += len(times)
 
     observed = services.processes | {"client": psutil.Process()}
     async with services.customer() as place:
         await orders(place, WARM_UP_S)
-        before, began_s = _cpu_s(observed), time.perf_counter()
+        before, began_s = cpu_of(observed), time.perf_counter()
         await orders(place, seconds)
-        wall_s, after = time.perf_counter() - began_s, _cpu_s(observed)
+        wall_s, after = time.perf_counter() - began_s, cpu_of(observed)
     times.sort()
     return {
         "requests": len(times),
@@ -245,10 +238,6 @@ async def _run(services: Services, in_flight: int, seconds: float) -> dict[str, 
         "p99_ms": percentile(times, 99),
         "cpu_us_per_request": {name: 1e6 * (after[name] - before[name]) / len(times) for name in observed},
     }
-
-
-def _cpu_s(observed: dict[str, psutil.Process]) -> dict[str, float]:
-    return {name: sum(process.cpu_times()[:2]) for name, process in observed.items()}
 
 
 def _summary(runs: list[dict[str, Any]]) -> dict[str, Any]:

@@ -25,7 +25,7 @@ from typing import Any, Final, cast
 import psutil
 from websockets.frames import Frame, Opcode
 
-from chaos.bench.send import Say
+from chaos.bench.measuring import Say
 from chaos.live.processes import LiveCluster
 from cluster.cli.local_commands import example
 from cluster.cli.node_secrets import FolderSecrets
@@ -209,7 +209,7 @@ KINDS: Final[dict[str, Callable[[Stranger], None]]] = {
 }
 
 
-async def bench_strangers(folder: Path, say: Say, *, connections: int = 10, seconds: float = 5.0) -> dict[str, Any]:
+async def bench_strangers(folder: Path, say: Say, *, connections: int = 10, seconds: float) -> dict[str, Any]:
     """Run the benchmark in an empty folder. Returns the figures of each kind."""
     async with LiveCluster(folder, 1, shards=1, secure=True) as live:
         await live.deploy(SPACE, example(SPACE))

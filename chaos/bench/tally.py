@@ -15,11 +15,9 @@ import time
 from pathlib import Path
 from typing import Any, Final
 
-import psutil
-
 from chaos.bench.h2load import percentile
 from chaos.bench.idle import process_of
-from chaos.bench.send import LoadFailed, Say
+from chaos.bench.measuring import RunFailed, Say, cpu_s
 from chaos.live.processes import LiveCluster
 from cluster.client import Client
 from cluster.examples import article
@@ -33,10 +31,8 @@ BEHIND_S_MAX: Final = 0.2
 """On a busy machine a client may come too late. It makes up for so much, and adds less often than it should beyond that."""
 
 
-async def bench_tally(
-    folder: Path, say: Say, *, rate: int = 100_000, seconds: float = 10.0, clients: int = 6, kill_gateway: bool = False
-) -> dict[str, Any]:
-    """Run the benchmark in an empty folder. rate: additions a second, of all clients. Raises LoadFailed if the sum is wrong."""
+async def bench_tally(folder: Path, say: Say, *, rate: int, seconds: float, clients: int, kill_gateway: bool) -> dict[str, Any]:
+    """Run the benchmark in an empty folder. rate: additions a second, of all clients. Raises RunFailed if the sum is wrong."""
     async with LiveCluster(folder, 3, shards=1) as live, live.client() as reader:
         await live.deploy(SPACE, Path(article.__file__))
         created = await reader.create(SPACE, KEY)
@@ -44,7 +40,7 @@ async def bench_tally(
         others = [node for node in live.nodes if node is not leader]
         say(f"{clients} clients add {rate:,} times a second, at the nodes that do not lead")
         lasting = [process_of(live, node.node_id) for node in live.nodes if not kill_gateway or node is not others[0]]
-        began_s, before_s = time.perf_counter(), sum(map(_cpu_s, lasting))
+        began_s, before_s = time.perf_counter(), cpu_s(*lasting)
 
         async def load(number: int) -> tuple[int, list[float]]:
             async with live.client(*others[number % 2 :], *others[: number % 2], leader, settings=PATIENT) as client:
@@ -56,11 +52,11 @@ async def bench_tally(
             say(f"{others[0].node_id} is killed")
             await live.kill(others[0])
         results = await asyncio.gather(*loads)
-        took_s, used_s = time.perf_counter() - began_s, sum(map(_cpu_s, lasting)) - before_s
+        took_s, used_s = time.perf_counter() - began_s, cpu_s(*lasting) - before_s
         found: Any = await reader.read(SPACE, KEY)
     added, views = sum(count for count, _ in results), found.value["views"]
     if views != added:
-        raise LoadFailed(f"{added:,} were added, and the tally has {views:,}")
+        raise RunFailed(f"{added:,} were added, and the tally has {views:,}")
     took_ms = sorted(each for _, sampled in results for each in sampled)
     commands = found.position.index - created.position.index
     return {
@@ -99,8 +95,3 @@ async def _add(client: Client, rate: float, until_s: float) -> tuple[int, list[f
         added += count
         due -= count
     return added, list(await asyncio.gather(*sampled))
-
-
-def _cpu_s(process: psutil.Process) -> float:
-    times = process.cpu_times()
-    return float(times.user + times.system)

@@ -16,8 +16,6 @@ This does not include writing records and checkpoints; `moot bench send` measure
 from __future__ import annotations
 
 import gc
-import os
-import platform
 import statistics
 import time
 from collections.abc import Callable
@@ -25,6 +23,7 @@ from typing import Any, Final
 
 import msgspec
 
+from chaos.bench.measuring import machine
 from cluster.documents.deploy import bundle
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import Code, Invocation, Settings
@@ -173,7 +172,7 @@ class Bench:
         self.push_us.clear()
 
 
-def bench_views(tell: Callable[[str], None], *, commands: int = 300) -> dict[str, Any]:
+def bench_views(tell: Callable[[str], None], *, commands: int) -> dict[str, Any]:
     """Measure all cases. tell: called with a line of text when a case begins."""
     cases = []
     for name, (source, small_size, large_size, few, many) in KINDS.items():
@@ -190,9 +189,7 @@ def bench_views(tell: Callable[[str], None], *, commands: int = 300) -> dict[str
     return {
         "cases": cases,
         "commands": commands,
-        "python": platform.python_version(),
-        "cores": os.cpu_count(),
-        "machine": platform.machine(),
+        **machine(),
     }
 
 

@@ -9,8 +9,6 @@ disturbs their ratios little.
 
 from __future__ import annotations
 
-import os
-import platform
 import statistics
 import subprocess
 import tempfile
@@ -19,6 +17,7 @@ from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import Any, Final
 
+from chaos.bench.measuring import machine
 from cluster.cli.compilers import build_command, esbuild_package
 from cluster.cli.new import GUESTS, Language, Template, guest_files, project_files, typescript_files
 from cluster.cli.output import CommandFailed, WrongUsage
@@ -110,7 +109,7 @@ class Timed:
         return found
 
 
-def bench_wasm(tell: Callable[[str], None], *, commands: int = 300) -> dict[str, Any]:
+def bench_wasm(tell: Callable[[str], None], *, commands: int) -> dict[str, Any]:
     """Measure all languages. tell: called with a line of text when one is compiled. `missing` has those without a compiler, and
     what installs it. `work_us` is the time of a command with OPERATIONS. Raises InvalidBundle without the engine.
     """
@@ -137,9 +136,7 @@ def bench_wasm(tell: Callable[[str], None], *, commands: int = 300) -> dict[str,
         "languages": measured,
         "missing": missing,
         "commands": commands,
-        "python": platform.python_version(),
-        "cores": os.cpu_count(),
-        "machine": platform.machine(),
+        **machine(),
     }
 
 

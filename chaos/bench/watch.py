@@ -2,18 +2,12 @@
 
 from __future__ import annotations
 
-import json
-import os
-import platform
 import statistics
-import subprocess
-import sys
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
-from chaos.bench.pages import KEY_PREFIX, OPEN_TIMEOUT_S, SPACE, STUCK_TIMEOUT_S
-from chaos.bench.send import LoadFailed
+from chaos.bench.measuring import Say, generate, machine
+from chaos.bench.pages import KEY_PREFIX, OPEN_TIMEOUT_S, SPACE, STUCK_TIMEOUT_S, Job
 from chaos.live.processes import LiveCluster
 from cluster.cli.local_commands import example
 
@@ -23,18 +17,18 @@ TIMES: Final = ("p50_ms", "p99_ms", "max_ms", "own_p50_ms", "own_p99_ms")
 
 async def bench_watch(
     folder: Path,
-    say: Callable[[str], None],
+    say: Say,
     *,
-    viewers: int = 1_000,
-    documents: int = 1,
-    deltas_per_s: int = 10_000,
-    nodes: int = 1,
-    seconds: float = 10.0,
-    repeat: int = 3,
-    stuck: int = 100,
-    away: bool = False,
+    viewers: int,
+    documents: int,
+    deltas_per_s: int,
+    nodes: int,
+    seconds: float,
+    repeat: int,
+    stuck: int,
+    away: bool,
 ) -> dict[str, Any]:
-    """Run the benchmark in an empty folder, each time on a new cluster. Raises LoadFailed.
+    """Run the benchmark in an empty folder, each time on a new cluster. Raises RunFailed.
 
     stuck: pages that never read, in the first run only, because it takes a minute until they are ended. away: no page is at the
     node that leads.
@@ -47,16 +41,16 @@ async def bench_watch(
             leader = await live.leader_of(SPACE, f"{KEY_PREFIX}0")
             at = [*(node for node in live.nodes if node is not leader), leader]
             say(f"run {turn + 1}/{repeat}: {viewers:,} pages")
-            job = {
-                "ports": [node.client_port for node in at if node is not leader or not away],
-                "pids": {node.node_id: node.pid for node in at},
-                "viewers": viewers,
-                "documents": documents,
-                "deltas_per_s": deltas_per_s,
-                "seconds": seconds,
-                "stuck": 0 if turn else stuck,
-            }
-            runs.append(_load(job, seconds))
+            job = Job(
+                ports=[node.client_port for node in at if node is not leader or not away],
+                pids={node.node_id: node.pid for node in at},
+                viewers=viewers,
+                documents=documents,
+                deltas_per_s=deltas_per_s,
+                seconds=seconds,
+                stuck=0 if turn else stuck,
+            )
+            runs.append(generate(job, seconds + OPEN_TIMEOUT_S + STUCK_TIMEOUT_S + SPARE_S))
             leader_cpu_us.append(1e6 * runs[-1]["cpu_s"][leader.node_id] * viewers / documents / runs[-1]["deltas"])
     cpu_us = {
         name: round(statistics.median(1e6 * run["cpu_s"][name] / run["deltas"] for run in runs), 1)
@@ -81,21 +75,5 @@ async def bench_watch(
         "stuck": stuck,
         "stuck_bytes": runs[0]["stuck_bytes"],
         "stuck_ended_s": round(runs[0]["stuck_ended_s"], 1),
-        "cores": os.cpu_count(),
-        "machine": platform.machine(),
-        "python": platform.python_version(),
+        **machine(),
     }
-
-
-def _load(job: dict[str, Any], seconds: float) -> dict[str, Any]:
-    """Run the load generator once."""
-    environment = {**os.environ, "PYTHONPATH": str(Path(__file__).parents[2])}
-    command = [sys.executable, "-m", "chaos.bench.pages"]
-    limit_s = seconds + OPEN_TIMEOUT_S + STUCK_TIMEOUT_S + SPARE_S
-    done = subprocess.run(
-        command, input=json.dumps(job), capture_output=True, text=True, timeout=limit_s, env=environment, check=False
-    )
-    if done.returncode != 0:
-        raise LoadFailed(f"the load process exited with {done.returncode}: {done.stderr.strip()[-600:]}")
-    report: dict[str, Any] = json.loads(done.stdout)
-    return report

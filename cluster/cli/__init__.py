@@ -3,14 +3,14 @@
 Start with app.py, which names the module of each command. A command `moot GROUP NAME` is in GROUP.py or, if the group has many,
 in GROUP_TOPIC.py. Modules are imported when one of their commands is used.
 
-    app.py                 the command `moot` and the list of its commands
+    app.py                 the command `moot`, and the list of all its groups and commands
     lazy.py                groups that import a command's module when the command is named
     lengths.py             lengths of time, such as 30m
     standard_streams.py    text that a terminal cannot show, and closed files
     output.py              text for people, JSON for programs, exit codes, failures and their next steps
     tables.py              tables of any length
     target_cluster.py      which cluster a command talks to, and how it proves who acts
-    reach.py               a client of that cluster
+    reach.py               `Cluster`, by which a command calls that cluster
     target_options.py      the options that name a cluster, which all commands share
     node_secrets.py        acts as a node of this machine
     leader.py              calls that only the leader of a shard can answer, or that all nodes must answer
@@ -23,7 +23,7 @@ in GROUP_TOPIC.py. Modules are imported when one of their commands is used.
     project_workers.py     runs it for `moot up`
     installed_from.py      the requirement that installs this Moot again, for new projects
     module_builder.py      builds a document in WebAssembly for `moot dev`
-    wasm.py                `moot wasm new`, `build`, `check`
+    wasm.py                `moot wasm build`, `check`
     compilers.py           the commands that build modules of WebAssembly
     javascript_module.py   joins what the compiler of JavaScript makes to one module
     local_commands.py      `moot up`, `down`, `kill`, `pause`, `restart`

@@ -6,9 +6,9 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from cluster.cli.authority import Reason
-from cluster.cli.output import AsJson, Exit, WrongUsage, add_row, changing, command, out, print_json, say, table
-from cluster.cli.reach import DEFAULT_FOLDER, Addresses, Folder, ask_cluster
+from cluster.cli.authority import Reason, change_rows
+from cluster.cli.output import WrongUsage, add_row, changing, command, if_json, out, say, table
+from cluster.cli.reach import Cluster
 from cluster.cli.space import checked_space
 from cluster.overview.words import moment
 
@@ -17,7 +17,6 @@ _PREFIX: Final = "ROLE_"
 _SCOPES: Final = {"owner": "space", "delegate": "authority"}
 """What a role is for, as its request calls it; other roles are for the whole cluster."""
 
-app = typer.Typer(no_args_is_help=True, help="Show and change who may do what in a secure cluster.")
 
 PrincipalName = Annotated[str, typer.Argument(help="The user, for example alice@staff.", metavar="AGENT@AUTHORITY")]
 RoleName = Annotated[
@@ -28,11 +27,6 @@ RoleName = Annotated[
         metavar="ROLE",
     ),
 ]
-
-
-def register(root: typer.Typer) -> None:
-    """Add the commands of this module."""
-    root.add_typer(app, name="access")
 
 
 def role_of(text: str) -> dict[str, str]:
@@ -57,16 +51,8 @@ def role_text(grant: Any) -> str:
     return f"{name}:{scope}" if scope else name
 
 
-@app.command()
 @changing("moot access list")
-def grant(
-    principal: PrincipalName,
-    role: RoleName,
-    reason: Reason = "",
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
-) -> Exit:
+def grant(cluster: Cluster, principal: PrincipalName, role: RoleName, reason: Reason = "") -> None:
     """Give a role to a user. Everybody else may only use documents, as far as the documents let them.
 
     An owner deploys code for a space. Python runs in the processes of the nodes, where the secrets of the cluster are, so it
@@ -77,26 +63,17 @@ def grant(
 
     Example: moot access grant alice@staff owner:chat --reason "writes the chat"
     """
-    answer = ask_cluster(address, folder, "GrantRole", principal=principal, reason=reason, **role_of(role))
-    _tell(principal, role, answer.changed, "has the role", "had the role already", as_json=as_json)
-    if (space := role.removeprefix("owner:")) != role and not as_json:
+    answer = cluster.ask("GrantRole", principal=principal, reason=reason, **role_of(role))
+    _tell(principal, role, answer.changed, "has the role", "had the role already")
+    if (space := role.removeprefix("owner:")) != role:
         say(
             f"Python that owners deploy can do what operators can; to forbid it: moot space settings {space} --set code=wasm",
             "dim",
         )
-    return Exit.DONE
 
 
-@app.command()
 @changing("moot access list")
-def revoke(
-    principal: PrincipalName,
-    role: RoleName,
-    reason: Reason = "",
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
-) -> Exit:
+def revoke(cluster: Cluster, principal: PrincipalName, role: RoleName, reason: Reason = "") -> None:
     """Take a role away from a user. Its tokens stay valid for using documents.
 
     Exit codes: 0 the user does not have the role any more, or never had it. 2 the command line is wrong. 3 no node answers.
@@ -104,21 +81,17 @@ def revoke(
 
     Example: moot access revoke alice@staff owner:chat
     """
-    answer = ask_cluster(address, folder, "RevokeRole", principal=principal, reason=reason, **role_of(role))
-    _tell(principal, role, answer.changed, "does not have the role any more:", "did not have the role", as_json=as_json)
-    return Exit.DONE
+    answer = cluster.ask("RevokeRole", principal=principal, reason=reason, **role_of(role))
+    _tell(principal, role, answer.changed, "does not have the role any more:", "did not have the role")
 
 
-def _tell(principal: str, role: str, changed: bool, now: str, before: str, *, as_json: bool) -> None:
-    if as_json:
-        print_json({"principal": principal, "role": role, "changed": changed})
-    else:
-        say(f"{principal} {now if changed else before} {role}")
+def _tell(principal: str, role: str, changed: bool, now: str, before: str) -> None:
+    if_json({"principal": principal, "role": role, "changed": changed})
+    say(f"{principal} {now if changed else before} {role}")
 
 
-@app.command("list")
 @command
-def list_access(address: Addresses = None, folder: Folder = DEFAULT_FOLDER, as_json: AsJson = False) -> Exit:
+def list_(cluster: Cluster) -> None:
     """List the authorities, the roles of users, and the invitations that a new node can still use.
 
     Whoever can read the folder `secrets` of a node is an operator too, as n1@node.
@@ -127,16 +100,14 @@ def list_access(address: Addresses = None, folder: Folder = DEFAULT_FOLDER, as_j
 
     Example: moot access list
     """
-    answer = ask_cluster(address, folder, "ListAccess")
-    if as_json:
-        print_json(
-            {
-                "authorities": [_authority_row(each) for each in answer.authorities],
-                "roles": [{"principal": each.principal, "role": role_text(each)} for each in answer.grants],
-                "invitations": [{"by": each.by, "expires_at_ms": each.expires_at_ms} for each in answer.invitations],
-            }
-        )
-        return Exit.DONE
+    answer = cluster.ask("ListAccess")
+    if_json(
+        {
+            "authorities": [_authority_row(each) for each in answer.authorities],
+            "roles": [{"principal": each.principal, "role": role_text(each)} for each in answer.grants],
+            "invitations": [{"by": each.by, "expires_at_ms": each.expires_at_ms} for each in answer.invitations],
+        }
+    )
     if not answer.authorities:
         say("there are no users yet: moot authority add staff --cluster")
     else:
@@ -158,7 +129,6 @@ def list_access(address: Addresses = None, folder: Folder = DEFAULT_FOLDER, as_j
             add_row(shown, each.by, moment(each.expires_at_ms))
         out.print()
         out.print(shown)
-    return Exit.DONE
 
 
 def _authority_row(authority: Any) -> dict[str, Any]:
@@ -171,25 +141,20 @@ def _authority_row(authority: Any) -> dict[str, Any]:
     return row | more if authority.issuer else row
 
 
-@app.command()
 @command
-def changes(address: Addresses = None, folder: Folder = DEFAULT_FOLDER, as_json: AsJson = False) -> Exit:
+def changes(cluster: Cluster) -> None:
     """Show who changed access to the cluster, and why: the last 256 changes, the newest last.
 
     Exit codes: 0. 3 no node answers. 4 refused.
 
     Example: moot access changes
     """
-    answer = ask_cluster(address, folder, "ListAccess")
-    if as_json:
-        rows = [{"at_ms": each.at_ms, "by": each.by, "what": each.what, "reason": each.reason} for each in answer.changes]
-        print_json({"changes": rows})
-        return Exit.DONE
-    if not answer.changes:
+    found = cluster.ask("ListAccess").changes
+    if_json({"changes": change_rows(found)})
+    if found:
+        shown = table("=at", "by", "what", "why")
+        for each in found:
+            add_row(shown, moment(each.at_ms), each.by, each.what, each.reason)
+        out.print(shown)
+    else:
         say("nothing was changed yet")
-        return Exit.DONE
-    shown = table("=at", "by", "what", "why")
-    for each in answer.changes:
-        add_row(shown, moment(each.at_ms), each.by, each.what, each.reason)
-    out.print(shown)
-    return Exit.DONE

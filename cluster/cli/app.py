@@ -1,4 +1,4 @@
-"""The command `moot`: which module of this package has each command."""
+"""The command `moot`: its groups, and which module of this package has each command."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import typer
 
 import cluster
 from cluster.cli import standard_streams
-from cluster.cli.lazy import Listed, lazily
+from cluster.cli.lazy import Group, Listed, lazily
 from cluster.cli.output import out
 from cluster.cli.target_options import Authority, ContextName, NodeAddresses, NodeData, Target, TokenCommand, choose
 
@@ -22,7 +22,7 @@ EPILOG = (
 )
 
 LOCAL: Final = "A cluster on this machine"
-COMMANDS: Final = {
+COMMANDS: Final[dict[str, Listed | Group]] = {
     "demo": Listed(
         "demo", "Start here", "Start a cluster, kill leaders while a client writes, and check that nothing is lost."
     ),
@@ -32,10 +32,45 @@ COMMANDS: Final = {
     "new": Listed("new", "Documents", "Make a new project with a document type that works."),
     "dev": Listed("dev", "Documents", "Try a document type in a browser while you write it."),
     "testkit": Listed("testkit", "Documents", "Answer the tests of a document that are not in Python."),
-    "wasm": Listed("wasm", "Documents", "Begin, build and check documents in WebAssembly."),
-    "space": Listed("space", "Documents", "Deploy and show document types."),
+    "wasm": Group(
+        "Documents",
+        "Begin, build and check documents in WebAssembly.",
+        {"new": "new", "wasm": "build check"},
+        defaults={"new": {"lang": "c"}},  # people look for `moot new` here, too
+    ),
+    "space": Group(
+        "Documents",
+        "Deploy and show document types.",
+        {
+            "space": "list show errors",
+            "space_aggregate": "aggregate find",
+            "space_feed": "feed",
+            "space_deploy": "deploy rollback retry",
+            "space_restore_fields": "restore-fields",
+            "space_explain": "explain",
+            "space_schema": "schema",
+            "space_fork": "fork",
+            "space_usage": "usage fund",
+            "space_settings": "settings",
+        },
+    ),
     "worker": Listed("worker", "Documents", "Run the functions of a project that answer what documents ask."),
-    "doc": Listed("doc", "Documents", "Create, change, read, watch, inspect and repair documents."),
+    "doc": Group(
+        "Documents",
+        "Create, change, read, watch, inspect and repair documents.",
+        {
+            "doc": "create send read blob watch list delete",
+            "doc_history": "inspect log replay",
+            "doc_past": "show diff why audit",
+            "doc_fork": "fork",
+            "doc_repair": "repair thaw",
+            "doc_erase": "erase",
+            "doc_divergences": "divergences",
+            "doc_links": "links",
+            "doc_flows": "flows",
+            "doc_answer": "answer",
+        },
+    ),
     "up": Listed("local_commands", LOCAL, "Start a cluster on this machine, with the example document types."),
     "down": Listed("local_commands", LOCAL, "Stop all nodes of the cluster on this machine."),
     "kill": Listed("local_commands", LOCAL, "Kill a node (SIGKILL), as a crash would."),
@@ -50,18 +85,66 @@ COMMANDS: Final = {
         "status", "Any cluster", "List the nodes: state, address, number of leaders and replicas, release, labels."
     ),
     "where": Listed("status", "Any cluster", "Show where a document is, or would be: its shard, the leader, and the replicas."),
-    "shards": Listed("shards", "Any cluster", "Show, move, split and repair shards."),
-    "node": Listed("node", "Operating", "Run a node, invite one, drain it for maintenance, remove it, or shut it out."),
-    "backup": Listed("backup", "Operating", "Show and check the archive of a cluster, and restore a lost cluster from it."),
-    "config": Listed("config", "Operating", "Show a node's configuration."),
-    "secrets": Listed("secrets", "Operating", "Make or replace the secrets of a secure cluster, and see which a node has."),
-    "support": Listed("support", "Operating", "Collect what a bug report needs."),
-    "bench": Listed("bench", "Operating", "Measure throughput, latency, CPU and recovery of a local cluster."),
-    "chaos": Listed("chaos", "Operating", "Test clusters under faults: simulated, or with real processes."),
-    "authority": Listed("authority", "Access", "Manage who vouches for the users of a secure cluster."),
-    "token": Listed("token", "Access", "Make and revoke tokens, by which users prove who they are."),
-    "access": Listed("access", "Access", "Show and change who may do what in a secure cluster."),
-    "context": Listed("context", "Access", "Save the clusters that you use under names."),
+    "shards": Group(
+        "Any cluster",
+        "Show, move, split and repair shards.",
+        {
+            "shards": "list show transfer isolate",
+            "shards_move": "move",
+            "shards_split": "split",
+            "shards_recover": "recover",
+            "shards_placement": "why freeze thaw",
+            "shards_time": "time",
+        },
+    ),
+    "node": Group(
+        "Operating",
+        "Run a node, invite one, drain it for maintenance, remove it, or shut it out.",
+        {
+            "node": "start",
+            "node_invite": "invite",
+            "node_maintenance": "maintenance",
+            "node_drain": "drain decommission",
+            "node_distrust": "distrust",
+        },
+    ),
+    "backup": Group(
+        "Operating",
+        "Show and check the archive of a cluster, and restore a lost cluster from it.",
+        {"backup": "list verify restore release"},
+        details="Nodes back up all the time, if they have the setting `archive`. `moot status` says what only the cluster has.",
+    ),
+    "config": Group("Operating", "Show a node's configuration.", {"config": "show"}),
+    "secrets": Group(
+        "Operating",
+        "Make or replace the secrets of a secure cluster, and see which a node has.",
+        {"secrets": "create status rotate"},
+    ),
+    "support": Group("Operating", "Collect what a bug report needs.", {"support": "bundle"}),
+    "bench": Group(
+        "Operating",
+        "Measure throughput, latency, CPU and recovery of a local cluster.",
+        {
+            "bench": "send flood strangers watch recover failover gossip idle aggregate query grow "
+            "links services crowd tally http views wasm",
+            "bench_peers": "peers",
+        },
+    ),
+    "chaos": Group(
+        "Operating",
+        "Test clusters under faults: simulated, or with real processes.",
+        {
+            "chaos": "sim shrink mutants",
+            "chaos_gossip": "gossip",
+            "chaos_days": "days",
+            "chaos_live": "live",
+            "chaos_disks": "disks",
+        },
+    ),
+    "authority": Group("Access", "Manage who vouches for the users of a secure cluster.", {"authority": "add remove"}),
+    "token": Group("Access", "Make and revoke tokens, by which users prove who they are.", {"token": "create revoke"}),
+    "access": Group("Access", "Show and change who may do what in a secure cluster.", {"access": "grant revoke list changes"}),
+    "context": Group("Access", "Save the clusters that you use under names.", {"context": "add use list remove"}),
 }
 """The commands in the order of the help. A test compares the summaries with the help of each command."""
 

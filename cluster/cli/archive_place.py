@@ -33,10 +33,7 @@ MachineCredentials = Annotated[
 KeyFile = Annotated[
     str,
     typer.Option(
-        "--key-file",
-        help="The setting `archive_key_file` of the nodes, if they encrypt the archive.",
-        metavar="FILE",
-        show_default=False,
+        "--key-file", help="The setting `archive_key_file` of the nodes, if they encrypt the archive.", metavar="FILE"
     ),
 ]
 

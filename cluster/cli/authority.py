@@ -8,34 +8,30 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from cluster.cli.output import AsJson, Exit, WrongUsage, changing, err, print_json, say, styled
-from cluster.cli.reach import DEFAULT_FOLDER, Addresses, Folder, ask_cluster
+from cluster.cli.output import WrongUsage, changing, err, if_json, say, styled
+from cluster.cli.reach import Cluster
 from cluster.cli.space import checked_space
 from cluster.client.credentials import certificate_of
 from cluster.errors import InvalidRequest
 from cluster.text_files import utf8_of
 
-app = typer.Typer(no_args_is_help=True, help="Manage who vouches for the users of a secure cluster.")
-
-Reason = Annotated[
-    str, typer.Option("--reason", help="Why, for those who read `moot access changes`.", metavar="TEXT", show_default=False)
-]
-
-
-def register(root: typer.Typer) -> None:
-    """Add the commands of this module."""
-    root.add_typer(app, name="authority")
+Reason = Annotated[str, typer.Option("--reason", help="Why, for those who read `moot access changes`.", metavar="TEXT")]
 
 
 EVERY_CLIENT: Final = "account"
 """The audience that Keycloak gives the tokens of all clients."""
 
 
-@app.command()
+def change_rows(changes: Any) -> list[dict[str, Any]]:
+    """Who changed what, and why, as --json shows it."""
+    return [{"at_ms": each.at_ms, "by": each.by, "what": each.what, "reason": each.reason} for each in changes]
+
+
 @changing("moot access list")
 def add(
+    cluster: Cluster,
     name: Annotated[str, typer.Argument(help="Its name, the second half of its users: staff for alice@staff.", metavar="NAME")],
-    cluster: Annotated[
+    by_cluster: Annotated[
         bool, typer.Option("--cluster", help="The cluster itself signs the tokens of these users: moot token create.")
     ] = False,
     anonymous: Annotated[
@@ -51,14 +47,10 @@ def add(
             "--issuer",
             help="These users log in elsewhere, with OpenID Connect: the address of the issuer, as its tokens have it (iss).",
             metavar="URL",
-            show_default=False,
         ),
     ] = "",
     audience: Annotated[
-        str,
-        typer.Option(
-            "--audience", help="For whom the issuer has to make these tokens (aud).", metavar="AUDIENCE", show_default=False
-        ),
+        str, typer.Option("--audience", help="For whom the issuer has to make these tokens (aud).", metavar="AUDIENCE")
     ] = "",
     keys: Annotated[
         Path | None,
@@ -66,7 +58,6 @@ def add(
             "--keys",
             help="The public keys of the issuer, a JWK Set, for nodes that do not reach it. Otherwise they fetch them.",
             metavar="FILE.json",
-            show_default=False,
         ),
     ] = None,
     ca: Annotated[
@@ -76,7 +67,6 @@ def add(
             help="The certificate of the authority that signs that of the issuer, if it is a private one. That of the cluster "
             "stands before the command: moot --ca FILE authority add.",
             metavar="FILE.pem",
-            show_default=False,
         ),
     ] = None,
     spaces: Annotated[
@@ -85,7 +75,6 @@ def add(
             "--spaces",
             help="Let these users use documents of these spaces only: --spaces chat,cards. Without it those of all.",
             metavar="SPACES",
-            show_default=False,
         ),
     ] = None,
     client_id: Annotated[
@@ -94,7 +83,6 @@ def add(
             "--client-id",
             help="Let people log in there from pages of the cluster: the id of these pages at the issuer.",
             metavar="ID",
-            show_default=False,
         ),
     ] = "",
     reach: Annotated[
@@ -103,14 +91,10 @@ def add(
             "--pages-reach",
             help="Let these pages connect to further addresses: --pages-reach https://api.login.example.",
             metavar="ORIGINS",
-            show_default=False,
         ),
     ] = None,
     reason: Reason = "",
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Add an authority to a secure cluster. Users are known by their name and their authority, as alice@staff.
 
     Its users may use documents, as far as the documents let them. More needs a role: moot access grant.
@@ -127,7 +111,7 @@ def add(
 
     Example: moot authority add staff --cluster; moot authority add acme --issuer https://login.example/ --audience chat
     """
-    signers = (cluster, anonymous, bool(issuer)).count(True)
+    signers = (by_cluster, anonymous, bool(issuer)).count(True)
     if signers != 1:
         raise WrongUsage(
             "who signs the tokens of these users?" if not signers else "the cluster signs these tokens, an issuer, or nobody",
@@ -135,7 +119,7 @@ def add(
             next_step=f"the cluster: moot authority add {name} --cluster; a provider: --issuer URL --audience AUDIENCE; "
             "nobody: --anonymous --spaces SPACES",
         )
-    if bool(issuer) != bool(audience) or (not issuer and (keys or ca or client_id or reach)) or (cluster and spaces):
+    if bool(issuer) != bool(audience) or (not issuer and (keys or ca or client_id or reach)) or (by_cluster and spaces):
         raise WrongUsage(
             "--issuer and --audience belong together, and --keys, --ca, --spaces, --client-id and --pages-reach to them",
             state="nothing was sent",
@@ -147,10 +131,9 @@ def add(
         request |= {"issuer": issuer, "audience": audience}
         request |= {"client_id": client_id, "reach": [origin.strip() for each in reach or () for origin in each.split(",")]}
         request |= {"keys": _key_set(keys), "ca": certificate_of(ca) if ca is not None else ""}
-    answer = ask_cluster(address, folder, "AddAuthority", **request)
-    if as_json:
-        print_json({"authority": name, "changed": answer.changed})
-    elif not answer.changed:
+    answer = cluster.ask("AddAuthority", **request)
+    if_json({"authority": name, "changed": answer.changed})
+    if not answer.changed:
         say(f"the cluster has the authority {name} already")
     elif issuer:
         say(f"the cluster knows users of {name}, by the tokens that {issuer} gives them for {audience}")
@@ -169,18 +152,14 @@ def add(
             + " Keycloak makes tokens for `account` for all clients of the realm, so whoever logs in to any of"
         )
         err.print("them is let in here. Give your client an audience mapper, and add the authority again with that audience.")
-    return Exit.DONE
 
 
-@app.command()
 @changing("moot access list")
 def remove(
+    cluster: Cluster,
     name: Annotated[str, typer.Argument(help="Its name, as in moot access list.", metavar="NAME")],
     reason: Reason = "",
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Remove an authority. The cluster takes no tokens of its users any more, and ends what they have open.
 
     Their roles go, too. Documents keep what these users wrote, under their names. So a name never goes to another issuer; the
@@ -192,12 +171,9 @@ def remove(
 
     Example: moot authority remove acme --reason "their keys were stolen"
     """
-    answer = ask_cluster(address, folder, "RemoveAuthority", name=name, reason=reason)
-    if as_json:
-        print_json({"authority": name, "changed": answer.changed})
-    else:
-        say(f"nobody gets in any more as a user of {name}")
-    return Exit.DONE
+    answer = cluster.ask("RemoveAuthority", name=name, reason=reason)
+    if_json({"authority": name, "changed": answer.changed})
+    say(f"nobody gets in any more as a user of {name}")
 
 
 def _key_set(path: Path | None) -> bytes:

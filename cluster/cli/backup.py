@@ -17,57 +17,39 @@ from rich.text import Text
 
 from cluster.cli.archive_place import ArchivePlace, KeyFile, MachineCredentials
 from cluster.cli.output import (
-    AsJson,
-    CommandFailed,
     Exit,
+    Refused,
     WrongUsage,
     add_row,
     changing,
     command,
     err,
+    if_json,
     out,
-    print_json,
     progress,
     say,
     styled,
     table,
+    wants_json,
 )
-from cluster.cli.reach import DEFAULT_FOLDER, Addresses, Folder, ask_cluster
+from cluster.cli.reach import Cluster
 from cluster.errors import InvalidRequest
 from cluster.ids import NodeId, check_node
 from cluster.overview.words import counted, moment, size
 from cluster.own_folders import ONLY_OWNER
 from cluster.restore.catalog import Catalog, read_catalog
 
-app = typer.Typer(
-    no_args_is_help=True,
-    help="""Show and check the archive of a cluster, and restore a lost cluster from it.
-
-    Nodes back up all the time, if they have the setting `archive`. `moot status` says what only the cluster has.
-    """,
-)
-
 Store = Annotated[
     str,
     typer.Argument(
-        help="The setting `archive` of the nodes: a folder, or s3://BUCKET/PREFIX, gs://... or az://...",
-        metavar="STORE",
-        show_default=False,
+        help="The setting `archive` of the nodes: a folder, or s3://BUCKET/PREFIX, gs://... or az://...", metavar="STORE"
     ),
 ]
-Cluster = Annotated[
-    str, typer.Option("--cluster", help="The id of the cluster, if several have written there.", show_default=False)
-]
+ClusterId = Annotated[str, typer.Option("--cluster", help="The id of the cluster, if several have written there.")]
 
 
-def register(root: typer.Typer) -> None:
-    """Add the commands of this module."""
-    root.add_typer(app, name="backup")
-
-
-@app.command("list")
 @command
-def list_(store: Store, key_file: KeyFile = "", machine: MachineCredentials = False, as_json: AsJson = False) -> Exit:
+def list_(store: Store, key_file: KeyFile = "", machine: MachineCredentials = False) -> Exit:
     """List the clusters that have an archive there, and from when to when each can be restored.
 
     Exit codes: 0 all of them can be restored. 1 there is none, or one cannot. 2 the store or its keys are wrong. 3 the store
@@ -76,11 +58,10 @@ def list_(store: Store, key_file: KeyFile = "", machine: MachineCredentials = Fa
     Example: moot backup list s3://backups/moot
     """
     place = ArchivePlace(store, machine, key_file)
-    with progress("reading", None, hidden=as_json) as advance:
+    with progress("reading", None) as advance:
         rows = [_row(cluster, read_catalog(place.archive(cluster, advance))) for cluster in place.clusters]
-    if as_json:
-        print_json({"clusters": rows})
-    elif not rows:
+    if_json({"clusters": rows})
+    if not rows:
         say(f"no cluster has an archive in {store}")
     else:
         shown = table("=cluster", "=from (UTC)", "=to (UTC)", ">shards", "can be restored")
@@ -94,11 +75,8 @@ def list_(store: Store, key_file: KeyFile = "", machine: MachineCredentials = Fa
     return Exit.DONE if rows and not any(row["missing"] for row in rows) else Exit.NO
 
 
-@app.command()
 @command
-def verify(
-    store: Store, cluster: Cluster = "", key_file: KeyFile = "", machine: MachineCredentials = False, as_json: AsJson = False
-) -> Exit:
+def verify(store: Store, cluster: ClusterId = "", key_file: KeyFile = "", machine: MachineCredentials = False) -> Exit:
     """Read a whole archive, and name every object that is missing, damaged or of another cluster.
 
     Exit codes: 0 everything is sound. 1 something is wrong. 2 the store or its keys are wrong. 3 the store does not answer.
@@ -109,22 +87,19 @@ def verify(
 
     place = ArchivePlace(store, machine, key_file)
     cluster = place.chosen(cluster)
-    with progress("reading", None, hidden=as_json) as advance:
+    with progress("reading", None) as advance:
         catalog = verify(place.archive(cluster, advance))
     row = _row(cluster, catalog) | {"files": catalog.files, "file_bytes": catalog.file_bytes}
     sound = not row["problems"] and not row["missing"]
-    if as_json:
-        print_json(row)
-    else:
-        _say_wrong(row)
-        if sound:
-            say(f"{cluster} is sound: {counted(row['shards'], 'shard')} up to {moment(row['newest_ms'], seconds=True)} UTC")
-            if catalog.files:
-                say(f"and {counted(catalog.files, 'file')} of more than 256 KiB, together {size(catalog.file_bytes)}")
+    if_json(row)
+    _say_wrong(row)
+    if sound:
+        say(f"{cluster} is sound: {counted(row['shards'], 'shard')} up to {moment(row['newest_ms'], seconds=True)} UTC")
+        if catalog.files:
+            say(f"and {counted(catalog.files, 'file')} of more than 256 KiB, together {size(catalog.file_bytes)}")
     return Exit.DONE if sound else Exit.NO
 
 
-@app.command()
 @command
 def restore(
     store: Store,
@@ -138,11 +113,10 @@ def restore(
         ),
     ] = "",
     node_id: Annotated[str, typer.Option("--node-id", help="The name of the node that will have it.")] = "n1",
-    cluster: Cluster = "",
+    cluster: ClusterId = "",
     key_file: KeyFile = "",
     machine: MachineCredentials = False,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Restore a lost cluster, as the data directory of one new node that holds everything.
 
     Start that node, and others join it. It has all documents and sessions, spaces with their code, and who may do what, up to
@@ -167,29 +141,26 @@ def restore(
     _check_empty(directory)
     place = ArchivePlace(store, machine, key_file)
     cluster = place.chosen(cluster)
-    with progress("reading", None, hidden=as_json) as advance:
+    with progress("reading", None) as advance:
         try:
             plan = plan_restore(place.archive(cluster, advance), at_ms)
         except InvalidRequest as error:
             raise WrongUsage(error.message, next_step="name a later moment with --at") from None
     row = _row(cluster, plan.catalog)
-    if not as_json:
-        _say_wrong(row)
+    _say_wrong(row)
     number = place.numbered(cluster)
     existed = directory.exists()
     os.umask(ONLY_OWNER)  # for the files of RocksDB
     written = write_directory(directory, NodeId(node_id), place.archive(cluster), plan, number)
     try:
-        with progress("restoring", len(plan.objects), hidden=as_json) as advance, closing(written):
+        with progress("restoring", len(plan.objects)) as advance, closing(written):
             for _ in written:
                 advance()
     except BaseException:
         _clear(directory, existed)
         raise
     start = f"moot node start --node-id {node_id} --data-dir {shlex.quote(str(directory))} --host ADDRESS"
-    if as_json:
-        print_json({**row, "directory": str(directory), "next": start})
-        return Exit.DONE
+    if_json({**row, "directory": str(directory), "next": start})
     say(f"{directory} has {counted(row['shards'], 'shard')} up to {moment(row['newest_ms'], seconds=True)} UTC")
     if plan.decisions.access.secure:
         say("the cluster is secure, and has new secrets: its users need new tokens")
@@ -197,22 +168,18 @@ def restore(
     if plan.files:
         say(f"files of more than 256 KiB come while the node runs, if its `archive` is {store}")
     say("alarms and asks are held until you have looked at it: moot backup release")
-    return Exit.DONE
 
 
-@app.command()
 @changing("moot status")
 def release(
+    cluster: Cluster,
     per_second: Annotated[
         int,
         typer.Option(
             "--per-second", help="How many missed alarms ring in a second, in the whole cluster.", min=1, max=1_000_000
         ),
     ] = 100,
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Let alarms ring and asks be handed out again, after a restore.
 
     Alarms that were due meanwhile ring first, in the order of their times, and at a limited rate, because what they do may call
@@ -222,12 +189,9 @@ def release(
 
     Example: moot backup release --per-second 20
     """
-    ask_cluster(address, folder, "ReleaseAlarms", per_second=per_second)
-    if as_json:
-        print_json({"released": True, "per_second": per_second})
-    else:
-        say(f"asks are handed out, and alarms ring: those that were missed first, {per_second} a second")
-    return Exit.DONE
+    cluster.ask("ReleaseAlarms", per_second=per_second)
+    if_json({"released": True, "per_second": per_second})
+    say(f"asks are handed out, and alarms ring: those that were missed first, {per_second} a second")
 
 
 def _moment_ms(text: str) -> float:
@@ -250,11 +214,9 @@ def _moment_ms(text: str) -> float:
 def _check_empty(directory: Path) -> None:
     """Raises CommandFailed."""
     if directory.exists() and (not directory.is_dir() or any(directory.iterdir())):
-        raise CommandFailed(
+        raise Refused(
             f"{directory} is not empty",
-            state="nothing changed",
             next_step="name a new directory: nothing is restored over data that is there",
-            code=Exit.REFUSED,
             reason="NOT_EMPTY",
         )
 
@@ -291,6 +253,8 @@ def _yes(can: bool) -> Text:
 
 
 def _say_wrong(row: dict[str, Any]) -> None:
+    if wants_json():  # the row has all of it
+        return
     for text in dict.fromkeys([*row["missing"], *row["problems"].values()]):
         err.print(f"{row['cluster']}: {text}", style="red", soft_wrap=True)
     for text in row["gaps"]:

@@ -5,21 +5,19 @@ from __future__ import annotations
 import tempfile
 from collections.abc import Callable, Coroutine
 from pathlib import Path
-from typing import Annotated, Any, Final, TypeVar
+from typing import Annotated, Any, Concatenate, Final, ParamSpec, TypeVar
 
 import typer
 
-from cluster.cli.lazy import lazily
 from cluster.cli.output import (
-    AsJson,
     CommandFailed,
     Exit,
     WrongUsage,
     add_row,
     command,
     err,
+    if_json,
     out,
-    print_json,
     progress,
     say,
     styled,
@@ -29,19 +27,7 @@ from cluster.cli.reach import run
 from cluster.config import SHARDS_MAX
 from cluster.overview.words import counted
 
-MORE: Final = {"peers": "bench_peers"}
-"""Commands of this group that are in other modules: command -> module."""
-
-app = typer.Typer(
-    no_args_is_help=True, help="Measure throughput, latency, CPU and recovery of a local cluster.", cls=lazily(MORE)
-)
-
-
-def register(root: typer.Typer) -> None:
-    """Add the commands of this module."""
-    root.add_typer(app, name="bench")
-
-
+P = ParamSpec("P")
 T = TypeVar("T")
 
 WAYS: Final = ("session", "session_tls", "unary", "unary_tls", "calls", "echo", "etcd")
@@ -49,7 +35,7 @@ WAYS: Final = ("session", "session_tls", "unary", "unary_tls", "calls", "echo", 
 
 Nodes = Annotated[int, typer.Option("--nodes", help="Nodes of the cluster.", min=1, max=7)]
 Seconds = Annotated[float, typer.Option("--seconds", help="Length of each measurement.", min=0.2)]
-Seed = Annotated[int | None, typer.Option("--seed", help="Seed of the random moments.", show_default=False)]
+Seed = Annotated[int | None, typer.Option("--seed", help="Seed of the random moments.")]
 InFolder = Annotated[
     Path | None,
     typer.Option(
@@ -58,12 +44,10 @@ InFolder = Annotated[
         exists=True,
         file_okay=False,
         writable=True,
-        show_default=False,
     ),
 ]
 
 
-@app.command()
 @command
 def send(
     nodes: Nodes = 3,
@@ -75,15 +59,12 @@ def send(
     unary: Annotated[
         bool, typer.Option("--unary/--no-unary", help="Also send each message with a unary call of its own.")
     ] = True,
-    against: Annotated[
-        str, typer.Option("--against", help="etcd: measure it too, in turn, and show the ratio.", show_default=False)
-    ] = "",
+    against: Annotated[str, typer.Option("--against", help="etcd: measure it too, in turn, and show the ratio.")] = "",
     tls: Annotated[
         bool, typer.Option("--tls", help="Measure a secure cluster too, in turn, and show the ratio of the CPU time.")
     ] = False,
     folder: InFolder = None,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Measure the rate and latency of acknowledged messages, and the CPU time for each.
 
     fsync is on, and messages have 100 bytes. `session` is the pipelined stream, which sends batches; `unary` is one call for
@@ -99,27 +80,20 @@ def send(
     wanted = _levels(levels)
     from chaos.bench.send import bench_send
 
-    found = _measured(
+    found = measured(
+        bench_send,
         folder,
-        lambda below: bench_send(
-            below,
-            _tell,
-            nodes=nodes,
-            shards=shards,
-            seconds=seconds,
-            levels=wanted,
-            repeat=repeat,
-            documents=documents,
-            unary=unary,
-            etcd=against == "etcd",
-            tls=tls,
-        ),
+        nodes=nodes,
+        shards=shards,
+        seconds=seconds,
+        levels=wanted,
+        repeat=repeat,
+        documents=documents,
+        unary=unary,
+        etcd=against == "etcd",
+        tls=tls,
     )
-    if as_json:
-        print_json(found)
-    else:
-        _show_send(found)
-    return Exit.DONE
+    _show_send(found)
 
 
 def _levels(text: str) -> tuple[int, ...]:
@@ -130,22 +104,28 @@ def _levels(text: str) -> tuple[int, ...]:
     return wanted
 
 
-def _measured(folder: Path | None, begin: Callable[[Path], Coroutine[Any, Any, T]]) -> T:
-    """Run a benchmark, which gets a new folder. Raises CommandFailed for the failures that benchmarks expect."""
-    from chaos.bench.calls import CallsLost
-    from chaos.bench.etcd import EtcdFailed
-    from chaos.bench.failover import Lost
+def measured(
+    bench: Callable[Concatenate[Path, Callable[[str], None], P], Coroutine[Any, Any, T]],
+    folder: Path | None,
+    *arguments: P.args,
+    **options: P.kwargs,
+) -> T:
+    """Run a benchmark in a new folder below this one. With --json, print its result. Raises CommandFailed for the failures that
+    benchmarks expect.
+    """
     from chaos.bench.h2load import ToolMissing
-    from chaos.bench.send import LoadFailed
+    from chaos.bench.measuring import RunFailed
     from chaos.live.processes import NotReached
 
     try:
         with tempfile.TemporaryDirectory(prefix="moot-bench-", dir=folder) as below:
-            return run(begin(Path(below)))
+            found = run(bench(Path(below), _tell, *arguments, **options))
     except ToolMissing as error:
         raise WrongUsage(str(error), state="nothing was measured", reason="PROGRAM_MISSING") from None
-    except (CallsLost, EtcdFailed, LoadFailed, Lost, NotReached) as error:
+    except (RunFailed, NotReached) as error:
         raise CommandFailed(str(error), state="nothing is left running", reason="RUN_FAILED") from None
+    if_json(found)
+    return found
 
 
 def _tell(text: str) -> None:
@@ -192,7 +172,6 @@ def _cpu_cells(values: dict[str, Any]) -> tuple[str, str, str]:
     return f"{values['cpu_us_per_message_all']:.0f}", cpu.pop("client"), " ".join(cpu.values())
 
 
-@app.command()
 @command
 def flood(
     others: Annotated[int, typer.Option("--others", help="Principals beside the one that floods.", min=1, max=500)] = 8,
@@ -208,7 +187,6 @@ def flood(
     seconds: Seconds = 3.0,
     repeat: Annotated[int, typer.Option("--repeat", help="Runs of each kind, in turn; medians are shown.", min=1)] = 3,
     folder: InFolder = None,
-    as_json: AsJson = False,
 ) -> Exit:
     """Measure what others keep of a node while one principal sends as much as it can.
 
@@ -220,31 +198,23 @@ def flood(
     """
     from chaos.bench.flood import bench_flood
 
-    found = _measured(
-        folder,
-        lambda below: bench_flood(below, _tell, others=others, seconds=seconds, repeat=repeat, limit=limit),
-    )
+    found = measured(bench_flood, folder, others=others, seconds=seconds, repeat=repeat, limit=limit)
     kept = found["kept_percent"]
-    if as_json:
-        print_json(found)
-    else:
-        shown = table("the others", ">acked/s", ">they keep", ">the flood gets")
-        add_row(shown, "alone", f"{found['others_per_s']['alone']:,}", "", "")
-        for name, text in (("limited", "beside a flood"), ("unlimited", "beside a flood without limits")):
-            rates = f"{found['others_per_s'][name]:,}", f"{kept[name]} %", f"{found['flood_per_s'][name]:,}/s"
-            add_row(shown, text, *rates)
-        out.print(shown)
-        say(f"\nprincipal_operations_per_second = {found['limit']}")
+    shown = table("the others", ">acked/s", ">they keep", ">the flood gets")
+    add_row(shown, "alone", f"{found['others_per_s']['alone']:,}", "", "")
+    for name, text in (("limited", "beside a flood"), ("unlimited", "beside a flood without limits")):
+        rates = f"{found['others_per_s'][name]:,}", f"{kept[name]} %", f"{found['flood_per_s'][name]:,}/s"
+        add_row(shown, text, *rates)
+    out.print(shown)
+    say(f"\nprincipal_operations_per_second = {found['limit']}")
     return Exit.DONE if kept["limited"] >= 50 else Exit.NO
 
 
-@app.command()
 @command
 def strangers(
     connections: Annotated[int, typer.Option("--connections", help="Connections of strangers.", min=1, max=1_000)] = 10,
     seconds: Seconds = 5.0,
     folder: InFolder = None,
-    as_json: AsJson = False,
 ) -> Exit:
     """Measure what callers without an account cost a node, and whether visitors beside them get their answers.
 
@@ -257,23 +227,19 @@ def strangers(
     """
     from chaos.bench.strangers import GROWTH_MIB_MAX, bench_strangers
 
-    found = _measured(folder, lambda below: bench_strangers(below, _tell, connections=connections, seconds=seconds))
+    found = measured(bench_strangers, folder, connections=connections, seconds=seconds)
     kinds = found["kinds"]
-    if as_json:
-        print_json(found)
-    else:
-        shown = table(
-            "left unfinished", ">begun", ">node grew by MiB", ">visits", ">longest ms", ">unanswered", "the first of them"
-        )
-        for name, row in kinds.items():
-            figures = (f"{row[each]:,}" for each in ("begun", "mib", "visits", "longest_ms", "unanswered"))
-            add_row(shown, name, *figures, row["first_unanswered"])
-        out.print(shown)
+    shown = table(
+        "left unfinished", ">begun", ">node grew by MiB", ">visits", ">longest ms", ">unanswered", "the first of them"
+    )
+    for name, row in kinds.items():
+        figures = (f"{row[each]:,}" for each in ("begun", "mib", "visits", "longest_ms", "unanswered"))
+        add_row(shown, name, *figures, row["first_unanswered"])
+    out.print(shown)
     is_fine = all(row["mib"] <= GROWTH_MIB_MAX and not row["unanswered"] for row in kinds.values())
     return Exit.DONE if is_fine else Exit.NO
 
 
-@app.command()
 @command
 def watch(
     viewers: Annotated[int, typer.Option("--viewers", help="Pages, each with its own WebSocket.", min=1, max=15_000)] = 1_000,
@@ -287,8 +253,7 @@ def watch(
     ] = 100,
     away: Annotated[bool, typer.Option("--away", help="Open no page at the node that leads the documents.")] = False,
     folder: InFolder = None,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Measure what pages cost that watch documents while these change.
 
     A delta is one change for one page. Its time goes from the call that sends the change to the page's socket. On a busy
@@ -303,24 +268,18 @@ def watch(
 
     if away and nodes == 1:
         raise WrongUsage("--away needs a second node: add --nodes 3")
-    found = _measured(
+    found = measured(
+        bench_watch,
         folder,
-        lambda below: bench_watch(
-            below,
-            _tell,
-            viewers=viewers,
-            documents=documents,
-            deltas_per_s=rate,
-            nodes=nodes,
-            seconds=seconds,
-            repeat=repeat,
-            stuck=stuck,
-            away=away,
-        ),
+        viewers=viewers,
+        documents=documents,
+        deltas_per_s=rate,
+        nodes=nodes,
+        seconds=seconds,
+        repeat=repeat,
+        stuck=stuck,
+        away=away,
     )
-    if as_json:
-        print_json(found)
-        return Exit.DONE
     cost = f"{found['node_cpu_us_per_delta']:8.1f} µs of CPU of {counted(nodes, 'node')}"
     say(f"{cost} for a delta, at {found['deltas_per_s']:,} a second")
     say(f"{found['leader_cpu_us_per_change']:8,} µs of CPU of the leader for a change")
@@ -332,17 +291,14 @@ def watch(
     if stuck:
         lived = f"ended after {found['stuck_ended_s']:.0f} s" if found["stuck_ended_s"] >= 0 else "not ended"
         say(f"{found['stuck_bytes'] / 1024:8.1f} KiB for a page that never reads, at most; {lived}")
-    return Exit.DONE
 
 
-@app.command()
 @command
 def recover(
     messages: Annotated[int, typer.Option("--messages", help="Messages to replay.", min=1)] = 100_000,
     nodes: Nodes = 3,
     folder: InFolder = None,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Measure how fast nodes recover from their logs.
 
     It sends messages to one document with checkpoints off, kills all nodes at once, and starts them again.
@@ -353,31 +309,23 @@ def recover(
     """
     from chaos.bench.recover import bench_recover
 
-    found = _measured(folder, lambda below: bench_recover(below / "moot", _tell, messages=messages, nodes=nodes))
-    if as_json:
-        print_json(found)
-        return Exit.DONE
+    found = measured(bench_recover, folder, messages=messages, nodes=nodes)
     sent = f"{counted(found['messages'], 'message')} to one document, sent at {found['sent_per_s']:,}/s"
     say(f"{sent}; {counted(nodes, 'node')} killed at once")
     say(f"{found['restart_to_gateway_s']:8.2f} s from start to the first answer of a gateway")
     say(f"{found['restart_to_read_s']:8.2f} s from start to a linearizable read of the last state")
     say(f"{found['restart_to_all_replicas_s']:8.2f} s until all replicas had it")
     say(f"{found['replayed_per_s']:8,} commands replayed for each second in between")
-    return Exit.DONE
 
 
-@app.command()
 @command
 def failover(
     kills: Annotated[int, typer.Option("--kills", help="How often each kind is done.", min=1)] = 20,
     kinds: Annotated[str, typer.Option("--kinds", help="What happens to the leader, comma-separated.")] = "kill,pause,transfer",
-    against: Annotated[
-        str, typer.Option("--against", help="etcd: measure it too, and show the ratio.", show_default=False)
-    ] = "",
+    against: Annotated[str, typer.Option("--against", help="etcd: measure it too, and show the ratio.")] = "",
     seed: Seed = None,
     folder: InFolder = None,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Measure how long writes are not acknowledged after a leader is lost.
 
     The leader is killed (kill -9), paused, or transfers its leadership. Writes go at a fixed rate to the two nodes that do not
@@ -393,32 +341,22 @@ def failover(
     if against not in ("", "etcd") or not set(wanted) <= set(KINDS):
         why = f"--against knows etcd, --kinds knows {', '.join(KINDS)}"
         raise WrongUsage(why)
-    found = _measured(
-        folder, lambda below: bench_failover(below, _tell, kills=kills, kinds=wanted, etcd=against == "etcd", seed=seed)
-    )
-    if as_json:
-        print_json(found)
-        return Exit.DONE
+    found = measured(bench_failover, folder, kills=kills, kinds=wanted, etcd=against == "etcd", seed=seed)
     shown = table("the leader", "of", ">median ms", ">longest ms", ">shortest ms")
-    for kind, measured in found["kinds"].items():
-        for name in [name for name in ("moot", "etcd") if name in measured]:
-            values = measured[name]
+    for kind, systems in found["kinds"].items():
+        for name in [name for name in ("moot", "etcd") if name in systems]:
+            values = systems[name]
             add_row(shown, kind, name, *(f"{values[which]:,.0f}" for which in ("p50_ms", "max_ms", "min_ms")))
     out.print(shown)
-    return Exit.DONE
 
 
-@app.command()
 @command
 def gossip(
     rounds: Annotated[int, typer.Option("--rounds", help="How often a member is killed.", min=1)] = 10,
-    against: Annotated[
-        str, typer.Option("--against", help="serf: measure it too, and show the ratio.", show_default=False)
-    ] = "",
+    against: Annotated[str, typer.Option("--against", help="serf: measure it too, and show the ratio.")] = "",
     seed: Seed = None,
     folder: InFolder = None,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Measure how soon the other nodes notice that a node was killed (kill -9).
 
     The time ends when both of them believe that it is dead. serf runs as three agents with its defaults for a local network
@@ -432,18 +370,13 @@ def gossip(
 
     if against not in ("", "serf"):
         raise WrongUsage(f"--against knows serf, not {against!r}")
-    found = _measured(folder, lambda below: bench_gossip(below, _tell, rounds=rounds, serf=against == "serf", seed=seed))
-    if as_json:
-        print_json(found)
-        return Exit.DONE
+    found = measured(bench_gossip, folder, rounds=rounds, serf=against == "serf", seed=seed)
     shown = table("held dead by both others", ">median ms", ">longest ms", ">shortest ms")
     for name in [name for name in ("moot", "serf") if name in found]:
         add_row(shown, name, *(f"{found[name][which]:,.0f}" for which in ("p50_ms", "max_ms", "min_ms")))
     out.print(shown)
-    return Exit.DONE
 
 
-@app.command()
 @command
 def idle(
     groups: Annotated[int, typer.Option("--groups", help="Raft groups of documents.", min=1, max=SHARDS_MAX)] = 10_000,
@@ -453,8 +386,7 @@ def idle(
         int, typer.Option("--wakes", help="How many sleeping groups to use once afterwards.", min=0, max=1000)
     ] = 5,
     folder: InFolder = None,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Measure the CPU and memory that unused Raft groups cost.
 
     A cluster with only three groups is measured first, in the same way, to show the cost of the nodes themselves.
@@ -465,10 +397,7 @@ def idle(
     """
     from chaos.bench.idle import bench_idle
 
-    found = _measured(folder, lambda below: bench_idle(below, _tell, groups=groups, nodes=nodes, seconds=seconds, wakes=wakes))
-    if as_json:
-        print_json(found)
-        return Exit.DONE
+    found = measured(bench_idle, folder, groups=groups, nodes=nodes, seconds=seconds, wakes=wakes)
     shown = table("node", ">replicas", ">CPU % of a core", ">with few groups", ">bytes/group", ">memory MiB")
     for name, percent in found["cpu_percent"].items():
         few, memory = found["cpu_percent_baseline"][name], found["rss_bytes"][name] / (1 << 20)
@@ -479,18 +408,15 @@ def idle(
     say(f"{found['leaders_s']:8.1f} s until every node knew a leader of each of {counted(groups, 'group')}")
     if found["first_use_ms"]:
         say(f"{max(found['first_use_ms']):8.1f} ms at most for the first operation of {len(found['first_use_ms'])} of them")
-    return Exit.DONE
 
 
-@app.command()
 @command
 def aggregate(
     documents: Annotated[int, typer.Option("--documents", help="Documents that are counted.", min=100)] = 10_000,
     shards: Annotated[int, typer.Option("--shards", help="Shards of documents.", min=1, max=SHARDS_MAX)] = 8,
     seconds: Seconds = 3.0,
     folder: InFolder = None,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Measure how long it takes to ask for an aggregate over many documents, and check the answer.
 
     Documents change meanwhile, a shard is split, and one of three nodes is killed (kill -9). In the end every document is read
@@ -502,10 +428,7 @@ def aggregate(
     """
     from chaos.bench.aggregate import bench_aggregate
 
-    found = _measured(folder, lambda below: bench_aggregate(below, _tell, documents=documents, shards=shards, seconds=seconds))
-    if as_json:
-        print_json(found)
-        return Exit.DONE
+    found = measured(bench_aggregate, folder, documents=documents, shards=shards, seconds=seconds)
     shown = table("an aggregate", ">ms")
     for name, what in (
         ("first_ms", "the first time: all documents are counted"),
@@ -516,10 +439,8 @@ def aggregate(
         add_row(shown, what, f"{found[name]:,.1f}")
     out.print(shown)
     say(f"equal to what {counted(documents, 'document')} have, read one by one", "dim")
-    return Exit.DONE
 
 
-@app.command()
 @command
 def query(
     pages: Annotated[int, typer.Option("--pages", help="Pages that watch the same list.", min=1, max=100_000)] = 1_000,
@@ -529,8 +450,7 @@ def query(
     seconds: Seconds = 10.0,
     repeat: Annotated[int, typer.Option("--repeat", help="Runs; medians are shown.", min=1)] = 3,
     folder: InFolder = None,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Measure how soon pages with a live list follow a change, and what that costs.
 
     The list has 20 documents, and each change moves one to its top. In turn the same pages watch a single document. Then
@@ -542,15 +462,9 @@ def query(
     """
     from chaos.bench.query import bench_query
 
-    found = _measured(
-        folder,
-        lambda below: bench_query(
-            below, _tell, pages=pages, watches=watches, nodes=nodes, pause_s=pause, seconds=seconds, repeat=repeat
-        ),
+    found = measured(
+        bench_query, folder, pages=pages, watches=watches, nodes=nodes, pause_s=pause, seconds=seconds, repeat=repeat
     )
-    if as_json:
-        print_json(found)
-        return Exit.DONE
     shown = table(f"{pages:,} pages watch", ">median ms", ">99 % ms", ">CPU ms of all nodes for a change")
     for what in ("list", "document"):
         times = (f"{found[what][name]:,.1f}" for name in ("p50_ms", "p99_ms", "node_cpu_ms"))
@@ -558,10 +472,8 @@ def query(
     out.print(shown)
     say(f"{found['cpu_ratio']:8.2f} times the CPU time of a document")
     say(f"{found['batch_cpu_ratio']:8.2f} times the CPU time of a batch of writes, if somebody watches the list")
-    return Exit.DONE
 
 
-@app.command()
 @command
 def grow(
     documents: Annotated[
@@ -580,8 +492,7 @@ def grow(
         ),
     ] = 900.0,
     folder: InFolder = None,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Measure how costs grow with the number of documents when only a few are in use.
 
     It measures memory, disk, the time to restart and to join, and the speed of the used documents, on three nodes. After each
@@ -597,25 +508,18 @@ def grow(
     if active > documents:
         why = f"--active {active} are more than --documents {documents}"
         raise WrongUsage(why, state="nothing was started")
-    with progress("documents", documents, hidden=as_json) as created:
-        found = _measured(
+    with progress("documents", documents) as created:
+        found = measured(
+            bench_grow,
             folder,
-            lambda below: bench_grow(
-                below / "moot",
-                _tell,
-                documents=documents,
-                shards=shards,
-                active=active,
-                seconds=seconds,
-                create_s=create_seconds,
-                created=created,
-            ),
+            documents=documents,
+            shards=shards,
+            active=active,
+            seconds=seconds,
+            create_s=create_seconds,
+            created=created,
         )
-    if as_json:
-        print_json(found)
-    else:
-        _show_grow(found)
-    return Exit.DONE
+    _show_grow(found)
 
 
 _GROWTH_ROWS: Final = {
@@ -653,7 +557,6 @@ def _show_grow(found: dict[str, Any]) -> None:
     )
 
 
-@app.command()
 @command
 def links(
     chain: Annotated[
@@ -661,7 +564,6 @@ def links(
     ] = 10,
     seconds: Seconds = 5.0,
     folder: InFolder = None,
-    as_json: AsJson = False,
 ) -> Exit:
     """Measure how soon a change passes through a chain of documents that link to each other, and what it costs.
 
@@ -673,29 +575,24 @@ def links(
     """
     from chaos.bench.links import bench_links
 
-    found = _measured(folder, lambda below: bench_links(below, _tell, chain=chain, seconds=seconds))
-    if as_json:
-        print_json(found)
-    else:
-        shown = table("documents", ">writes", ">p50 ms", ">p99 ms", ">CPU us/update")
-        for name, where in (("one_node", "at one node"), ("two_nodes", "at two nodes in turn")):
-            row = found[name]
-            add_row(shown, where, f"{row['writes']:,}", row["p50_ms"], row["p99_ms"], row["cpu_us_per_update"])
-        out.print(shown)
-        then = "is silent then" if found["ring_silent"] else "does not fall silent"
-        say(f"in a ring one write causes {counted(found['ring_updates'], 'command')}, and it {then}")
+    found = measured(bench_links, folder, chain=chain, seconds=seconds)
+    shown = table("documents", ">writes", ">p50 ms", ">p99 ms", ">CPU us/update")
+    for name, where in (("one_node", "at one node"), ("two_nodes", "at two nodes in turn")):
+        row = found[name]
+        add_row(shown, where, f"{row['writes']:,}", row["p50_ms"], row["p99_ms"], row["cpu_us_per_update"])
+    out.print(shown)
+    then = "is silent then" if found["ring_silent"] else "does not fall silent"
+    say(f"in a ring one write causes {counted(found['ring_updates'], 'command')}, and it {then}")
     return Exit.DONE if found["ring_silent"] else Exit.NO
 
 
-@app.command()
 @command
 def services(
     levels: Annotated[str, typer.Option("--levels", help="Orders in flight, comma-separated.")] = "1,32",
     seconds: Seconds = 5.0,
     repeat: Annotated[int, typer.Option("--repeat", help="Runs of each kind, in turn; medians are shown.", min=1)] = 3,
     folder: InFolder = None,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Measure three small services as documents of one process, as documents on three nodes, and as processes with gRPC.
 
     Each request is an order, which takes something from the stock and then appears on the page of its customer. The documents
@@ -708,10 +605,7 @@ def services(
     from chaos.bench.services import FORMS, bench_services
 
     wanted = _levels(levels)
-    found = _measured(folder, lambda below: bench_services(below, _tell, levels=wanted, seconds=seconds, repeat=repeat))
-    if as_json:
-        print_json(found)
-        return Exit.DONE
+    found = measured(bench_services, folder, levels=wanted, seconds=seconds, repeat=repeat)
     shown = table("the services", ">in flight", ">requests/s", ">p50 ms", ">p99 ms", ">CPU us/request", ">lines of code")
     for level in found["levels"]:
         for name, text in FORMS.items():
@@ -724,17 +618,12 @@ def services(
             )
             add_row(shown, text, level["in_flight"], *figures, found["lines"]["grpc" if name == "grpc" else "documents"])
     out.print(shown)
-    return Exit.DONE
 
 
-@app.command()
 @command
 def crowd(
     users: Annotated[
-        int | None,
-        typer.Option(
-            "--users", help="Users of one process. Default: 2000, or 5000 with --overload.", min=1, show_default=False
-        ),
+        int | None, typer.Option("--users", help="Users of one process. Default: 2000, or 5000 with --overload.", min=1)
     ] = None,
     rounds: Annotated[
         int | None,
@@ -742,14 +631,12 @@ def crowd(
             "--rounds",
             help="Messages that each of them sends, at least 2. Default: 5. With --overload: clusters to measure. Default: 1.",
             min=1,
-            show_default=False,
         ),
     ] = None,
     overload: Annotated[
         bool, typer.Option("--overload", help="Measure what is left of a cluster that is asked for more than it can do.")
     ] = False,
     folder: InFolder = None,
-    as_json: AsJson = False,
 ) -> Exit:
     """Measure what many users of one process cost.
 
@@ -765,15 +652,12 @@ def crowd(
     Example: moot bench crowd --users 2000
     """
     if overload:
-        return _overload(users or 5_000, rounds or 1, folder, as_json)
+        return _overload(users or 5_000, rounds or 1, folder)
     from chaos.bench.crowd import WAYS, bench_crowd
 
     users, rounds = users or 2_000, max(2, rounds or 5)
-    found = _measured(folder, lambda below: bench_crowd(below, _tell, users=users, rounds=rounds))
+    found = measured(bench_crowd, folder, users=users, rounds=rounds)
     lost = sum(found[way]["unanswered"] for way in WAYS)
-    if as_json:
-        print_json(found)
-        return Exit.NO if lost else Exit.DONE
     columns = (">sockets", ">ready s", ">kB", ">CPU ms", ">of nodes", ">CPU µs/message", ">of nodes", ">longest s", ">lost")
     shown = table(f"{users:,} users", *columns)
     for way, text in WAYS.items():
@@ -794,14 +678,11 @@ def crowd(
     return Exit.NO if lost else Exit.DONE
 
 
-def _overload(users: int, rounds: int, folder: Path | None, as_json: bool) -> Exit:
+def _overload(users: int, rounds: int, folder: Path | None) -> Exit:
     from chaos.bench.overload import bench_overload
 
-    found = _measured(folder, lambda below: bench_overload(below, _tell, at_once=users, rounds=rounds))
+    found = measured(bench_overload, folder, at_once=users, rounds=rounds)
     lost = sum(each["at_once_lost"] + each["crowd"]["outcome_unknown"] + each["crowd"]["other_errors"] for each in found)
-    if as_json:
-        print_json(found)
-        return Exit.NO if lost else Exit.DONE
     columns = (
         f">{users:,} at once",
         ">refused",
@@ -834,7 +715,6 @@ def _overload(users: int, rounds: int, folder: Path | None, as_json: bool) -> Ex
     return Exit.NO if lost else Exit.DONE
 
 
-@app.command()
 @command
 def tally(
     rate: Annotated[int, typer.Option("--rate", help="Additions a second, of all clients together.", min=1)] = 100_000,
@@ -844,8 +724,7 @@ def tally(
         bool, typer.Option("--kill-gateway", help="Kill (kill -9) the node of half of the clients meanwhile.")
     ] = False,
     folder: InFolder = None,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Measure additions to one tally of one document.
 
     At the end the tally must have exactly what was added.
@@ -856,29 +735,20 @@ def tally(
     """
     from chaos.bench.tally import bench_tally
 
-    found = _measured(
-        folder,
-        lambda below: bench_tally(below, _tell, rate=rate, seconds=seconds, clients=clients, kill_gateway=kill_gateway),
-    )
-    if as_json:
-        print_json(found)
-        return Exit.DONE
+    found = measured(bench_tally, folder, rate=rate, seconds=seconds, clients=clients, kill_gateway=kill_gateway)
     say(f"{found['added']:>12,} were added by {counted(clients, 'client')}, and the tally has exactly that")
     say(f"{found['added_per_s']:>12,} additions a second, in {counted(found['commands_per_s'], 'message')}")
     say(f"{found['cpu_us_per_add']:>12.2f} µs of CPU of the nodes for an addition")
     say(f"{found['p50_ms']:>12.1f} ms until the answer (median); {found['p99_ms']:.1f} ms for 99 %")
-    return Exit.DONE
 
 
-@app.command()
 @command
 def http(
     seconds: Seconds = 2.0,
     levels: Annotated[str, typer.Option("--levels", help="Messages in flight, comma-separated.")] = "1,64",
     repeat: Annotated[int, typer.Option("--repeat", help="Runs of each level; medians are shown.", min=1)] = 5,
     folder: InFolder = None,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Measure what a message costs a node that comes as a POST, beside the same one by gRPC.
 
     Each message in flight has a connection of its own, which stays open. h2load sends; its Debian package is nghttp2-client.
@@ -890,10 +760,7 @@ def http(
     wanted = _levels(levels)
     from chaos.bench.http import WAYS, bench_http
 
-    found = _measured(folder, lambda below: bench_http(below, _tell, levels=wanted, seconds=seconds, repeat=repeat))
-    if as_json:
-        print_json(found)
-        return Exit.DONE
+    found = measured(bench_http, folder, levels=wanted, seconds=seconds, repeat=repeat)
     shown = table(">in flight", "by", ">answered/s", ">CPU us of the node", ">x gRPC")
     for level in found["levels"]:
         for way, name in WAYS.items():
@@ -901,15 +768,10 @@ def http(
             ratio = f"{figures['ratio']:.2f}" if "ratio" in figures else ""
             add_row(shown, f"{level['in_flight']}", name, f"{figures['per_s']:,}", f"{figures['cpu_us']:,}", ratio)
     out.print(shown)
-    return Exit.DONE
 
 
-@app.command()
 @command
-def views(
-    commands: Annotated[int, typer.Option("--commands", help="Commands of each measurement.", min=10)] = 300,
-    as_json: AsJson = False,
-) -> Exit:
+def views(commands: Annotated[int, typer.Option("--commands", help="Commands of each measurement.", min=10)] = 300) -> None:
     """Measure the cost of one change in large documents and with many viewers.
 
     It compares them with small documents and few viewers, all in one process.
@@ -921,9 +783,7 @@ def views(
     from chaos.bench.views import bench_views
 
     found = bench_views(_tell, commands=commands)
-    if as_json:
-        print_json(found)
-        return Exit.DONE
+    if_json(found)
     shown = table("case", ">size", ">viewers", ">command us", ">deltas us", ">us/viewer", ">delta bytes", ">x small")
     for case in found["cases"]:
         for which in ("small", "large"):
@@ -941,15 +801,10 @@ def views(
                 ratio,
             )
     out.print(shown)
-    return Exit.DONE
 
 
-@app.command()
 @command
-def wasm(
-    commands: Annotated[int, typer.Option("--commands", help="Commands to each counter.", min=10)] = 300,
-    as_json: AsJson = False,
-) -> Exit:
+def wasm(commands: Annotated[int, typer.Option("--commands", help="Commands to each counter.", min=10)] = 300) -> None:
     """Measure the counter of moot new in each language: in Python, and compiled to WebAssembly.
 
     Also a command that calculates. Times are CPU time of one process, in which the languages take turns. TypeScript,
@@ -962,9 +817,7 @@ def wasm(
     from chaos.bench.wasm import bench_wasm
 
     found = bench_wasm(_tell, commands=commands)
-    if as_json:
-        print_json(found)
-        return Exit.DONE
+    if_json(found)
     shown = table(
         "counter in", ">module KB", ">compile ms", ">native KB", ">call us", ">command us", ">steps", ">100 operations us"
     )
@@ -974,7 +827,6 @@ def wasm(
     out.print(shown)
     for lang, install in found["missing"].items():
         say(f"{lang} has no compiler here: {install}", "dim")
-    return Exit.DONE
 
 
 _WASM_COLUMNS: Final = {

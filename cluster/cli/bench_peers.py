@@ -2,28 +2,19 @@
 
 from __future__ import annotations
 
-import tempfile
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
-from cluster.cli.bench import InFolder
-from cluster.cli.output import AsJson, Exit, WrongUsage, add_row, command, err, out, print_json, say, table
-from cluster.cli.reach import run
+from cluster.cli.bench import InFolder, measured
+from cluster.cli.output import AsJson, Exit, WrongUsage, add_row, command, out, say, table
 from cluster.overview.words import counted
-
-
-def register(app: typer.Typer) -> None:
-    """Add the command of this module to `moot bench`."""
-    app.command("peers")(peers)
 
 
 @command
 def peers(
-    ways: Annotated[
-        str, typer.Option("--ways", help="Systems and how they are called, comma-separated. Default: all.", show_default=False)
-    ] = "",
+    ways: Annotated[str, typer.Option("--ways", help="Systems and how they are called, comma-separated. Default: all.")] = "",
     levels: Annotated[
         str,
         typer.Option("--levels", help="Requests in flight, comma-separated. clicks: one, with a pause of 40 ms after each."),
@@ -36,7 +27,6 @@ def peers(
             "--programs",
             help="Folder for the programs of the peers. Default: moot/peers in your cache folder.",
             file_okay=False,
-            show_default=False,
         ),
     ] = None,
     folder: InFolder = None,
@@ -67,23 +57,11 @@ def peers(
         parsed = [Level.parse(each) for each in dict.fromkeys(levels.split(","))]
     except ValueError as error:
         raise WrongUsage(f"--levels: {error}", state="nothing was started") from None
-    with tempfile.TemporaryDirectory(prefix="moot-bench-", dir=folder) as below:
-        found = run(
-            bench_peers(
-                Path(below),
-                lambda text: err.print(text, style="dim"),
-                programs=(programs or default_folder()).absolute(),
-                ways=wanted,
-                levels=parsed,
-                rounds=rounds,
-                seconds=seconds,
-            )
-        )
-    if as_json:
-        print_json(found)
-    elif as_markdown:
-        out.print(markdown(found), soft_wrap=True)
-    else:
+    installed = (programs or default_folder()).absolute()
+    found = measured(bench_peers, folder, programs=installed, ways=wanted, levels=parsed, rounds=rounds, seconds=seconds)
+    if as_markdown:
+        say(markdown(found))
+    elif not as_json:
         shown = table(*HEADS)
         for row in cells(found):
             add_row(shown, *row)

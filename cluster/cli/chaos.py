@@ -11,8 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from cluster.cli.lazy import lazily
-from cluster.cli.output import AsJson, Exit, WrongUsage, add_row, command, err, out, print_json, progress, say, styled, table
+from cluster.cli.output import Exit, WrongUsage, add_row, command, err, if_json, out, progress, say, styled, table
 from cluster.overview.words import counted
 
 if TYPE_CHECKING:
@@ -20,39 +19,21 @@ if TYPE_CHECKING:
     from chaos.mutants.results import Conditions, Results
     from chaos.sim.run import Outcome
 
-app = typer.Typer(
-    no_args_is_help=True,
-    help="Test clusters under faults: simulated, or with real processes.",
-    cls=lazily({"gossip": "chaos_gossip", "days": "chaos_days", "live": "chaos_live", "disks": "chaos_disks"}),
-)
-
-
-def register(root: typer.Typer) -> None:
-    """Add the commands of this module."""
-    root.add_typer(app, name="chaos")
-
 
 Jobs = Annotated[int, typer.Option("--jobs", help="Processes to use.", min=1, max=256)]
 
 
-@app.command()
 @command
 def sim(
     test: Annotated[
-        str,
-        typer.Argument(help="An author's chaos test, as FILE::CLASS. Without it, Moot itself is tested.", show_default=False),
+        str, typer.Argument(help="An author's chaos test, as FILE::CLASS. Without it, Moot itself is tested.")
     ] = "",
     seeds: Annotated[int, typer.Option("--seeds", help="How many seeds.", min=1)] = 50,
     first: Annotated[int, typer.Option("--first", help="The first of them.", min=0)] = 1,
-    seed: Annotated[
-        int | None, typer.Option("--seed", help="Run only this seed, and print all its events.", show_default=False)
-    ] = None,
-    only: Annotated[
-        str, typer.Option("--only", help="With FILE::CLASS and --seed: only these parts of the run.", show_default=False)
-    ] = "",
+    seed: Annotated[int | None, typer.Option("--seed", help="Run only this seed, and print all its events.")] = None,
+    only: Annotated[str, typer.Option("--only", help="With FILE::CLASS and --seed: only these parts of the run.")] = "",
     debug: Annotated[bool, typer.Option("--pdb", help="With FILE::CLASS and --seed: debug the check that fails.")] = False,
     jobs: Jobs = 2,
-    as_json: AsJson = False,
 ) -> Exit:
     """Simulate clusters under faults, and check their promises.
 
@@ -73,36 +54,34 @@ def sim(
         if seed is not None and (only or debug):
             return run_again(test, seed, only, debug=debug)
         if not only and not debug:
-            return run_test(test, range(first, first + seeds) if seed is None else range(seed, seed + 1), jobs, as_json=as_json)
+            return run_test(test, range(first, first + seeds) if seed is None else range(seed, seed + 1), jobs)
     if only or debug:
         raise WrongUsage("--only and --pdb repeat one run of an author's test", next_step="add FILE::CLASS and --seed")
     if seed is not None:
-        return _one(seed, as_json)
+        return _one(seed)
     from chaos.sim.batch import replay_command, sweep
     from chaos.sim.report import failure_lines, summary
     from cluster.cli.chaos_authored import tell_failure
 
     began = time.monotonic()
-    with progress("seeds", seeds, hidden=as_json) as advance:
+    with progress("seeds", seeds) as advance:
 
         def ended(outcome: Outcome) -> None:
-            if outcome.failed and not as_json:
+            if outcome.failed:
                 tell_failure(outcome, replay_command(outcome.seed))
             advance()
 
         totals = sweep(range(first, first + seeds), jobs, ended)
     found = summary(totals, first, time.monotonic() - began)
-    if as_json:
-        print_json(found)
-    else:
-        _show(found)
-        for outcome in totals.failures[:3]:
-            for line in failure_lines(outcome):
-                out.print(line, soft_wrap=True)
+    if_json(found)
+    _show(found)
+    for outcome in totals.failures[:3]:
+        for line in failure_lines(outcome):
+            say(line)
     return Exit.NO if totals.failures else Exit.DONE
 
 
-def _one(seed: int, as_json: bool) -> Exit:
+def _one(seed: int) -> Exit:
     from chaos.sim.batch import Totals
     from chaos.sim.report import lines_of, summary
     from chaos.sim.run import run
@@ -111,13 +90,11 @@ def _one(seed: int, as_json: bool) -> Exit:
     began = time.monotonic()
     scenario = draw(seed)
     outcome = run(scenario, detailed=True)
-    if as_json:
-        totals = Totals()
-        totals.add(outcome)
-        print_json({**summary(totals, seed, time.monotonic() - began), "trace": outcome.trace})
-    else:
-        for line in lines_of(scenario, outcome):
-            out.print(line, soft_wrap=True)
+    totals = Totals()
+    totals.add(outcome)
+    if_json({**summary(totals, seed, time.monotonic() - began), "trace": outcome.trace})
+    for line in lines_of(scenario, outcome):
+        say(line)
     return Exit.NO if outcome.failed else Exit.DONE
 
 
@@ -140,14 +117,12 @@ def _show(found: dict[str, Any]) -> None:
     )
 
 
-@app.command()
 @command
 def shrink(
-    seed: Annotated[int, typer.Argument(help="A failing seed.", min=0, show_default=False)],
+    seed: Annotated[int, typer.Argument(help="A failing seed.", min=0)],
     runs: Annotated[int, typer.Option("--runs", help="How many runs to use at most.", min=1)] = 400,
     mutant: Annotated[str, typer.Option("--mutant", help="Add this known bug first; see moot chaos mutants.")] = "",
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Reduce a failing seed to the few faults and calls that it needs to fail.
 
     It removes faults and work, and shortens faults, as long as the seed fails in the same way.
@@ -166,55 +141,44 @@ def shrink(
     if mutant and mutant not in MUTANTS:
         raise WrongUsage(f"there is no mutant {mutant!r}", next_step="moot chaos mutants")
     scenario = draw(seed)
-    with MUTANTS[mutant].planted() if mutant else nullcontext(), progress("runs", runs, hidden=as_json) as advance:
+    with MUTANTS[mutant].planted() if mutant else nullcontext(), progress("runs", runs) as advance:
         try:
             small = Shrinker(scenario, runs, lambda _: advance()).shrink()
         except ValueError as error:
             raise WrongUsage(str(error), next_step=f"moot chaos sim --seed {seed}") from None
     before, after = scenario, small.scenario
-    if as_json:
-        print_json(
-            {
-                "seed": seed,
-                "runs": small.runs,
-                "checker": small.outcome.checker,
-                "what": small.outcome.violation,
-                "faults": [str(fault) for fault in after.faults],
-                "work": [str(work) for work in after.work],
-                "before": {"faults": len(before.faults), "work": len(before.work)},
-            }
-        )
-        return Exit.DONE
+    if_json(
+        {
+            "seed": seed,
+            "runs": small.runs,
+            "checker": small.outcome.checker,
+            "what": small.outcome.violation,
+            "faults": [str(fault) for fault in after.faults],
+            "work": [str(work) for work in after.work],
+            "before": {"faults": len(before.faults), "work": len(before.work)},
+        }
+    )
     for line in ("work", *(f"  {work}" for work in after.work), *lines_of(after, small.outcome)):
-        out.print(line, soft_wrap=True)
+        say(line)
     say(
         f"\n{counted(len(before.faults), 'fault')} and {counted(len(before.work), 'call')} became "
         f"{len(after.faults)} and {len(after.work)} in {counted(small.runs, 'run')}"
     )
-    return Exit.DONE
 
 
-@app.command()
 @command
 def mutants(
-    only: Annotated[
-        list[str] | None, typer.Option("--only", help="Only this bug. Repeat it for several.", show_default=False)
-    ] = None,
+    only: Annotated[list[str] | None, typer.Option("--only", help="Only this bug. Repeat it for several.")] = None,
     seeds_max: Annotated[int, typer.Option("--seeds-max", help="A bug counts as missed after this many seeds.", min=1)] = 300,
     first: Annotated[int, typer.Option("--first", help="The first seed.", min=0)] = 1,
     jobs: Jobs = 2,
     output: Annotated[
-        Path | None,
-        typer.Option(
-            "--output", help="Write each result to this file at once, one JSON object for each line.", show_default=False
-        ),
+        Path | None, typer.Option("--output", help="Write each result to this file at once, one JSON object for each line.")
     ] = None,
     resume: Annotated[
-        Path | None,
-        typer.Option("--resume", help="Continue with a file of --output: test the bugs that it lacks.", show_default=False),
+        Path | None, typer.Option("--resume", help="Continue with a file of --output: test the bugs that it lacks.")
     ] = None,
     as_markdown: Annotated[bool, typer.Option("--markdown", help="Print a table in Markdown.")] = False,
-    as_json: AsJson = False,
 ) -> Exit:
     """Check that the simulator finds known bugs.
 
@@ -253,10 +217,9 @@ def mutants(
         if results is not None:
             results.close()
     found = [known[name] for name in names]
-    if as_json:
-        print_json([one.row() for one in found])
-    elif as_markdown:
-        out.print(markdown(found), soft_wrap=True)
+    if_json([one.row() for one in found])
+    if as_markdown:
+        say(markdown(found))
     else:
         _show_mutants(found, time.monotonic() - began)
     sound = all(one.caught and not one.sick for one in found)

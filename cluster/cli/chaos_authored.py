@@ -9,7 +9,7 @@ from collections.abc import Mapping, Set
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from cluster.cli.output import Exit, WrongUsage, add_row, err, out, print_json, progress, say, table
+from cluster.cli.output import Exit, WrongUsage, add_row, err, only_text, out, print_json, progress, say, table, wants_json
 from cluster.errors import ClusterError
 from cluster.overview.words import counted
 
@@ -24,22 +24,22 @@ SHRINK_RUNS: Final = 80
 HASH_SEED: Final = "PYTHONHASHSEED"
 
 
-def run_test(place: str, seeds: range, jobs: int, *, as_json: bool) -> Exit:
+def run_test(place: str, seeds: range, jobs: int) -> Exit:
     """Run seeds of a test, and show how they ended. Raises WrongUsage if there is no such test."""
     _fix_hashes()
     declaration = loaded(place)
     from chaos.authored.seeds import draw_test
     from chaos.sim.batch import sweep
 
-    with progress("seeds", len(seeds), hidden=as_json) as advance:
+    with progress("seeds", len(seeds)) as advance:
 
         def ended(outcome: Outcome) -> None:
-            if outcome.failed and not as_json:
+            if outcome.failed:
                 tell_failure(outcome, _again(place, outcome.seed))
             advance()
 
         totals = sweep(seeds, min(jobs, len(seeds)), ended, partial(draw_test, place))
-    if as_json:
+    if wants_json():
         failures = [_row(place, outcome) for outcome in totals.failures]
         print_json({"test": place, "seeds": totals.seeds, "first": seeds[0], "failures": failures})
     else:
@@ -56,6 +56,8 @@ def tell_failure(outcome: Outcome, again: str) -> None:
     """Tell at once that a seed has failed: the others take their time, and so does it to reduce this one. again: the command
     that repeats it.
     """
+    if wants_json():
+        return
     what = outcome.violation.partition("\n")[0]
     err.print(f"seed {outcome.seed} FAILED  {outcome.checker}: {what}\nagain    {again}", soft_wrap=True)
 
@@ -63,6 +65,7 @@ def tell_failure(outcome: Outcome, again: str) -> None:
 def run_again(place: str, seed: int, only: str, *, debug: bool) -> Exit:
     """Run one seed with only some of its parts. debug: open the debugger where a check fails."""
     _fix_hashes()
+    only_text()
     loaded(place)
     from chaos.authored import parts
     from chaos.authored.report import failure_text
@@ -120,7 +123,7 @@ def _show_shrunk(place: str, outcome: Outcome) -> None:
 
     drawn = draw_test(place, outcome.seed)
     err.print(f"seed {outcome.seed} runs again, with fewer and fewer faults and steps")
-    with progress("runs", SHRINK_RUNS, hidden=False) as advance:
+    with progress("runs", SHRINK_RUNS) as advance:
         small = Shrinker(drawn, SHRINK_RUNS, lambda _: advance()).shrink()
     assert drawn.authored is not None
     assert small.scenario.authored is not None

@@ -7,22 +7,16 @@ from typing import Annotated, Any
 import typer
 
 from cluster.cli.chaos import Jobs
-from cluster.cli.output import AsJson, Exit, WrongUsage, add_row, command, out, print_json, progress, say, styled, table
+from cluster.cli.output import Exit, WrongUsage, add_row, command, if_json, out, progress, say, styled, table
 from cluster.overview.words import counted
 
 STORIES = "3-5-3, dead-node, zone-loss, rolling-restart, unwell, stolen-node, killed-while-deploying"
 
 
-def register(app: typer.Typer) -> None:
-    """Add the command of this module to `moot chaos`."""
-    app.command("days")(days)
-
-
 @command
 def days(
     story: Annotated[
-        list[str] | None,
-        typer.Option("--story", help=f"Only this story: {STORIES}. Repeat it for several.", show_default=False),
+        list[str] | None, typer.Option("--story", help=f"Only this story: {STORIES}. Repeat it for several.")
     ] = None,
     seeds: Annotated[int, typer.Option("--seeds", help="How many seeds for each story.", min=1)] = 5,
     first: Annotated[int, typer.Option("--first", help="The first seed.", min=0)] = 1,
@@ -37,7 +31,6 @@ def days(
     ] = 0,
     viewers: Annotated[int, typer.Option("--viewers", help="With --minutes: how many watch a document.", min=1)] = 1000,
     jobs: Jobs = 2,
-    as_json: AsJson = False,
 ) -> Exit:
     """Check that writes continue while a cluster changes.
 
@@ -70,45 +63,40 @@ def days(
     if minutes:
         if not live:
             raise WrongUsage("--minutes needs real nodes", next_step="add --live")
-        return _soak(chosen, minutes, viewers, as_json=as_json)
-    rows = _live(chosen, hidden=as_json) if live else _simulated(chosen, range(first, first + seeds), jobs, as_json=as_json)
-    if as_json:
-        print_json({"live": live, "stories": rows})
-    else:
-        _show(rows)
+        return _soak(chosen, minutes, viewers)
+    rows = _live(chosen) if live else _simulated(chosen, range(first, first + seeds), jobs)
+    if_json({"live": live, "stories": rows})
+    _show(rows)
     return Exit.NO if any(row["failures"] for row in rows) else Exit.DONE
 
 
-def _simulated(chosen: list[Any], seeds: range, jobs: int, *, as_json: bool) -> list[dict[str, Any]]:
+def _simulated(chosen: list[Any], seeds: range, jobs: int) -> list[dict[str, Any]]:
     from chaos.sim.days_batch import replay_command, run_stories
     from chaos.sim.report import failure_lines
 
-    with progress("runs", len(chosen) * len(seeds) * 2, hidden=as_json) as advance:
+    with progress("runs", len(chosen) * len(seeds) * 2) as advance:
         told = run_stories(chosen, seeds, jobs, advance)
-    if not as_json:
-        for each in told:
-            for outcome in each.failures[:1]:
-                for line in failure_lines(outcome, replay_command(each.story, outcome.seed)):
-                    out.print(line, soft_wrap=True)
+    for each in told:
+        for outcome in each.failures[:1]:
+            for line in failure_lines(outcome, replay_command(each.story, outcome.seed)):
+                say(line)
     return [each.row() for each in told]
 
 
-def _live(chosen: list[Any], *, hidden: bool) -> list[dict[str, Any]]:
+def _live(chosen: list[Any]) -> list[dict[str, Any]]:
     from chaos.live.days import run_stories
 
-    with progress("stories", len(chosen), hidden=hidden) as advance:
+    with progress("stories", len(chosen)) as advance:
         return run_stories(chosen, advance)
 
 
-def _soak(chosen: list[Any], minutes: float, viewers: int, *, as_json: bool) -> Exit:
+def _soak(chosen: list[Any], minutes: float, viewers: int) -> Exit:
     from chaos.live.soak import run_soak
 
-    with progress("seconds", round(minutes * 60), hidden=as_json) as advance:
+    with progress("seconds", round(minutes * 60)) as advance:
         report = run_soak(chosen, minutes * 60, viewers, advance)
-    if as_json:
-        print_json(report)
-    else:
-        _show_soak(report)
+    if_json(report)
+    _show_soak(report)
     return Exit.DONE if report["passed"] else Exit.NO
 
 

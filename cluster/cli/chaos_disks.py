@@ -6,22 +6,16 @@ from typing import Annotated, Any
 
 import typer
 
-from cluster.cli.output import AsJson, Exit, add_row, command, out, print_json, progress, say, styled, table
+from cluster.cli.output import Exit, add_row, command, if_json, out, progress, say, styled, table
 from cluster.overview.words import counted
 
 MIB = 1 << 20
-
-
-def register(app: typer.Typer) -> None:
-    """Add the command of this module to `moot chaos`."""
-    app.command("disks")(disks)
 
 
 @command
 def disks(
     minutes: Annotated[float, typer.Option("--minutes", help="For how long, at least one round.", min=0)] = 1,
     mib: Annotated[int, typer.Option("--mib", help="The size of each disk in MiB.", min=100)] = 200,
-    as_json: AsJson = False,
 ) -> Exit:
     """Fill the disks of three nodes, again and again.
 
@@ -35,12 +29,10 @@ def disks(
     """
     from chaos.live.full_disks import run_disks
 
-    with progress("seconds", round(minutes * 60), hidden=as_json) as advance:
+    with progress("seconds", round(minutes * 60)) as advance:
         report = run_disks(mib * MIB, minutes * 60, advance)
-    if as_json:
-        print_json(report)
-    else:
-        _show(report)
+    if_json(report)
+    _show(report)
     return Exit.DONE if report["passed"] else Exit.NO
 
 

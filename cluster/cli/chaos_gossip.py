@@ -6,7 +6,7 @@ from typing import Annotated, Any
 
 import typer
 
-from cluster.cli.output import AsJson, Exit, WrongUsage, add_row, command, out, print_json, say, styled, table
+from cluster.cli.output import Exit, WrongUsage, add_row, command, if_json, out, say, styled, table
 
 _ROWS = (
     ("join", "join_s_max", "s"),
@@ -43,11 +43,6 @@ _TARGETS = {
 }
 
 
-def register(app: typer.Typer) -> None:
-    """Add the command of this module to `moot chaos`."""
-    app.command("gossip")(gossip)
-
-
 @command
 def gossip(
     nodes: Annotated[int, typer.Option("--nodes", help="Number of nodes. Each runs the real protocol.", min=2, max=1000)] = 3,
@@ -72,7 +67,6 @@ def gossip(
     ] = 0,
     seed: Annotated[int, typer.Option("--seed", help="The first seed.", min=0)] = 1,
     seeds: Annotated[int, typer.Option("--seeds", help="How many runs.", min=1)] = 1,
-    as_json: AsJson = False,
 ) -> Exit:
     """Simulate only gossip, and measure how soon nodes notice failures.
 
@@ -92,10 +86,8 @@ def gossip(
         from chaos.gossip.modelled_peers import simulate_one
 
         found = simulate_one(modelled, seconds=seconds, loss=loss, seed=seed)
-        if as_json:
-            print_json(found)
-        else:
-            _show(found, _CROWD_ROWS)
+        if_json(found)
+        _show(found, _CROWD_ROWS)
         return Exit.DONE if found["detection_s"] is not None and not found["false_deaths"] else Exit.NO
     if join and nodes > 500:
         raise WrongUsage("--join takes at most 500 nodes", next_step="leave --join out")
@@ -103,13 +95,11 @@ def gossip(
 
     plan = Plan(nodes, seconds, loss, duplication, reordering, skew, zones, join, seed)
     found = simulate(plan, seeds)
-    if as_json:
-        print_json(found)
-    else:
-        _show(found, _ROWS)
-        for failed in found["seeds_failed"]:
-            broken = styled(f"seed {failed} broke a promise:", "red")
-            say(broken + f" the same command with --seed {failed} --seeds 1 replays it")
+    if_json(found)
+    _show(found, _ROWS)
+    for failed in found["seeds_failed"]:
+        broken = styled(f"seed {failed} broke a promise:", "red")
+        say(broken + f" the same command with --seed {failed} --seeds 1 replays it")
     return Exit.DONE if all(found["met"].values()) else Exit.NO
 
 

@@ -13,10 +13,23 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from cluster.cli.chaos_authored import loaded, show_outcomes
-from cluster.cli.output import AsJson, CommandFailed, Exit, WrongUsage, command, err, out, print_json, progress, say
+from cluster.cli.output import (
+    CommandFailed,
+    Exit,
+    WrongUsage,
+    command,
+    named_file,
+    note,
+    only_text,
+    out,
+    print_json,
+    progress,
+    say,
+    wants_json,
+)
 from cluster.cli.reach import run
-from cluster.cli.target_cluster import LOCAL_FOLDER, NamedCluster, way_to
-from cluster.cli.target_options import Target, choose, chosen
+from cluster.cli.target_cluster import NamedCluster, way_to
+from cluster.cli.target_options import Target, chosen
 from cluster.overview.words import counted
 
 if TYPE_CHECKING:
@@ -28,28 +41,18 @@ SECONDS: Final = 60
 SEED_MAX: Final = 1_000_000
 
 
-def register(app: typer.Typer) -> None:
-    """Add the command of this module to `moot chaos`."""
-    app.command("live")(live)
-
-
 @command
 def live(
-    test: Annotated[str, typer.Argument(help="The chaos test, as FILE::CLASS.", show_default=False)],
+    test: Annotated[str, typer.Argument(help="The chaos test, as FILE::CLASS.")],
     seconds: Annotated[
-        float | None,
-        typer.Option("--seconds", help=f"How long the users act. Default: {SECONDS}.", min=1, max=86_400, show_default=False),
+        float | None, typer.Option("--seconds", help=f"How long the users act. Default: {SECONDS}.", min=1, max=86_400)
     ] = None,
     seed: Annotated[
-        int | None,
-        typer.Option("--seed", help="What fails, and when. Default: a new one, which is printed.", min=0, show_default=False),
+        int | None, typer.Option("--seed", help="What fails, and when. Default: a new one, which is printed.", min=0)
     ] = None,
-    schedule: Annotated[
-        Path | None, typer.Option("--schedule", help="A file that says what fails, and when.", show_default=False)
-    ] = None,
+    schedule: Annotated[Path | None, typer.Option("--schedule", help="A file that says what fails, and when.")] = None,
     write: Annotated[
-        Path | None,
-        typer.Option("--write", help="Only write the schedule of the seed to this file, to change it.", show_default=False),
+        Path | None, typer.Option("--write", help="Only write the schedule of the seed to this file, to change it.")
     ] = None,
     context: Annotated[
         str,
@@ -57,13 +60,11 @@ def live(
             "--context",
             help="A staging cluster that runs: a saved context or a context file. Only what its operators allow fails there.",
             metavar="NAME",
-            show_default=False,
         ),
     ] = "",
     report: Annotated[
-        Path | None, typer.Option("--report", help="Write what happened to this file, a page for browsers.", show_default=False)
+        Path | None, typer.Option("--report", help="Write what happened to this file, a page for browsers.")
     ] = None,
-    as_json: AsJson = False,
 ) -> Exit:
     """Run a chaos test of your own document against real processes.
 
@@ -89,7 +90,7 @@ def live(
         raise WrongUsage(
             "a test with later versions of its document needs a cluster of its own", next_step="leave out --context"
         )
-    there = _named(context) if context else None
+    there = way_to(Target(context=context)) if context else None
     if schedule is not None:
         planned = _read(schedule, _nodes_of(there) if there is not None else ())
     elif there is not None:
@@ -98,17 +99,18 @@ def live(
         planned = draw(seed, seconds or SECONDS)
     if write is not None:
         _write(write, planned.to_toml())
+        only_text()
         use = _command(test, "--schedule", str(write), context=context)
         say(f"{counted(len(planned.faults), 'fault')} written to {write}", hint=use)
         return Exit.DONE
     if report is not None and not report.absolute().parent.is_dir():
         raise WrongUsage(f"cannot write {report}: there is no such folder", state="nothing was started")
-    record = _run(test, declaration, planned, seed, context, there, quiet=as_json)
+    record = _run(test, declaration, planned, seed, context, there)
     if report is not None:
         from chaos.authored.live.report import page
 
         _write(report, page(record))
-    if as_json:
+    if wants_json():
         import msgspec
 
         print_json(msgspec.to_builtins(record))
@@ -130,25 +132,16 @@ def _read(path: Path, nodes: Sequence[str]) -> Schedule:
     from chaos.authored.live.schedule import ScheduleInvalid, read
 
     try:
-        return read(path.read_bytes(), nodes)
-    except OSError as error:
-        raise WrongUsage(f"cannot read {path}: {error.strerror}", state="nothing was started") from None
+        with named_file("read", path, "nothing was started"):
+            return read(path.read_bytes(), nodes)
     except ScheduleInvalid as error:
         next_step = "see docs/authoring/chaos.md, or write one: --write FILE"
         raise WrongUsage(f"{path}, {error}", state="nothing was started", next_step=next_step) from None
 
 
 def _write(path: Path, text: str) -> None:
-    try:
+    with named_file("write", path):
         path.write_text(text, encoding="utf-8")
-    except OSError as error:
-        raise WrongUsage(f"cannot write {path}: {error.strerror}") from None
-
-
-def _named(context: str) -> NamedCluster:
-    """The cluster of a context."""
-    choose(Target(context=context))
-    return way_to(None, LOCAL_FOLDER)
 
 
 def _nodes_of(there: NamedCluster) -> Sequence[str]:
@@ -171,14 +164,7 @@ def _draw_for(there: NamedCluster, seed: int, seconds: float) -> Schedule:
 
 
 def _run(
-    test: str,
-    declaration: Declaration,
-    schedule: Schedule,
-    seed: int,
-    context: str,
-    there: NamedCluster | None,
-    *,
-    quiet: bool,
+    test: str, declaration: Declaration, schedule: Schedule, seed: int, context: str, there: NamedCluster | None
 ) -> LiveRecord:
     """Run the test there, or in a cluster of its own. Raises CommandFailed and ClusterError."""
     from chaos.authored.live.guard import guarded
@@ -186,9 +172,9 @@ def _run(
     from chaos.checkers.violation import Violation
     from chaos.live.processes import NotReached
 
-    if not quiet and there is None:
-        err.print(f"starting {counted(schedule.nodes, 'node')} ...", style="dim")
-    with progress("seconds", math.ceil(schedule.seconds), hidden=quiet) as advance:
+    if there is None:
+        note(f"starting {counted(schedule.nodes, 'node')} ...")
+    with progress("seconds", math.ceil(schedule.seconds)) as advance:
         try:
             if there is not None:
                 return run(run_there(test, declaration, schedule, seed, context, there, advance))

@@ -15,22 +15,14 @@ from typing import Annotated, Any, Final
 import typer
 from rich.markup import escape
 
-from cluster.cli.output import AsJson, Exit, add_row, command, out, print_json, styled, table
+from cluster.cli.output import add_row, command, if_json, out, styled, table
+from cluster.cli.target_options import keyword
 from cluster.config import NodeConfig, load, settings
 from cluster.errors import ConfigurationInvalid
 
-app = typer.Typer(no_args_is_help=True, help="Show a node's configuration.")
-
-
-def register(root: typer.Typer) -> None:
-    """Add the commands of this module."""
-    root.add_typer(app, name="config")
-
-
 CONFIGURATION_VARIABLE: Final = "MOOT_CONFIG"
 ConfigurationFile = Annotated[
-    Path | None,
-    typer.Option("--config", help="The node's moot.toml.", envvar=CONFIGURATION_VARIABLE, dir_okay=False, show_default=False),
+    Path | None, typer.Option("--config", help="The node's moot.toml.", envvar=CONFIGURATION_VARIABLE, dir_okay=False)
 ]
 
 
@@ -52,13 +44,8 @@ def with_settings(function: Callable[..., Any]) -> Callable[..., Any]:
             help=escape(f"{setting.why[:1].upper()}{setting.why[1:]}. Legal: {setting.legal}{unit}.{default}"),
             metavar=(setting.unit or "value").upper(),
             rich_help_panel="Settings: override moot.toml and MOOT_*",
-            show_default=False,
         )
-        options.append(
-            inspect.Parameter(
-                setting.name, inspect.Parameter.KEYWORD_ONLY, default=None, annotation=Annotated[str | None, option]
-            )
-        )
+        options.append(keyword(setting.name, Annotated[str | None, option], None))
     names = [parameter.name for parameter in options]
 
     @functools.wraps(function)
@@ -72,16 +59,14 @@ def with_settings(function: Callable[..., Any]) -> Callable[..., Any]:
     return run
 
 
-@app.command()
 @command
 @with_settings
 def show(
     config: ConfigurationFile = None,
     sources: Annotated[bool, typer.Option("--sources", help="Show where each value comes from.")] = False,
-    as_json: AsJson = False,
     *,
     flags: dict[str, Any],
-) -> Exit:
+) -> None:
     """Show every setting of a node: its value, unit and legal values.
 
     `moot node start` with the same arguments would run with these settings.
@@ -108,9 +93,7 @@ def show(
         if sources:
             row["source"] = origins.get(setting.name, "not set")
         rows.append(row)
-    if as_json:
-        print_json({"settings": rows})
-        return Exit.DONE
+    if_json({"settings": rows})
     columns = ("setting", "value", "unit", *(("source",) if sources else ()), "legal")
     shown = table(*columns)
     for row in rows:
@@ -121,7 +104,6 @@ def show(
             shown, row["name"], given, row["unit"], *((row["source"],) if sources else ()), styled(str(row["legal"]), "dim")
         )
     out.print(shown)
-    return Exit.DONE
 
 
 def _resolve(config: ConfigurationFile, flags: dict[str, Any]) -> tuple[dict[str, object], dict[str, str]]:

@@ -9,56 +9,37 @@ from typing import Annotated, Any
 
 import typer
 
-from cluster.cli.output import AsJson, Exit, WrongUsage, add_row, command, out, print_json, say, styled, table
-from cluster.cli.reach import DEFAULT_FOLDER
+from cluster.cli.output import WrongUsage, add_row, command, if_json, out, print_json, say, styled, table, wants_json
+from cluster.cli.target_options import DEFAULT_FOLDER
 from cluster.client.context_file import Context
 from cluster.client.contexts import Contexts
 from cluster.client.credentials import certificate_of, claims_of
 from cluster.errors import ConfigurationInvalid
 from cluster.overview.words import moment
 
-app = typer.Typer(no_args_is_help=True, help="Save the clusters that you use under names.")
-
 ContextName = Annotated[str, typer.Argument(help="The name of the context: letters, digits, - and _.", metavar="NAME")]
 
 
-def register(root: typer.Typer) -> None:
-    """Add the commands of this module."""
-    root.add_typer(app, name="context")
-
-
-@app.command()
 @command
 def add(
     name: ContextName,
     file: Annotated[
-        Path | None,
-        typer.Option("--from", help="A context file, as moot token create --context FILE writes it.", show_default=False),
+        Path | None, typer.Option("--from", help="A context file, as moot token create --context FILE writes it.")
     ] = None,
     addresses: Annotated[
-        list[str] | None,
-        typer.Option("--address", help="A node's gateway, host:port; repeat it for several.", show_default=False),
+        list[str] | None, typer.Option("--address", help="A node's gateway, host:port; repeat it for several.")
     ] = None,
     ca: Annotated[
-        Path | None,
-        typer.Option(
-            "--ca", help="The cluster's certificate. Default: public authorities.", metavar="FILE", show_default=False
-        ),
+        Path | None, typer.Option("--ca", help="The cluster's certificate. Default: public authorities.", metavar="FILE")
     ] = None,
     token_command: Annotated[
         str,
         typer.Option(
-            "--token-command",
-            help="A command that prints a token. It runs again when the token expires.",
-            metavar="COMMAND",
-            show_default=False,
+            "--token-command", help="A command that prints a token. It runs again when the token expires.", metavar="COMMAND"
         ),
     ] = "",
-    principal: Annotated[
-        str, typer.Option("--as", help="For a plain cluster: who you are, agent@authority.", show_default=False)
-    ] = "",
-    as_json: AsJson = False,
-) -> Exit:
+    principal: Annotated[str, typer.Option("--as", help="For a plain cluster: who you are, agent@authority.")] = "",
+) -> None:
     """Save a cluster under a name, or replace what has this name.
 
     Everything is in the file that you were sent: --from. Other options replace parts of it, or do without a file. What is saved
@@ -82,18 +63,14 @@ def add(
     if context.ca and not (context.token or context.token_command):
         raise WrongUsage("a secure cluster wants a token", state="nothing was saved", next_step="--token-command COMMAND")
     saved.save(name, context)
-    if as_json:
-        print_json(_row(name, context, saved.used))
-        return Exit.DONE
+    if_json(_row(name, context, saved.used))
     say(f"saved. Use it: moot --context {name} status, or always: moot context use {name}")
     if file is not None:
         say(f"{file} is not needed any more, and whoever has it can act as you: delete it", "dim")
-    return Exit.DONE
 
 
-@app.command()
 @command
-def use(name: ContextName, as_json: AsJson = False) -> Exit:
+def use(name: ContextName) -> None:
     """Use a context for all commands that name no cluster.
 
     In a folder with a local cluster (.moot), commands go on to use that one.
@@ -103,18 +80,14 @@ def use(name: ContextName, as_json: AsJson = False) -> Exit:
     Example: moot context use prod
     """
     Contexts.of_user(os.environ).use(name)
-    if as_json:
-        print_json({"used": name})
-        return Exit.DONE
+    if_json({"used": name})
     say(f"moot talks to {name} now")
     if DEFAULT_FOLDER.exists():
         say(f"but not in this folder, which has a local cluster: here, add --context {name}", "yellow")
-    return Exit.DONE
 
 
-@app.command("list")
 @command
-def list_contexts(as_json: AsJson = False) -> Exit:
+def list_() -> None:
     """List the saved contexts: where they lead, who you are there, and until when.
 
     Exit codes: 0.
@@ -128,12 +101,12 @@ def list_contexts(as_json: AsJson = False) -> Exit:
             rows.append(_row(name, saved.load(name), saved.used))
         except ConfigurationInvalid as error:
             rows.append({"name": name, "used": name == saved.used, "error": error.message})
-    if as_json:
+    if wants_json():
         print_json({"contexts": rows})
-        return Exit.DONE
+        return
     if not rows:
         say("there are none: moot context add NAME --from FILE")
-        return Exit.DONE
+        return
     shown = table("", "context", "who", "=valid until (UTC)", "gateways")
     for row in rows:
         used = styled("●" if row["used"] else "", "green")
@@ -144,12 +117,10 @@ def list_contexts(as_json: AsJson = False) -> Exit:
         until = "" if until_ms is None else styled("expired", "red") if row["expired"] else moment(until_ms)
         add_row(shown, used, row["name"], row["principal"] or "as the command says", until, " ".join(row["addresses"]))
     out.print(shown)
-    return Exit.DONE
 
 
-@app.command()
 @command
-def remove(name: ContextName, as_json: AsJson = False) -> Exit:
+def remove(name: ContextName) -> None:
     """Delete a saved context, with its token.
 
     Exit codes: 0 deleted. 2 there is no such context.
@@ -157,11 +128,8 @@ def remove(name: ContextName, as_json: AsJson = False) -> Exit:
     Example: moot context remove prod
     """
     Contexts.of_user(os.environ).remove(name)
-    if as_json:
-        print_json({"removed": name})
-    else:
-        say(f"{name} is deleted")
-    return Exit.DONE
+    if_json({"removed": name})
+    say(f"{name} is deleted")
 
 
 def _row(name: str, context: Context, used: str) -> dict[str, Any]:

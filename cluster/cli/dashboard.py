@@ -15,40 +15,25 @@ from typing import Annotated, Final
 import typer
 from rich.text import Text
 
-from cluster.cli.output import AsJson, Exit, cannot_listen, command, print_line, say
+from cluster.cli.output import cannot_listen, command, print_line, say, wants_json
 from cluster.cli.ports import HOST
-from cluster.cli.reach import DEFAULT_FOLDER, Addresses, Folder, run
-from cluster.cli.target_cluster import NamedCluster, way_to
-from cluster.cli.target_options import chosen
+from cluster.cli.reach import Cluster, run
+from cluster.cli.target_cluster import NamedCluster
 from cluster.overview.calls import Place
 
 PORT: Final = 7481
 KEY_VARIABLE: Final = "MOOT_DASHBOARD_KEY"
 
 
-def register(app: typer.Typer) -> None:
-    """Add the command of this module."""
-    app.command()(dashboard)
-
-
 @command
 def dashboard(
+    cluster: Cluster,
     port: Annotated[
-        int | None,
-        typer.Option(
-            "--port",
-            help=f"Port on 127.0.0.1. Default: {PORT}, or a free one.",
-            min=0,
-            max=65535,
-            show_default=False,
-        ),
+        int | None, typer.Option("--port", help=f"Port on 127.0.0.1. Default: {PORT}, or a free one.", min=0, max=65535)
     ] = None,
     read_only: Annotated[bool, typer.Option("--read-only", help="Offer no changes: for a screen that others see.")] = False,
     inherited: Annotated[int, typer.Option("--socket", hidden=True, help="A listening socket that was inherited.")] = -1,
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Show a cluster in a browser: its problems, nodes, shards, rates and documents.
 
     It runs until Ctrl-C. Only this machine can open the page. Whoever opens it sees and changes what you may: an observer sees
@@ -59,20 +44,16 @@ def dashboard(
 
     Example: moot dashboard --context prod
     """
-    way = way_to(address, folder)
+    way = cluster.way
     listening = listening_at(port) if inherited < 0 else socket.socket(fileno=inherited)
     key = os.environ.get(KEY_VARIABLE, "") or key_for(way)
     url = url_of(listening, key)
-    if as_json:
+    if wants_json():
         print_line({"url": url})
     elif inherited < 0:
         say(Text.assemble("the cluster is shown at ", (url, "bold")), hint="Ctrl-C ends it")
-    target = replace(chosen(), address=tuple(address or ())).options
-    if folder != DEFAULT_FOLDER:
-        target += ["--data", str(folder)]
     with contextlib.suppress(KeyboardInterrupt):
-        run(_serve(way, listening, key, None if read_only else target, tied=inherited >= 0))
-    return Exit.DONE
+        run(_serve(way, listening, key, None if read_only else cluster.options, tied=inherited >= 0))
 
 
 def listening_at(port: int | None) -> socket.socket:

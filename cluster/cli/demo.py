@@ -13,18 +13,18 @@ from rich.progress import Progress, ProgressColumn, Task, TaskID, TextColumn, Ti
 from rich.text import Text
 
 from cluster.cli.output import (
-    AsJson,
     CommandFailed,
     Exit,
     WrongUsage,
     add_row,
     command,
     err,
+    if_json,
     out,
-    print_json,
     say,
     styled,
     table,
+    wants_json,
 )
 from cluster.cli.reach import run
 from cluster.overview.words import counted
@@ -39,30 +39,19 @@ SEED_MAX: Final = 2**32
 LINES: Final = 10
 
 
-def register(app: typer.Typer) -> None:
-    """Add the command of this module."""
-    app.command()(demo)
-
-
 @command
 def demo(
     nodes: Annotated[
         int, typer.Option("--nodes", help="Nodes of the cluster; with fewer than 3 no leader is killed.", min=1, max=7)
     ] = 3,
     trace: Annotated[
-        Path | None,
-        typer.Option("--trace", help="Another recording of a text. Default: the one that comes with Moot.", show_default=False),
+        Path | None, typer.Option("--trace", help="Another recording of a text. Default: the one that comes with Moot.")
     ] = None,
     messages: Annotated[int, typer.Option("--messages", help="Only this many transactions; 0 for all.", min=0)] = 0,
     seed: Annotated[
         int | None,
-        typer.Option(
-            "--seed",
-            help="Seed of the random moments at which leaders are killed. It is printed at a failure.",
-            show_default=False,
-        ),
+        typer.Option("--seed", help="Seed of the random moments at which leaders are killed. It is printed at a failure."),
     ] = None,
-    as_json: AsJson = False,
 ) -> Exit:
     """Start a cluster, kill leaders while a client writes, and check that nothing is lost.
 
@@ -95,7 +84,7 @@ def demo(
     if messages:
         recording = recording.first(messages)
     seed = secrets.randbelow(SEED_MAX) if seed is None else seed
-    spectator: Picture | Lines = Lines() if as_json or not out.is_terminal else Picture(recording.count)
+    spectator: Picture | Lines = Lines() if wants_json() or not out.is_terminal else Picture(recording.count)
     result: Result | ConcurrentResult
     with tempfile.TemporaryDirectory(prefix="moot-demo-") as folder, spectator:
         try:
@@ -109,11 +98,9 @@ def demo(
                 next_step=f"the same command with --seed {seed} kills at the same moments",
                 reason="NOT_RECOVERED",
             ) from None
-    if as_json:
-        print_json(result.to_dict())
-    else:
-        (_report_together if isinstance(recording, ConcurrentRecording) else _report)(result.to_dict())
-        _verdict(result)
+    if_json(result.to_dict())
+    (_report_together if isinstance(recording, ConcurrentRecording) else _report)(result.to_dict())
+    _verdict(result)
     return Exit.DONE if result.passed else Exit.NO
 
 

@@ -10,55 +10,27 @@ from typing import Annotated, Any, Final
 import typer
 from rich.text import Text
 
-from cluster.cli.lazy import lazily
 from cluster.cli.output import (
-    AsJson,
-    Exit,
     WrongUsage,
     add_row,
     changing,
     command,
+    if_json,
+    named_file,
     out,
-    print_json,
     print_line,
     say,
     show_json,
     table,
+    wants_json,
 )
-from cluster.cli.reach import DEFAULT_FOLDER, Addresses, Folder, Who, at, document_of, run
-from cluster.client import Answer, Blob, Change, Consistency
+from cluster.cli.reach import Cluster, Who, document_of, run
+from cluster.client import Answer, Change, Client, Consistency
 from cluster.ids import DocumentId, Position
 from cluster.overview.words import counted
 from cluster.text_files import text_of
 
-MORE: Final = {
-    "inspect": "doc_history",
-    "log": "doc_history",
-    "replay": "doc_history",
-    "show": "doc_past",
-    "diff": "doc_past",
-    "why": "doc_past",
-    "audit": "doc_past",
-    "fork": "doc_fork",
-    "repair": "doc_repair",
-    "thaw": "doc_repair",
-    "erase": "doc_erase",
-    "divergences": "doc_divergences",
-    "links": "doc_links",
-    "flows": "doc_flows",
-    "answer": "doc_answer",
-}
-"""Commands of this group that are in other modules: command -> module."""
-
-app = typer.Typer(no_args_is_help=True, help="Create, change, read, watch, inspect and repair documents.", cls=lazily(MORE))
-
-
-def register(root: typer.Typer) -> None:
-    """Add the commands of this module."""
-    root.add_typer(app, name="doc")
-
-
-Address = Annotated[str, typer.Argument(help="The document: SPACE/KEY", metavar="DOCUMENT", show_default=False)]
+Address = Annotated[str, typer.Argument(help="The document: SPACE/KEY", metavar="DOCUMENT")]
 Payload = Annotated[
     str, typer.Argument(help="Parameters, a JSON object; @FILE reads a file, - stdin.", metavar="JSON", show_default=False)
 ]
@@ -75,10 +47,8 @@ def _payload(text: str) -> bytes:
         raw = sys.stdin.buffer.read()
     elif file:
         what = f"{file} is"
-        try:
+        with named_file("read", file, "nothing was sent"):
             raw = Path(file).read_bytes()
-        except OSError as error:
-            raise WrongUsage(f"cannot read {file}: {error.strerror}", state="nothing was sent") from None
     else:
         raw = text.encode("utf-8", "surrogateescape")
     try:
@@ -112,25 +82,15 @@ def place(position: Position) -> dict[str, int]:
     return {"epoch": position.epoch, "index": position.index}
 
 
-def _show_answer(document: DocumentId, answer: Answer, as_json: bool, done: str) -> None:
-    if as_json:
-        print_json({"document": str(document), "position": place(answer.position), "answer": answer.value})
-        return
+def _show_answer(document: DocumentId, answer: Answer, done: str) -> None:
+    if_json({"document": str(document), "position": place(answer.position), "answer": answer.value})
     out.print(f"{done} at {answer.position}", style="dim" if answer.value is not None else "")
     if answer.value is not None:
         show_json(answer.value)
 
 
-@app.command()
 @changing("moot doc read {document}")
-def create(
-    document: Address,
-    payload: Payload = "{}",
-    who: Who = "",
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
-) -> Exit:
+def create(cluster: Cluster, document: Address, payload: Payload = "{}", who: Who = "") -> None:
     """Create a document.
 
     Exit codes: 0 created. 2 wrong command line. 3 no node answers. 4 refused, nothing exists. 5 not known: read it.
@@ -138,28 +98,18 @@ def create(
     Example: moot doc create chat/lobby '{"title": "tea"}' --as alice@acme
     """
     target, body = document_of(document), _payload(payload)
-
-    async def ask() -> Answer:
-        async with at(address, folder, who) as client:
-            return await client.create(target.space, target.key, body)
-
-    _show_answer(target, run(ask()), as_json, f"{target} created")
-    return Exit.DONE
+    answer = cluster.call(lambda client: client.create(target.space, target.key, body), who)
+    _show_answer(target, answer, f"{target} created")
 
 
-@app.command()
 @changing("moot doc read {document}")
 def send(
+    cluster: Cluster,
     document: Address,
-    channel: Annotated[
-        str, typer.Argument(help="The handler's name: moot space show SPACE lists them.", metavar="CHANNEL", show_default=False)
-    ],
+    channel: Annotated[str, typer.Argument(help="The handler's name: moot space show SPACE lists them.", metavar="CHANNEL")],
     payload: Payload = "{}",
     who: Who = "",
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Send a message to a document, and show the answer of its handler.
 
     When the command returns, the message is on the disks of a majority of the replicas.
@@ -170,33 +120,22 @@ def send(
     Example: moot doc send chat/lobby say '{"text": "hello"}' --as alice@acme
     """
     target, body = document_of(document), _payload(payload)
-
-    async def ask() -> Answer:
-        async with at(address, folder, who) as client:
-            return await client.send(target.space, target.key, channel, body)
-
-    _show_answer(target, run(ask()), as_json, "committed")
-    return Exit.DONE
+    answer = cluster.call(lambda client: client.send(target.space, target.key, channel, body), who)
+    _show_answer(target, answer, "committed")
 
 
-@app.command()
 @command
 def read(
+    cluster: Cluster,
     document: Address,
     who: Who = "",
     at_least: Annotated[
-        str,
-        typer.Option(
-            "--at-least", help="Read from any replica that has reached this position, EPOCH.INDEX.", show_default=False
-        ),
+        str, typer.Option("--at-least", help="Read from any replica that has reached this position, EPOCH.INDEX.")
     ] = "",
     stale: Annotated[
         bool, typer.Option("--any", help="Read what the asked node has, which may be old. Works without a majority.")
     ] = False,
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Read the view that you may see of a document.
 
     By default the read is linearizable: it includes every change that was acknowledged before.
@@ -208,31 +147,20 @@ def read(
     target = document_of(document)
     consistency = Consistency.AT_LEAST if at_least else Consistency.ANY if stale else Consistency.LINEARIZABLE
     position = position_of(at_least) if at_least else None
-
-    async def ask() -> Answer:
-        async with at(address, folder, who) as client:
-            return await client.read(target.space, target.key, consistency=consistency, at_least=position)
-
-    answer = run(ask())
-    if as_json:
-        print_json({"document": str(target), "position": place(answer.position), "view": answer.value})
-    else:
-        say(f"{target} at {answer.position}", "dim")
-        show_json(answer.value)
-    return Exit.DONE
+    answer = cluster.call(lambda client: client.read(target.space, target.key, consistency=consistency, at_least=position), who)
+    if_json({"document": str(target), "position": place(answer.position), "view": answer.value})
+    say(f"{target} at {answer.position}", "dim")
+    show_json(answer.value)
 
 
-@app.command()
 @command
 def blob(
+    cluster: Cluster,
     document: Address,
-    hash: Annotated[str, typer.Argument(help="The blob's hash, as the view shows it.", metavar="HASH", show_default=False)],
-    output: Annotated[Path, typer.Option("--output", "-o", help="The file to write.", show_default=False)],
+    hash: Annotated[str, typer.Argument(help="The blob's hash, as the view shows it.", metavar="HASH")],
+    output: Annotated[Path, typer.Option("--output", "-o", help="The file to write.")],
     who: Who = "",
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Save a blob of a document to a file.
 
     Exit codes: 0. 2 wrong command line, or the file cannot be written. 3 no node answers. 4 refused: no such document, or the
@@ -241,42 +169,24 @@ def blob(
     Example: moot doc blob album/wall 9f86d081884c7d65... --output wall.png --as alice@acme
     """
     target = document_of(document)
-
-    async def ask() -> Blob:
-        async with at(address, folder, who) as client:
-            return await client.blob(target.space, target.key, hash)
-
-    found = run(ask())
-    try:
+    found = cluster.call(lambda client: client.blob(target.space, target.key, hash), who)
+    with named_file("write", output):
         output.write_bytes(found.data)
-    except OSError as error:
-        raise WrongUsage(f"cannot write {output}: {error.strerror}") from None
     shown = {"hash": found.hash, "size": found.size, "media_type": found.media_type, "output": str(output)}
-    if as_json:
-        print_json({"document": str(target), **shown})
-    else:
-        say(f"{output}: {counted(found.size, 'byte')} of {found.media_type}")
-    return Exit.DONE
+    if_json({"document": str(target), **shown})
+    say(f"{output}: {counted(found.size, 'byte')} of {found.media_type}")
 
 
-@app.command()
 @command
 def watch(
+    cluster: Cluster,
     document: Address,
     who: Who = "",
     count: Annotated[int, typer.Option("--count", help="End after this many changes; 0 for never.", min=0)] = 0,
     resume_after: Annotated[
-        str,
-        typer.Option(
-            "--after",
-            help="Continue after this position, EPOCH.INDEX: with patches, if they are still kept.",
-            show_default=False,
-        ),
+        str, typer.Option("--after", help="Continue after this position, EPOCH.INDEX: with patches, if they are still kept.")
     ] = "",
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Show a document and every change to it, until Ctrl-C.
 
     It shows the whole view first, then each change and event when it is committed. It continues when nodes restart.
@@ -293,18 +203,17 @@ def watch(
 
     async def follow() -> None:
         shown, last = 0, after
-        async with at(address, folder, who) as client, client.watch(target.space, target.key, resume_after=after) as changes:
+        async with cluster.client(who) as client, client.watch(target.space, target.key, resume_after=after) as changes:
             async for change in changes:
                 if change.position == last and not (change.reset or change.patch or change.events):
                     continue  # only the node that serves the watch has changed
                 last = change.position
-                _show_change(change, as_json)
+                _show_change(change, wants_json())
                 shown += 1
                 if shown == count:
                     return
 
     run(follow())
-    return Exit.DONE
 
 
 def _show_change(change: Change, as_json: bool) -> None:
@@ -346,17 +255,14 @@ def _told(operation: dict[str, Any]) -> Text:
     )
 
 
-@app.command("list")
 @command
-def list_documents(
-    space: Annotated[str, typer.Argument(help="The space.", metavar="SPACE", show_default=False)],
-    prefix: Annotated[str, typer.Option("--prefix", help="Only keys that begin with this.", show_default=False)] = "",
+def list_(
+    cluster: Cluster,
+    space: Annotated[str, typer.Argument(help="The space.", metavar="SPACE")],
+    prefix: Annotated[str, typer.Option("--prefix", help="Only keys that begin with this.")] = "",
     limit: Annotated[int, typer.Option("--limit", help="At most this many; 0 for all.", min=0)] = 1000,
     who: Who = "",
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """List the documents of a space.
 
     Exit codes: 0. 3 no node answers. 4 refused.
@@ -364,38 +270,31 @@ def list_documents(
     Example: moot doc list chat --prefix room-
     """
 
-    async def ask() -> list[tuple[str, Position]]:
+    async def listed(client: Client) -> list[tuple[str, Position]]:
         found = []
-        async with at(address, folder, who) as client:
-            async for row in client.list(space, prefix, min(limit, 1000) or 1000):
-                found.append(row)
-                if limit and len(found) > limit:
-                    break
+        async for row in client.list(space, prefix, min(limit, 1000) or 1000):
+            found.append(row)
+            if limit and len(found) > limit:
+                break
         return found
 
-    rows = run(ask())
+    rows = cluster.call(listed, who)
     more, rows = bool(limit) and len(rows) > limit, rows[:limit] if limit else rows
-    if as_json:
-        print_json({"documents": [{"document": f"{space}/{key}", "position": place(at)} for key, at in rows], "more": more})
-        return Exit.DONE
+    if_json({"documents": [{"document": f"{space}/{key}", "position": place(at)} for key, at in rows], "more": more})
     if not rows:
         which = f" whose keys begin with {prefix}" if prefix else ""
         say(f"there are no documents in {space}{which}", hint="moot space list")
-        return Exit.DONE
+        return
     shown = table("document", ">position")
     for key, position in rows:
         add_row(shown, f"{space}/{key}", position)
     out.print(shown)
     if more:
         say("and more; --limit 0 lists all, --prefix narrows", "dim")
-    return Exit.DONE
 
 
-@app.command()
 @changing("moot doc read {document}")
-def delete(
-    document: Address, who: Who = "", address: Addresses = None, folder: Folder = DEFAULT_FOLDER, as_json: AsJson = False
-) -> Exit:
+def delete(cluster: Cluster, document: Address, who: Who = "") -> None:
     """Delete a document.
 
     Its key can be used again for a new document, which begins in a later epoch.
@@ -405,14 +304,6 @@ def delete(
     Example: moot doc delete chat/lobby --as alice@acme
     """
     target = document_of(document)
-
-    async def ask() -> Position:
-        async with at(address, folder, who) as client:
-            return await client.delete(target.space, target.key)
-
-    position = run(ask())
-    if as_json:
-        print_json({"document": str(target), "position": place(position), "deleted": True})
-    else:
-        say(f"{target} deleted at {position}")
-    return Exit.DONE
+    position = cluster.call(lambda client: client.delete(target.space, target.key), who)
+    if_json({"document": str(target), "position": place(position), "deleted": True})
+    say(f"{target} deleted at {position}")

@@ -4,26 +4,17 @@ from __future__ import annotations
 
 from typing import Any
 
-import typer
-
-from cluster.cli.output import AsJson, Exit, Unreachable, add_row, command, out, print_json, say, styled, table
-from cluster.cli.reach import DEFAULT_FOLDER, Addresses, Folder, addresses_of, run
+from cluster.cli.output import Exit, Unreachable, add_row, command, if_json, out, say, styled, table
+from cluster.cli.reach import Cluster, run
 from cluster.errors import ClusterError
-from cluster.overview.calls import Place, ask_all
-from cluster.overview.gateways import gateways
 from cluster.overview.words import word
 from cluster.v1 import admin_pb2
 
 _COLORS = {"healed": "green", "healing": "yellow", "waiting": "yellow", "frozen": "red"}
 
 
-def register(app: typer.Typer) -> None:
-    """Add the command of this module to `moot doc`."""
-    app.command("divergences")(divergences)
-
-
 @command
-def divergences(address: Addresses = None, folder: Folder = DEFAULT_FOLDER, as_json: AsJson = False) -> Exit:
+def divergences(cluster: Cluster) -> Exit:
     """List documents whose replicas were found to differ.
 
     For each it shows the first command and field that differ, the nodes on each side, and the state of the repair. Nodes forget
@@ -33,10 +24,9 @@ def divergences(address: Addresses = None, folder: Folder = DEFAULT_FOLDER, as_j
 
     Example: moot doc divergences
     """
-    rows = run(_rows(addresses_of(address, folder)))
-    if as_json:
-        print_json({"divergences": rows})
-    elif not rows:
+    rows = run(_rows(cluster))
+    if_json({"divergences": rows})
+    if not rows:
         say("no replicas were found to differ, as far as the nodes that answered remember")
     else:
         shown = table("document", "since command", "handler", "differs", "first field", "sides", "")
@@ -52,9 +42,9 @@ def divergences(address: Addresses = None, folder: Folder = DEFAULT_FOLDER, as_j
     return Exit.DONE if all(row["remedy"] == "healed" for row in rows) else Exit.NO
 
 
-async def _rows(addresses: list[Place]) -> list[dict[str, Any]]:
+async def _rows(cluster: Cluster) -> list[dict[str, Any]]:
     """Each report once, from the node that knows most about the repair."""
-    answers = await ask_all(await gateways(addresses), "ListDivergences")
+    answers = await cluster.ask_all("ListDivergences")
     heard = [answer for answer in answers.values() if not isinstance(answer, ClusterError)]
     if not heard:
         raise Unreachable()

@@ -3,31 +3,24 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 
 from cluster.cli.doc import Address, place
-from cluster.cli.output import AsJson, Exit, changing, print_json, say
-from cluster.cli.reach import DEFAULT_FOLDER, Addresses, Folder, Who, at, document_of, run
+from cluster.cli.output import changing, if_json, say
+from cluster.cli.reach import Cluster, Who, document_of
 from cluster.ids import Position
-
-
-def register(app: typer.Typer) -> None:
-    """Add the command of this module to `moot doc`."""
-    app.command()(erase)
 
 
 @changing("moot doc log {document}")
 def erase(
+    cluster: Cluster,
     document: Address,
-    reason: Annotated[str, typer.Option("--reason", help="Why you do it. It stays in the history.", show_default=False)],
+    reason: Annotated[str, typer.Option("--reason", help="Why you do it. It stays in the history.")],
     history: Annotated[bool, typer.Option("--history", help="Erase only the past. The document goes on as it is.")] = False,
     who: Who = "",
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Erase a document, so that nothing of its content stays.
 
     Its state, its history and the answers to its clients go from all replicas at once, for ever. No code of the document is
@@ -43,20 +36,13 @@ def erase(
     Example: moot doc erase chat/ann --reason "she asked for it, #12"
     """
     target = document_of(document)
-
-    async def ask() -> Any:
-        named = {"space": target.space, "key": target.key}
-        async with at(address, folder, who) as client:
-            return await client.admin("EraseDocument", document=named, reason=reason, history=history)
-
-    answer = run(ask())
+    named = {"space": target.space, "key": target.key}
+    answer = cluster.ask("EraseDocument", who, document=named, reason=reason, history=history)
     position = Position(answer.position.epoch, answer.position.index)
     disks, archive = _day(answer.disks_clear_ms), _day(answer.archive_clear_ms)
-    if as_json:
-        clear = {"disks_clear": disks, "archive_clear": archive, "archive_keeps": answer.archive_keeps}
-        clear["archive_keeps_versions"] = answer.archive_keeps_versions
-        print_json({"document": str(target), "position": place(position), "history": history, **clear})
-        return Exit.DONE
+    clear = {"disks_clear": disks, "archive_clear": archive, "archive_keeps": answer.archive_keeps}
+    clear["archive_keeps_versions"] = answer.archive_keeps_versions
+    if_json({"document": str(target), "position": place(position), "history": history, **clear})
     later = ", later if it had rested there"  # a pack goes when nothing needs the other documents in it
     say(f"{f'the past of {target}' if history else target} is erased at {position}")
     say(f"the last traces leave the disks by {disks}" + (f", and the archive by {archive}{later}" if archive else ""), "dim")
@@ -64,7 +50,6 @@ def erase(
         say("the archive keeps everything (archive_days = 0), but no restore brings it back", "yellow")
     if answer.archive_keeps_versions:
         say("the bucket keeps deleted objects as old versions, for as long as its rule for noncurrent versions says", "yellow")
-    return Exit.DONE
 
 
 def _day(at_ms: int) -> str | None:

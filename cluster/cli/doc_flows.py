@@ -9,8 +9,8 @@ from typing import Annotated, Any
 import typer
 
 from cluster.cli.doc import Address, place
-from cluster.cli.output import AsJson, Exit, add_row, command, out, print_json, say, table
-from cluster.cli.reach import DEFAULT_FOLDER, Addresses, Folder, Who, addresses_of, at, document_of, run
+from cluster.cli.output import Exit, add_row, command, if_json, out, say, table
+from cluster.cli.reach import Cluster, Who, document_of, run
 from cluster.documents.handlers.flow_status import FlowStatus, flows_in
 from cluster.errors import UnknownDocument
 from cluster.ids import DocumentId, Position
@@ -19,20 +19,13 @@ from cluster.overview.history import holder_of
 from cluster.shard.model.document import decode_record
 
 
-def register(app: typer.Typer) -> None:
-    """Add the command of this module to `moot doc`."""
-    app.command("flows")(flows)
-
-
 @command
 def flows(
+    cluster: Cluster,
     document: Address,
-    stop: Annotated[str, typer.Option("--stop", help="End the flow of this id.", metavar="ID", show_default=False)] = "",
+    stop: Annotated[str, typer.Option("--stop", help="End the flow of this id.", metavar="ID")] = "",
     reason: Annotated[str, typer.Option("--reason", help="Why you stop it. It is stored in the history.")] = "stopped by hand",
     who: Who = "",
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
 ) -> Exit:
     """Show where each flow of a document waits, since when, and for what.
 
@@ -46,16 +39,13 @@ def flows(
     """
     target = document_of(document)
     if stop:
-        position = run(_stopped(target, stop, reason, who, address, folder))
-        if as_json:
-            print_json({"document": str(target), "stopped": stop, "position": place(position)})
-        else:
-            say(f"{stop} ended at {position}", hint=f"moot doc log {target} --from {position.index}")
+        position = _stopped(cluster, target, stop, reason, who)
+        if_json({"document": str(target), "stopped": stop, "position": place(position)})
+        say(f"{stop} ended at {position}", hint=f"moot doc log {target} --from {position.index}")
         return Exit.DONE
-    found = run(_flows_of(addresses_of(address, folder), target))
-    if as_json:
-        print_json({"document": str(target), "flows": [_row(each) for each in found]})
-    elif not found:
+    found = run(_flows_of(cluster.places, target))
+    if_json({"document": str(target), "flows": [_row(each) for each in found]})
+    if not found:
         say(f"no flow of {target} waits", "dim")
     else:
         shown = table("id", "at", "since", "waits for", "until", ">failures")
@@ -80,10 +70,9 @@ async def _flows_of(places: Sequence[Place], document: DocumentId) -> list[FlowS
     return flows_in(record.state)
 
 
-async def _stopped(document: DocumentId, id: str, reason: str, who: str, address: list[str] | None, folder: Any) -> Position:
+def _stopped(cluster: Cluster, document: DocumentId, id: str, reason: str, who: str) -> Position:
     """A repair that removes the flow."""
     patch = b'[{"op":"remove","path":"/-flows/%s"}]' % id.encode()
-    async with at(address, folder, who) as client:
-        named = {"space": document.space, "key": document.key}
-        answer: Any = await client.admin("RepairDocument", document=named, patch=patch, reason=reason)
+    named = {"space": document.space, "key": document.key}
+    answer = cluster.ask("RepairDocument", who, document=named, patch=patch, reason=reason)
     return Position(answer.position.epoch, answer.position.index)

@@ -13,13 +13,14 @@ from rich.text import Text
 
 from cluster.cli.doc import Address, place
 from cluster.cli.output import (
-    AsJson,
     Exit,
     Unreachable,
     WrongUsage,
     add_row,
     command,
     err,
+    if_json,
+    named_file,
     one_line,
     out,
     print_json,
@@ -29,8 +30,9 @@ from cluster.cli.output import (
     shortened_apart,
     styled,
     table,
+    wants_json,
 )
-from cluster.cli.reach import DEFAULT_FOLDER, Addresses, Folder, addresses_of, document_of, run
+from cluster.cli.reach import Cluster, document_of, run
 from cluster.cli.space import print_failure
 from cluster.errors import ClusterError, InvalidName
 from cluster.ids import DocumentId, Position
@@ -48,19 +50,11 @@ LIMIT: Final = 100
 SHOWN_MAX: Final = 20
 """How many differences, and how many failures, `moot doc replay` prints."""
 
-Source = Annotated[
-    str, typer.Argument(help="SPACE/KEY, or a file of `moot doc log --export`.", metavar="DOCUMENT", show_default=False)
-]
-
-
-def register(app: typer.Typer) -> None:
-    """Add the commands of this module to `moot doc`."""
-    for function in (inspect, log, replay):
-        app.command()(function)
+Source = Annotated[str, typer.Argument(help="SPACE/KEY, or a file of `moot doc log --export`.", metavar="DOCUMENT")]
 
 
 @command
-def inspect(document: Address, address: Addresses = None, folder: Folder = DEFAULT_FOLDER, as_json: AsJson = False) -> Exit:
+def inspect(cluster: Cluster, document: Address) -> Exit:
     """Compare the replicas of a document.
 
     It shows position, hash of the record, and chain of each replica. Replicas at the same position must have equal records.
@@ -70,25 +64,23 @@ def inspect(document: Address, address: Addresses = None, folder: Folder = DEFAU
     Example: moot doc inspect chat/lobby
     """
     target = document_of(document)
-    rows, errors = run(_inspected(addresses_of(address, folder), target))
+    rows, errors = run(_inspected(cluster.places, target))
     by_position: dict[str, set[str]] = {}
     for row in rows:
         by_position.setdefault(row["position"], set()).add(row["record_hash"])
     equal = all(len(hashes) == 1 for hashes in by_position.values())
-    if as_json:
-        print_json({"document": str(target), "equal": equal, "replicas": rows, "errors": errors})
-    else:
-        shown = table("node", ">position", "record", "chain", ">state bytes", ">sessions", "code", "")
-        for row in rows:
-            notes = ", ".join(name for name in ("deleted", "frozen", "unsaved") if row[name])
-            add_row(shown, *_replica_cells(row), notes)
-        out.print(shown)
-        for node, text in errors.items():
-            out.print(Text(f"{node} could not be asked: {text}", style="yellow"))
-        if not equal:
-            out.print(Text("replicas at one position differ", style="bold red"))
-        elif len(by_position) > 1:
-            out.print(Text("replicas are at different positions: some are still applying", style="dim"))
+    if_json({"document": str(target), "equal": equal, "replicas": rows, "errors": errors})
+    shown = table("node", ">position", "record", "chain", ">state bytes", ">sessions", "code", "")
+    for row in rows:
+        notes = ", ".join(name for name in ("deleted", "frozen", "unsaved") if row[name])
+        add_row(shown, *_replica_cells(row), notes)
+    out.print(shown)
+    for node, text in errors.items():
+        out.print(Text(f"{node} could not be asked: {text}", style="yellow"))
+    if not equal:
+        out.print(Text("replicas at one position differ", style="bold red"))
+    elif len(by_position) > 1:
+        out.print(Text("replicas are at different positions: some are still applying", style="dim"))
     return Exit.DONE if equal and any(row["exists"] for row in rows) else Exit.NO
 
 
@@ -136,23 +128,16 @@ def _replica_row(answer: Any) -> dict[str, Any]:
 
 @command
 def log(
+    cluster: Cluster,
     document: Address,
     first: Annotated[int, typer.Option("--from", help="First index; 0 for the earliest that is kept.", min=0)] = 0,
     limit: Annotated[int, typer.Option("--limit", help="At most this many commands; 0 for all.", min=0)] = LIMIT,
-    last: Annotated[
-        int | None, typer.Option("--last", help="The newest commands, at most this many.", min=1, show_default=False)
-    ] = None,
+    last: Annotated[int | None, typer.Option("--last", help="The newest commands, at most this many.", min=1)] = None,
     epoch: Annotated[int, typer.Option("--epoch", help="The epoch; 0 for the present one.", min=0)] = 0,
     export: Annotated[
-        Path | None,
-        typer.Option(
-            "--export", help="Write the whole history with its code to a file for `moot doc replay`.", show_default=False
-        ),
+        Path | None, typer.Option("--export", help="Write the whole history with its code to a file for `moot doc replay`.")
     ] = None,
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Show the history of a document: each command with its sender, time and outcome.
 
     Exit codes: 0. 3 no node answers. 4 no such document, or older than what is kept.
@@ -163,10 +148,11 @@ def log(
     if last is not None and (first or limit != LIMIT):
         raise WrongUsage("--last goes without --from and --limit")
     if export is not None:
-        return _export(target, export, address, folder, as_json)
+        _export(target, export, cluster)
+        return
 
     async def ask() -> tuple[list[Any], Any]:
-        holder = await holder_of(addresses_of(address, folder), target)
+        holder = await holder_of(cluster.places, target)
         if last is not None:
             return await read_end(holder, target, epoch, last)
         return await read_history(holder, target, epoch, first, limit, archived=True)
@@ -174,11 +160,11 @@ def log(
     commands, answer = run(ask())
     if answer.archive_trouble:
         warn(answer.archive_trouble)
-    if as_json:
+    if wants_json():
         position = Position(answer.position.epoch, answer.position.index)
         rows = [command_row(each) for each in commands]
         print_json({"document": str(target), "position": place(position), "earliest": answer.earliest_index, "commands": rows})
-        return Exit.DONE
+        return
     shown = table(">position", "=time (UTC)", "=who", "what", "ended", "answer")
     for each in commands:
         row = command_row(each)
@@ -199,27 +185,21 @@ def log(
     last = commands[-1].position.index if commands else 0
     if last < answer.position.index and (not epoch or epoch == answer.position.epoch):
         say(f"up to {answer.position.index}: --from {last + 1}", "dim")
-    return Exit.DONE
 
 
-def _export(target: DocumentId, path: Path, address: list[str] | None, folder: Path, as_json: bool) -> Exit:
-    exported = run(exported_history(addresses_of(address, folder), target, BEGINNING, warn))
+def _export(target: DocumentId, path: Path, cluster: Cluster) -> None:
+    exported = run(exported_history(cluster.places, target, BEGINNING, warn))
     write_export(exported, path)
     count = len(exported["commands"])
-    if as_json:
-        print_json({"document": str(target), "file": str(path), "commands": count, "whole": exported["whole"]})
-    else:
-        say(f"{counted(count, 'command')} of {target} written to {path}", hint=f"moot doc replay {path}")
-    return Exit.DONE
+    if_json({"document": str(target), "file": str(path), "commands": count, "whole": exported["whole"]})
+    say(f"{counted(count, 'command')} of {target} written to {path}", hint=f"moot doc replay {path}")
 
 
 def write_export(exported: dict[str, Any], path: Path) -> None:
     """Write a history to a file. Raises CommandFailed."""
-    try:
-        with open(path, "w", encoding="utf-8", opener=private) as file:  # it has what the document shows to nobody
-            file.write(json.dumps(exported, ensure_ascii=False) + "\n")
-    except OSError as error:
-        raise WrongUsage(f"cannot write {path}: {error.strerror}") from None
+    # It has what the document shows to nobody.
+    with named_file("write", path), open(path, "w", encoding="utf-8", opener=private) as file:
+        file.write(json.dumps(exported, ensure_ascii=False) + "\n")
 
 
 def warn(trouble: str) -> None:
@@ -236,45 +216,23 @@ def reading() -> Iterator[None]:
         raise WrongUsage(error.message, state="nothing was changed", reason=error.reason) from None
 
 
-def history_of(source: str, address: list[str] | None, folder: Path, back_to: tuple[int, int] | None = None) -> dict[str, Any]:
+def history_of(source: str, cluster: Cluster, back_to: tuple[int, int] | None = None) -> dict[str, Any]:
     """The history from a file, or from the cluster if `source` is not a file. Raises CommandFailed, ClusterError.
 
     back_to: see `exported_history`.
     """
-    exported = file_of(source)
-    if exported is None:
-        document = document_named(source)
-        exported = run(exported_history(addresses_of(address, folder), document, back_to, warn))
-    return exported
-
-
-def file_of(source: str) -> dict[str, Any] | None:
-    """The history in a file; None if the source is not a file. Raises CommandFailed."""
-    path = Path(source)
-    if not path.is_file():
-        return None
+    if Path(source).is_file():
+        with named_file("read", source), reading():
+            return read_export(Path(source))
     try:
-        with reading():
-            return read_export(path)
-    except OSError as error:
-        raise WrongUsage(f"cannot read {source}: {error.strerror}") from None
-
-
-def document_named(source: str) -> DocumentId:
-    """The document, if the source is not a file. Raises CommandFailed for what is no address either."""
-    try:
-        return DocumentId.parse(source)
+        document = DocumentId.parse(source)
     except InvalidName:
         raise WrongUsage(f"cannot read {source}: it is no file, and no SPACE/KEY", state="nothing was changed") from None
+    return run(exported_history(cluster.places, document, back_to, warn))
 
 
 @command
-def replay(
-    source: Source,
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
-) -> Exit:
+def replay(cluster: Cluster, source: Source) -> Exit:
     """Run the history of a document again on this machine, and compare the results.
 
     It compares every outcome, every answer, and the chain over all writes. It shows the traceback of each command that failed,
@@ -285,42 +243,38 @@ def replay(
 
     Example: moot doc replay chat/lobby; moot doc log chat/lobby --export lobby.json && moot doc replay lobby.json
     """
-    exported = history_of(source, address, folder)
-    with reading(), progress("replaying", len(exported["commands"]), hidden=as_json) as count:
+    exported = history_of(source, cluster)
+    with reading(), progress("replaying", len(exported["commands"])) as count:
         verdict = replay_export(exported, count)
     differences = [
         {"position": each.position, "what": each.what, "logged": each.logged, "replayed": each.replayed}
         for each in verdict.differences
     ]
-    if as_json:
-        print_json(
-            {
-                "document": verdict.document,
-                "commands": verdict.commands,
-                "equal": verdict.equal,
-                "differences": differences,
-                "failures": [
-                    {key: each.row[key] for key in ("position", "kind", "channel", "sender", "time_ms")}
-                    | {"error_id": each.error_id, "traceback": each.traceback}
-                    for each in verdict.failures
-                ],
-                "chain": verdict.chain,
-                "state_bytes": verdict.state_bytes,
-            }
-        )
-    else:
-        mark = styled("equal", "bold green") if verdict.equal else styled("differs", "bold red")
-        say(mark + f"  {verdict.document}: {counted(verdict.commands, 'command')} run again; chain {verdict.chain}")
-        if differences:
-            shown = table(">position", "what", "logged", "replayed")
-            for row in differences[:SHOWN_MAX]:
-                add_row(shown, row["position"], row["what"], *shortened_apart(row["logged"], row["replayed"], 50))
-            out.print(shown)
-        if len(verdict.failures) > SHOWN_MAX:
-            say(f"the last {SHOWN_MAX} of {len(verdict.failures)} failures; all: --json", "dim")
-        for each in verdict.failures[-SHOWN_MAX:]:
-            at, who = Position(**each.row["position"]), each.row["sender"]
-            print_failure(
-                each.error_id, each.row["time_ms"], f"{at}, {shortened(what_of(each.row), 80)} by {who}", each.traceback
-            )
+    if_json(
+        {
+            "document": verdict.document,
+            "commands": verdict.commands,
+            "equal": verdict.equal,
+            "differences": differences,
+            "failures": [
+                {key: each.row[key] for key in ("position", "kind", "channel", "sender", "time_ms")}
+                | {"error_id": each.error_id, "traceback": each.traceback}
+                for each in verdict.failures
+            ],
+            "chain": verdict.chain,
+            "state_bytes": verdict.state_bytes,
+        }
+    )
+    mark = styled("equal", "bold green") if verdict.equal else styled("differs", "bold red")
+    say(mark + f"  {verdict.document}: {counted(verdict.commands, 'command')} run again; chain {verdict.chain}")
+    if differences:
+        shown = table(">position", "what", "logged", "replayed")
+        for row in differences[:SHOWN_MAX]:
+            add_row(shown, row["position"], row["what"], *shortened_apart(row["logged"], row["replayed"], 50))
+        out.print(shown)
+    if len(verdict.failures) > SHOWN_MAX:
+        say(f"the last {SHOWN_MAX} of {len(verdict.failures)} failures; all: --json", "dim")
+    for each in verdict.failures[-SHOWN_MAX:]:
+        at, who = Position(**each.row["position"]), each.row["sender"]
+        print_failure(each.error_id, each.row["time_ms"], f"{at}, {shortened(what_of(each.row), 80)} by {who}", each.traceback)
     return Exit.DONE if verdict.equal else Exit.NO

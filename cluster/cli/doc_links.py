@@ -4,21 +4,14 @@ from __future__ import annotations
 
 from typing import Any
 
-import typer
-
 from cluster.cli.doc import Address, place
-from cluster.cli.output import AsJson, Exit, add_row, command, out, print_json, say, shortened, table
-from cluster.cli.reach import DEFAULT_FOLDER, Addresses, Folder, addresses_of, document_of, run
+from cluster.cli.output import Exit, add_row, command, if_json, out, say, shortened, table
+from cluster.cli.reach import Cluster, document_of, run
 from cluster.overview.links import LinkStatus, links_of
 
 
-def register(app: typer.Typer) -> None:
-    """Add the command of this module to `moot doc`."""
-    app.command("links")(links)
-
-
 @command
-def links(document: Address, address: Addresses = None, folder: Folder = DEFAULT_FOLDER, as_json: AsJson = False) -> Exit:
+def links(cluster: Cluster, document: Address) -> Exit:
     """Show what a document links to.
 
     For each source it shows the value that the document has, and the position at which the source showed it. If the source
@@ -30,10 +23,9 @@ def links(document: Address, address: Addresses = None, folder: Folder = DEFAULT
     Example: moot doc links chat/lobby
     """
     target = document_of(document)
-    found, failures = run(links_of(addresses_of(address, folder), target))
-    if as_json:
-        print_json({"document": str(target), "links": [_row(each) for each in found], "failures": failures})
-    elif not found and not failures:
+    found, failures = run(links_of(cluster.places, target))
+    if_json({"document": str(target), "links": [_row(each) for each in found], "failures": failures})
+    if not found and not failures:
         say(f"{target} links to nothing", "dim")
     else:
         for failure in failures:

@@ -15,11 +15,11 @@ from rich.text import Text
 from cluster.cli.doc import place
 from cluster.cli.doc_history import Source, history_of, reading
 from cluster.cli.output import (
-    AsJson,
     Exit,
     WrongUsage,
     add_row,
     command,
+    if_json,
     one_line,
     out,
     print_json,
@@ -27,8 +27,9 @@ from cluster.cli.output import (
     shortened,
     show_json,
     table,
+    wants_json,
 )
-from cluster.cli.reach import DEFAULT_FOLDER, Addresses, Folder
+from cluster.cli.reach import Cluster
 from cluster.errors import InvalidName
 from cluster.ids import Principal
 from cluster.overview.history import what_of
@@ -38,21 +39,12 @@ from cluster.replay.timeline import ABSENT, Cause, at, causes, difference, shown
 
 Epoch = Annotated[int, typer.Option("--epoch", help="The epoch; 0 for the last.", min=0)]
 Viewer = Annotated[
-    str | None,
-    typer.Option(
-        "--as", help="Show what this principal saw. Default: the whole state with private fields.", show_default=False
-    ),
+    str | None, typer.Option("--as", help="Show what this principal saw. Default: the whole state with private fields.")
 ]
 
 
 _NAMED: Final = {ANSWER: "the answer to its command", EVENTS: "the events that it was sent"}
 """Differences that an audit finds outside of the view, by their paths."""
-
-
-def register(app: typer.Typer) -> None:
-    """Add the commands of this module to `moot doc`."""
-    for name, function in (("show", show), ("diff", diff), ("why", why), ("audit", audit_command)):
-        app.command(name)(function)
 
 
 def principal_named(name: str | None) -> Principal | None:
@@ -67,14 +59,12 @@ def principal_named(name: str | None) -> Principal | None:
 
 @command
 def show(
+    cluster: Cluster,
     source: Source,
     index: Annotated[int, typer.Option("--at", help="The index; 0 for the end.", min=0)] = 0,
     viewer: Viewer = None,
     epoch: Epoch = 0,
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Show a document as it was at an earlier position.
 
     Exit codes: 0. 2 no such position, or the gate did not admit the principal. 3 no node answers. 4 no such document.
@@ -82,29 +72,24 @@ def show(
     Example: moot doc show chat/lobby --at 17 --as alice@acme; moot doc show lobby.json --at 17
     """
     who = principal_named(viewer)
-    exported = history_of(source, address, folder, (epoch, index) if index else None)
+    exported = history_of(source, cluster, (epoch, index) if index else None)
     with reading():
         position, instance = at(exported, index, epoch)
         value = shown(instance, who)
-    if as_json:
-        print_json({"document": exported["document"], "position": place(position), "as": viewer, "value": value})
-        return Exit.DONE
+    if_json({"document": exported["document"], "position": place(position), "as": viewer, "value": value})
     say(f"{exported['document']} at {position}, {f'as {viewer} saw it' if viewer else 'its whole state'}", "dim")
     show_json(value)
-    return Exit.DONE
 
 
 @command
 def diff(
+    cluster: Cluster,
     source: Source,
     first: Annotated[int, typer.Option("--from", help="The earlier index.", min=1)],
     last: Annotated[int, typer.Option("--to", help="The later index; 0 for the end.", min=0)] = 0,
     viewer: Viewer = None,
     epoch: Epoch = 0,
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Show what changed between two positions of a document, as a JSON Patch.
 
     Exit codes: 0 (also when nothing changed). 2 no such position. 3 no node answers. 4 no such document.
@@ -112,15 +97,12 @@ def diff(
     Example: moot doc diff chat/lobby --from 3 --to 9 --as alice@acme
     """
     who = principal_named(viewer)
-    exported = history_of(source, address, folder, (epoch, first))
+    exported = history_of(source, cluster, (epoch, first))
     with reading():
         before, after, patch = difference(exported, first, last, who, epoch)
-    if as_json:
-        print_json({"document": exported["document"], "from": place(before), "to": place(after), "as": viewer, "patch": patch})
-        return Exit.DONE
+    if_json({"document": exported["document"], "from": place(before), "to": place(after), "as": viewer, "patch": patch})
     say(f"{exported['document']} from {before} to {after}: {counted(len(patch), 'change')}", "dim")
     show_patch(patch)
-    return Exit.DONE
 
 
 def show_patch(patch: list[dict[str, Any]]) -> None:
@@ -135,12 +117,8 @@ def show_patch(patch: list[dict[str, Any]]) -> None:
 
 @command
 def why(
-    source: Source,
-    path: Annotated[str, typer.Argument(help="A JSON pointer into the state: /board/4", show_default=False)],
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
-) -> Exit:
+    cluster: Cluster, source: Source, path: Annotated[str, typer.Argument(help="A JSON pointer into the state: /board/4")]
+) -> None:
     """Show every command that changed one value of a document.
 
     For each it shows the sender, the time, and the value before and after.
@@ -149,12 +127,12 @@ def why(
 
     Example: moot doc why tictactoe/final /board/4
     """
-    exported = history_of(source, address, folder)
+    exported = history_of(source, cluster)
     with reading():
         found = causes(exported, path)
-    if as_json:
+    if wants_json():
         print_json({"document": exported["document"], "path": path, "causes": [_cause_row(cause) for cause in found]})
-        return Exit.DONE
+        return
     shown_causes = table(">position", "=time (UTC)", "=who", "what", "before", "after")
     for cause in found:
         row = cause.row
@@ -168,7 +146,6 @@ def why(
             *cells,
         )
     out.print(shown_causes) if found else say(f"nothing has set {path}", "dim")
-    return Exit.DONE
 
 
 def _cause_row(cause: Cause) -> dict[str, Any]:
@@ -191,22 +168,16 @@ def _payload_of(row: dict[str, Any]) -> Any:
 
 
 @command
-def audit_command(
+def audit_(
+    cluster: Cluster,
     source: Source,
-    viewer: Annotated[str, typer.Option("--who", help="The principal who must not know the secret.", show_default=False)],
+    viewer: Annotated[str, typer.Option("--who", help="The principal who must not know the secret.")],
     secret: Annotated[int, typer.Option("--secret", help="Index of the command that holds the secret.", min=1)],
     payload: Annotated[
         str | None,
-        typer.Option(
-            "--payload",
-            help="Other parameters for that command, a JSON object. Default: its values are changed.",
-            show_default=False,
-        ),
+        typer.Option("--payload", help="Other parameters for that command, a JSON object. Default: its values are changed."),
     ] = None,
     epoch: Epoch = 0,
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
 ) -> Exit:
     """Check that a principal could not have learnt a secret.
 
@@ -221,10 +192,10 @@ def audit_command(
     """
     who = principal_named(viewer)
     assert who is not None
-    exported = history_of(source, address, folder)
+    exported = history_of(source, cluster)
     with reading():
         found = audit(exported, who, secret, payload, epoch)
-    if as_json:
+    if wants_json():
         print_json(_audit_row(exported["document"], found))
         return Exit.DONE if found.hidden else Exit.NO
     say(f"command {found.changed} said {shortened(found.was)} and says {shortened(found.became)} now", "dim")

@@ -15,8 +15,8 @@ import typer
 from cluster.cli.doc import Address, place, position_of
 from cluster.cli.doc_history import Source, history_of, reading, warn
 from cluster.cli.doc_past import show_patch
-from cluster.cli.output import AsJson, CommandFailed, Exit, WrongUsage, changing, print_json, say
-from cluster.cli.reach import DEFAULT_FOLDER, Addresses, Folder, Who, addresses_of, at, document_of, run
+from cluster.cli.output import CommandFailed, Exit, WrongUsage, changing, if_json, say
+from cluster.cli.reach import Cluster, Who, document_of, run
 from cluster.cli.target_cluster import principal_of
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.state.patch import same
@@ -34,50 +34,30 @@ from cluster.text_files import text_of
 Patch = list[dict[str, Any]]
 
 
-def register(app: typer.Typer) -> None:
-    """Add the commands of this module to `moot doc`."""
-    app.command()(repair)
-    app.command()(thaw)
-
-
 @changing("moot doc log {source}")
 def repair(
+    cluster: Cluster,
     source: Source,
     patch: Annotated[
-        str,
-        typer.Option("--patch", help="A JSON Patch of the state: a file, or the operations themselves.", show_default=False),
+        str, typer.Option("--patch", help="A JSON Patch of the state: a file, or the operations themselves.")
     ] = "",
     like: Annotated[
-        str,
-        typer.Option(
-            "--like", help="SPACE/KEY: take over the state of this document instead.", metavar="DOCUMENT", show_default=False
-        ),
+        str, typer.Option("--like", help="SPACE/KEY: take over the state of this document instead.", metavar="DOCUMENT")
     ] = "",
     back_to: Annotated[
         str,
         typer.Option(
-            "--back-to",
-            help="Take over its own state at this position, INDEX or EPOCH.INDEX, instead.",
-            metavar="POSITION",
-            show_default=False,
+            "--back-to", help="Take over its own state at this position, INDEX or EPOCH.INDEX, instead.", metavar="POSITION"
         ),
     ] = "",
-    reason: Annotated[
-        str, typer.Option("--reason", help="Why you do it. It is stored in the history.", show_default=False)
-    ] = "",
+    reason: Annotated[str, typer.Option("--reason", help="Why you do it. It is stored in the history.")] = "",
     expect: Annotated[
-        str,
-        typer.Option(
-            "--expect-position", help="Change it only if the document is at this position, EPOCH.INDEX.", show_default=False
-        ),
+        str, typer.Option("--expect-position", help="Change it only if the document is at this position, EPOCH.INDEX.")
     ] = "",
     thaw: Annotated[bool, typer.Option("--thaw", help="Also end the freeze that came with an isolated command.")] = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Change nothing. Show what would change.")] = False,
     who: Who = "",
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Change the state of a document by hand, with a JSON Patch.
 
     Operations are add, replace, remove, test and splice. Each path begins with a declared field. All operations are applied, or
@@ -104,21 +84,22 @@ def repair(
     if dry_run and not (like or back_to):
         wanted = [expected.epoch, expected.index] if expected is not None else None
         tried = {"patch": operations, "reason": reason, "expect": wanted, "thaw": thaw}
-        return _tried(source, tried, principal_of(who), address, folder, as_json)
+        _tried(source, tried, principal_of(who), cluster)
+        return
     target = document_of(source)
     order = {"reason": reason, "thaw": thaw, "expected": place(expected) if expected is not None else None}
     if like or back_to:
         model = document_of(like) if like else position_of(back_to if "." in back_to else f"0.{back_to}")
-        position, operations = run(_made_like(target, model, order, dry_run, who, address, folder))
+        position, operations = run(_changes_to(model, cluster.places, target))
         if dry_run:
-            return _say_tried(str(target), position, operations, as_json)
+            _say_tried(str(target), position, operations)
+            return
+        if operations or thaw:
+            position = _repaired(cluster, target, operations, order, who)
     else:
-        position = run(_repaired(target, operations, order, who, address, folder))
-    if as_json:
-        print_json({"document": str(target), "position": place(position), "operations": len(operations), "thawed": thaw})
-    else:
-        say(f"{target} repaired at {position}", hint=f"moot doc log {target} --from {position.index}")
-    return Exit.DONE
+        position = _repaired(cluster, target, operations, order, who)
+    if_json({"document": str(target), "position": place(position), "operations": len(operations), "thawed": thaw})
+    say(f"{target} repaired at {position}", hint=f"moot doc log {target} --from {position.index}")
 
 
 def _operations(given: str) -> Patch:
@@ -140,45 +121,28 @@ def _operations(given: str) -> Patch:
     )
 
 
-def _tried(source: str, order: dict[str, Any], who: str, address: list[str] | None, folder: Path, as_json: bool) -> Exit:
-    exported = history_of(source, address, folder)
+def _tried(source: str, order: dict[str, Any], who: str, cluster: Cluster) -> None:
+    exported = history_of(source, cluster)
     with reading():
         position, changes = repaired(exported, json.dumps(order).encode(), Principal.parse(who))
-    return _say_tried(exported["document"], position, changes, as_json)
+    _say_tried(exported["document"], position, changes)
 
 
-def _say_tried(document: str, position: Position, changes: Patch, as_json: bool) -> Exit:
-    if as_json:
-        print_json({"document": document, "position": place(position), "dry_run": True, "patch": changes})
-        return Exit.DONE
+def _say_tried(document: str, position: Position, changes: Patch) -> None:
+    if_json({"document": document, "position": place(position), "dry_run": True, "patch": changes})
     say(f"{document} at {position} would change in {counted(len(changes), 'place')}; nothing was changed", "dim")
     show_patch(changes)
-    return Exit.DONE
 
 
-async def _made_like(
-    target: DocumentId,
-    model: DocumentId | Position,
-    order: dict[str, Any],
-    dry_run: bool,
-    who: str,
-    address: list[str] | None,
-    folder: Path,
-) -> tuple[Position, Patch]:
-    """Give a document the state of another one, or its own at an earlier position. Returns its position, and what changes. All
-    in one event loop, see `cluster.cli.doc_fork`.
-    """
-    places = addresses_of(address, folder)
+async def _changes_to(model: DocumentId | Position, places: Sequence[Place], target: DocumentId) -> tuple[Position, Patch]:
+    """The position of a document, and the patch that gives it the state of another one, or its own at an earlier position."""
     if isinstance(model, Position):
         wanted = await _earlier_state(places, target, model)
     else:
         _, wanted = await _state(places, model)
     position, now = await _state(places, target)
     changed = [name for name in now if name in wanted and not same(now[name], wanted[name])]
-    changes = [{"op": "replace", "path": f"/{name}", "value": wanted[name]} for name in changed]
-    if not dry_run and (changes or order["thaw"]):
-        position = await _repaired(target, changes, order, who, address, folder)
-    return position, changes
+    return position, [{"op": "replace", "path": f"/{name}", "value": wanted[name]} for name in changed]
 
 
 async def _state(places: Sequence[Place], document: DocumentId) -> tuple[Position, dict[str, Any]]:
@@ -204,31 +168,21 @@ def _declared(state: dict[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in state.items() if not name.startswith("-")}
 
 
-async def _repaired(
-    target: DocumentId,
-    operations: Patch,
-    order: dict[str, Any],
-    who: str,
-    address: list[str] | None,
-    folder: Path,
-) -> Position:
+def _repaired(cluster: Cluster, target: DocumentId, operations: Patch, order: dict[str, Any], who: str) -> Position:
     """order: the other fields of the request."""
     named = {"space": target.space, "key": target.key}
-    async with at(address, folder, who) as client:
-        answer: Any = await client.admin("RepairDocument", document=named, patch=json.dumps(operations).encode(), **order)
+    answer = cluster.ask("RepairDocument", who, document=named, patch=json.dumps(operations).encode(), **order)
     return Position(answer.position.epoch, answer.position.index)
 
 
 @changing("moot doc inspect {document}")
 def thaw(
+    cluster: Cluster,
     document: Address,
-    node: Annotated[str, typer.Option("--from", help="The node whose replica is right.", show_default=False)],
-    reason: Annotated[str, typer.Option("--reason", help="Why you do it. It is stored in the history.", show_default=False)],
+    node: Annotated[str, typer.Option("--from", help="The node whose replica is right.")],
+    reason: Annotated[str, typer.Option("--reason", help="Why you do it. It is stored in the history.")],
     who: Who = "",
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Choose the right replica of a document that is frozen because its replicas differ.
 
     The document continues with the state of that node, in a later epoch. What only other replicas have is lost. Viewers get the
@@ -240,28 +194,23 @@ def thaw(
     Example: moot doc thaw chat/lobby --from n2 --reason "n1 and n3 had the old release"
     """
     target = document_of(document)
-    position, lost, unasked = run(_thawed(target, node, reason, who, address, folder))
-    if as_json:
-        print_json(
-            {"document": document, "position": place(position), "from": node, "replaced": lost, "unasked": sorted(unasked)}
-        )
-        return Exit.DONE
+    position, lost, unasked = run(_thawed(target, node, reason, who, cluster))
+    if_json({"document": document, "position": place(position), "from": node, "replaced": lost, "unasked": sorted(unasked)})
     say(f"{document} goes on at {position} as it was on {node}; replaced: {', '.join(lost) or 'nothing'}")
     for name, why in unasked.items():
         say(f"{name} was not asked what it has: {why}", "yellow")
-    return Exit.DONE
 
 
 async def _thawed(
-    target: DocumentId, node: str, reason: str, who: str, given: list[str] | None, folder: Path
+    target: DocumentId, node: str, reason: str, who: str, cluster: Cluster
 ) -> tuple[Position, list[str], dict[str, str]]:
     """Thaw the document.
 
     Returns the position, the nodes whose replica was different, and why others could not be asked.
     """
     named = {"space": target.space, "key": target.key}
-    places = await gateways(addresses_of(given, folder))
-    async with at(given, folder, who) as client:
+    places = await gateways(cluster.places)
+    async with cluster.client(who) as client:
         where: Any = await client.admin("Where", document=named)
         found: dict[str, Any] = {}
         unasked: dict[str, str] = {}

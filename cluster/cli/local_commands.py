@@ -15,24 +15,25 @@ from rich.live import Live
 from cluster.cli.local import NODES_MAX, PORT_BASE, ClusterExists, LocalCluster, LocalNode
 from cluster.cli.local_dashboard import LocalDashboard
 from cluster.cli.output import (
-    AsJson,
     CommandFailed,
     Exit,
     WrongUsage,
     add_row,
     command,
-    err,
+    if_json,
+    note,
     out,
-    print_json,
     print_line,
     say,
     table,
+    wants_json,
 )
 from cluster.cli.overview import overview
 from cluster.cli.ports import preferred
 from cluster.cli.project_workers import has_workers, project_workers
-from cluster.cli.reach import DEFAULT_FOLDER, Folder, reached, run, wait_healthy
+from cluster.cli.reach import reached, run, wait_healthy
 from cluster.cli.target_cluster import principal_of, way_of_local
+from cluster.cli.target_options import DEFAULT_FOLDER, Folder
 from cluster.client import Client
 from cluster.config import SHARDS_DEFAULT, SHARDS_MAX
 from cluster.documents.deploy.bundle import from_path
@@ -53,17 +54,10 @@ NodeName = Annotated[str, typer.Argument(help="Number or id of the node: 1 or n1
 Within = Annotated[float, typer.Option("--timeout", help="Seconds to wait until the cluster is healthy.", min=1)]
 
 
-def register(app: typer.Typer) -> None:
-    """Add the commands of this module."""
-    for function in (up, down, kill, pause, restart):
-        app.command()(function)
-
-
 @command
 def up(
     nodes: Annotated[
-        int | None,
-        typer.Option("--nodes", help="Nodes of a new cluster (default 3).", min=1, max=NODES_MAX, show_default=False),
+        int | None, typer.Option("--nodes", help="Nodes of a new cluster (default 3).", min=1, max=NODES_MAX)
     ] = None,
     folder: Folder = DEFAULT_FOLDER,
     detach: Annotated[
@@ -74,16 +68,13 @@ def up(
         bool, typer.Option("--secure", help="A new cluster in which nodes and users prove who they are, as on real machines.")
     ] = False,
     dashboard: Annotated[
-        bool,
-        typer.Option("--dashboard/--no-dashboard", help="Offer the page of moot dashboard, but not with --detach."),
+        bool, typer.Option("--dashboard/--no-dashboard", help="Offer the page of moot dashboard, but not with --detach.")
     ] = True,
     traces: Annotated[
-        str,
-        typer.Option("--traces", help="Where the nodes that start now export the traces of all calls.", metavar="URL"),
+        str, typer.Option("--traces", help="Where the nodes that start now export the traces of all calls.", metavar="URL")
     ] = "",
     timeout: Within = HEALTHY_TIMEOUT_S,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Start a cluster on this machine, with the example document types.
 
     If the cluster exists, it starts the nodes that are stopped. It shows the state of the cluster until Ctrl-C, which stops all
@@ -106,32 +97,29 @@ def up(
         started = [node.node_id for node in local.nodes if local.start(node, flags)]
         for node in local.nodes:
             local.resume(node)
-        if not as_json:
-            err.print(f"starting {', '.join(started)} ..." if started else "all nodes run already", style="dim")
+        note(f"starting {', '.join(started)} ..." if started else "all nodes run already")
         if detach:
-            _tell_ready(local, started, run(_ready(local, timeout)), as_json)
-            if not as_json and has_workers(Path()):
+            _tell_ready(local, started, run(_ready(local, timeout)))
+            if not wants_json() and has_workers(Path()):
                 say("workers  do not run with --detach", hint="moot worker . --reload")
-            return Exit.DONE
+            return
         try:
             deployed = run(_ready(local, timeout))
-            page = LocalDashboard(local) if dashboard and not as_json else None
-            _tell_ready(local, started, deployed, as_json, page.url if page else "")
-            run(_show(local, page, quiet=as_json))
+            page = LocalDashboard(local) if dashboard and not wants_json() else None
+            _tell_ready(local, started, deployed, page.url if page else "")
+            run(_show(local, page))
         except KeyboardInterrupt:
             pass
         finally:
             try:
-                if not as_json:
-                    err.print("\nstopping all nodes ...", style="dim")
-            finally:  # `err.print` fails if the reader of our output has ended before us
+                note("\nstopping all nodes ...")
+            finally:  # `note` fails if the reader of our output has ended before us
                 local.refresh()
                 local.stop_all()
-        return Exit.DONE
 
 
-def _tell_ready(local: LocalCluster, started: list[str], deployed: list[str], as_json: bool, page: str = "") -> None:
-    if as_json:
+def _tell_ready(local: LocalCluster, started: list[str], deployed: list[str], page: str = "") -> None:
+    if wants_json():
         print_line({**_described(local), "started": started, "deployed": deployed, "healthy": True})
     else:
         _print_places(local, deployed, page)
@@ -287,13 +275,13 @@ def _short(path: Path) -> str:
     return str(path.relative_to(here)) if path.is_relative_to(here) else str(path)
 
 
-async def _show(local: LocalCluster, page: LocalDashboard | None, *, quiet: bool) -> None:
+async def _show(local: LocalCluster, page: LocalDashboard | None) -> None:
     """Show the state of the cluster until Ctrl-C or SIGTERM, here and on a page."""
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
     for number in (signal.SIGINT, signal.SIGTERM):
         loop.add_signal_handler(number, stop.set)
-    if quiet:
+    if wants_json():
         async with project_workers(local, lambda line: print_line({"worker": line})):
             await stop.wait()
         return
@@ -316,7 +304,7 @@ async def _pause(stop: asyncio.Event) -> None:
 
 
 @command
-def down(folder: Folder = DEFAULT_FOLDER, as_json: AsJson = False) -> Exit:
+def down(folder: Folder = DEFAULT_FOLDER) -> Exit:
     """Stop all nodes of the cluster on this machine.
 
     The data is kept for the next `moot up`.
@@ -328,9 +316,8 @@ def down(folder: Folder = DEFAULT_FOLDER, as_json: AsJson = False) -> Exit:
     local = LocalCluster.open(folder)
     running = [node.node_id for node in local.nodes if local.process(node)]
     polite = local.stop_all()
-    if as_json:
-        print_json({"stopped": running, "killed": not polite})
-    elif not running:
+    if_json({"stopped": running, "killed": not polite})
+    if not running:
         say("no node was running")
     else:
         out.print(f"stopped {', '.join(running)}" + ("" if polite else "; one had to be killed, which loses nothing"))
@@ -338,7 +325,7 @@ def down(folder: Folder = DEFAULT_FOLDER, as_json: AsJson = False) -> Exit:
 
 
 @command
-def kill(name: NodeName, folder: Folder = DEFAULT_FOLDER, as_json: AsJson = False) -> Exit:
+def kill(name: NodeName, folder: Folder = DEFAULT_FOLDER) -> Exit:
     """Kill a node (SIGKILL), as a crash would.
 
     Exit codes: 0 killed. 1 it was not running. 2 no such node.
@@ -347,11 +334,11 @@ def kill(name: NodeName, folder: Folder = DEFAULT_FOLDER, as_json: AsJson = Fals
     """
     local = LocalCluster.open(folder)
     node = local.find(name)
-    return _told(local, node, "killed", local.kill(node), f"moot restart {node.number} brings it back", as_json)
+    return _told(local, node, "killed", local.kill(node), f"moot restart {node.number} brings it back")
 
 
 @command
-def pause(name: NodeName, folder: Folder = DEFAULT_FOLDER, as_json: AsJson = False) -> Exit:
+def pause(name: NodeName, folder: Folder = DEFAULT_FOLDER) -> Exit:
     """Make a node hang (SIGSTOP): its connections stay open and it does not answer.
 
     `moot restart` resumes it.
@@ -362,13 +349,12 @@ def pause(name: NodeName, folder: Folder = DEFAULT_FOLDER, as_json: AsJson = Fal
     """
     local = LocalCluster.open(folder)
     node = local.find(name)
-    return _told(local, node, "paused", local.pause(node), f"moot restart {node.number} lets it go on", as_json)
+    return _told(local, node, "paused", local.pause(node), f"moot restart {node.number} lets it go on")
 
 
-def _told(local: LocalCluster, node: LocalNode, what: str, done: bool, hint: str, as_json: bool) -> Exit:
-    if as_json:
-        print_json({"node_id": node.node_id, what: done, "state": local.state(node)})
-    elif done:
+def _told(local: LocalCluster, node: LocalNode, what: str, done: bool, hint: str) -> Exit:
+    if_json({"node_id": node.node_id, what: done, "state": local.state(node)})
+    if done:
         say(f"{node.node_id} {what}", hint=hint)
     else:
         say(f"{node.node_id} was not running")
@@ -376,9 +362,7 @@ def _told(local: LocalCluster, node: LocalNode, what: str, done: bool, hint: str
 
 
 @command
-def restart(
-    name: NodeName, folder: Folder = DEFAULT_FOLDER, timeout: Within = HEALTHY_TIMEOUT_S, as_json: AsJson = False
-) -> Exit:
+def restart(name: NodeName, folder: Folder = DEFAULT_FOLDER, timeout: Within = HEALTHY_TIMEOUT_S) -> None:
     """Restart a node, or start it if it is stopped, or resume it if it is paused.
 
     It returns when the other nodes believe that the node is alive.
@@ -399,11 +383,8 @@ def restart(
         local.start(node)
     run(_back(local, node, timeout))
     took_ms = (time.monotonic() - began) * 1000
-    if as_json:
-        print_json({"node_id": node.node_id, "before": before, "state": local.state(node), "took_ms": round(took_ms)})
-    else:
-        say(f"{node.node_id} is back after {took_ms / 1000:.1f} s (it was {before})")
-    return Exit.DONE
+    if_json({"node_id": node.node_id, "before": before, "state": local.state(node), "took_ms": round(took_ms)})
+    say(f"{node.node_id} is back after {took_ms / 1000:.1f} s (it was {before})")
 
 
 async def _back(local: LocalCluster, node: LocalNode, timeout_s: float) -> None:

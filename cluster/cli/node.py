@@ -19,8 +19,7 @@ import uvloop
 
 from cluster import logs
 from cluster.cli.config import ConfigurationFile, with_settings
-from cluster.cli.lazy import lazily
-from cluster.cli.output import CommandFailed, Exit, WrongUsage, command, err, failure_of, report
+from cluster.cli.output import CommandFailed, Exit, WrongUsage, err, failure_of, report, without_json
 from cluster.config import NodeConfig, load
 from cluster.errors import ClusterError, OperatorError, Overloaded, StorageError, StorageFull, Unavailable
 from cluster.logs import log_event
@@ -28,26 +27,6 @@ from cluster.node.disk_space import reserve_bytes
 from cluster.node.membership.cluster_file import CLUSTER_FILE
 from cluster.own_folders import ONLY_OWNER
 from cluster.storage.rocks import FULL, MIB
-
-app = typer.Typer(
-    no_args_is_help=True,
-    help="Run a node, invite one, drain it for maintenance, remove it, or shut it out.",
-    cls=lazily(
-        {
-            "invite": "node_invite",
-            "maintenance": "node_maintenance",
-            "drain": "node_drain",
-            "decommission": "node_drain",
-            "distrust": "node_distrust",
-        }
-    ),
-)
-
-
-def register(root: typer.Typer) -> None:
-    """Add the commands of this module."""
-    root.add_typer(app, name="node")
-
 
 DISK_ERRORS: Final = (*FULL, errno.EIO)
 """An error of a write names no file."""
@@ -58,8 +37,7 @@ ROOM_BYTES_MIN: Final = 16 * MIB
 _log = logging.getLogger(__name__)
 
 
-@app.command()
-@command
+@without_json
 @with_settings
 def start(
     config: ConfigurationFile = None,
@@ -69,7 +47,6 @@ def start(
             "--join",
             help="Join a running cluster: HOST:PEER_PORT of any of its nodes; repeat it to name several.",
             metavar="HOST:PEER_PORT",
-            show_default=False,
         ),
     ] = None,
     init: Annotated[bool, typer.Option("--init", help="Start a new cluster with only this node.")] = False,
@@ -82,7 +59,6 @@ def start(
             "--invitation",
             help="With --join: what `moot node invite` printed, or a file that has it; - reads it from stdin.",
             metavar="-|FILE",
-            show_default=False,
         ),
     ] = None,
     tied: Annotated[
@@ -93,7 +69,7 @@ def start(
     ] = False,
     *,
     flags: dict[str, Any],
-) -> Exit:
+) -> None:
     """Run one node until it is told to stop (SIGTERM, SIGINT).
 
     At the first start, with an empty data directory, name the cluster of the node in exactly one of these ways:
@@ -143,7 +119,6 @@ def start(
             code=Exit.UNREACHABLE,
             reason="ADDRESS_TAKEN",
         ) from None
-    return Exit.DONE
 
 
 def _with_invitation(configuration: NodeConfig) -> NodeConfig:

@@ -2,32 +2,16 @@
 
 from __future__ import annotations
 
-from typing import Annotated
-
-import typer
-
-from cluster.cli.local import forget_removed
+from cluster.cli.authority import Reason, change_rows
 from cluster.cli.node_drain import NodeName
-from cluster.cli.output import AsJson, Exit, add_row, changing, out, print_json, say, table
-from cluster.cli.reach import DEFAULT_FOLDER, Addresses, Folder, ask_first, run
+from cluster.cli.output import Exit, add_row, changing, if_json, out, say, table
+from cluster.cli.reach import Cluster, ask_first, run
 from cluster.cli.secrets import NEW_FILES, say_lacking
-from cluster.cli.target_cluster import way_to
 from cluster.overview.words import moment
 
 
-def register(node: typer.Typer) -> None:
-    """Add the commands of this module."""
-    node.command("distrust")(distrust)
-
-
 @changing("moot access changes")
-def distrust(
-    node: NodeName,
-    reason: Annotated[str, typer.Option("--reason", help="Why, for those who read `moot access changes`.", metavar="TEXT")],
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
-) -> Exit:
+def distrust(cluster: Cluster, node: NodeName, reason: Reason) -> Exit:
     """Shut out a node of a secure cluster that was stolen, or whose disk or backup was.
 
     The others do not talk to it any more, and get new secrets at once. Tokens that the cluster has signed, the files of all
@@ -42,14 +26,10 @@ def distrust(
 
     Example: moot node distrust n3 --reason "stolen from the car"
     """
-    answer = run(ask_first(address, folder, "DistrustNode", but_not=node, node_id=node, reason=reason))
-    if way_to(address, folder).local:
-        forget_removed([node], folder)
+    answer = run(ask_first(cluster.places, "DistrustNode", but_not=node, node_id=node, reason=reason))
+    cluster.forget([node])
     lacking = list(answer.nodes_lacking)
-    if as_json:
-        recent = [{"at_ms": each.at_ms, "by": each.by, "what": each.what, "reason": each.reason} for each in answer.recent]
-        print_json({"node": node, "changed": answer.changed, "nodes_lacking": lacking, "recent": recent})
-        return Exit.NO if lacking else Exit.DONE
+    if_json({"node": node, "changed": answer.changed, "nodes_lacking": lacking, "recent": change_rows(answer.recent)})
     say(f"{node} is shut out, and the secrets are replaced; {NEW_FILES}" if answer.changed else f"{node} was shut out already")
     say_lacking(lacking)
     shown = table("at", "by", "what", "why", title="Do you know all of this?")

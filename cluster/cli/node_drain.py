@@ -9,10 +9,8 @@ from typing import Annotated, Any, Final
 import typer
 
 from cluster.cli.leader import check_quorum
-from cluster.cli.local import forget_removed
-from cluster.cli.output import AsJson, CommandFailed, Exit, Unreachable, add_row, changing, out, print_json, say, table
-from cluster.cli.reach import DEFAULT_FOLDER, Addresses, Folder, addresses_of, run
-from cluster.cli.target_cluster import way_to
+from cluster.cli.output import Exit, Refused, Unreachable, add_row, changing, if_json, out, print_json, say, table, wants_json
+from cluster.cli.reach import Cluster, run
 from cluster.errors import ClusterError, OutcomeUnknown, RetryableError
 from cluster.ids import SYSTEM_SHARD
 from cluster.overview.calls import Place, ask_one
@@ -22,13 +20,7 @@ from cluster.v1 import admin_pb2
 
 LOOK_EVERY_S: Final = 0.5
 ASK_TIMEOUT_S: Final = 30.0
-NodeName = Annotated[str, typer.Argument(help="The node's name, as `moot nodes` shows it.", metavar="NODE", show_default=False)]
-
-
-def register(node: typer.Typer) -> None:
-    """Add the commands of this module."""
-    node.command("drain")(drain)
-    node.command("decommission")(decommission)
+NodeName = Annotated[str, typer.Argument(help="The node's name, as `moot nodes` shows it.", metavar="NODE")]
 
 
 async def _ask(addresses: list[Place], node: str, standing: int, *, dry_run: bool = False) -> Any:
@@ -97,22 +89,20 @@ def _show_blockers(row: dict[str, Any]) -> None:
     out.print(shown)
 
 
-def refused(row: dict[str, Any], what: str, as_json: bool) -> Exit:
+def refused(row: dict[str, Any], what: str) -> Exit:
     """Print why a node cannot be drained, stopped or removed. Raises CommandFailed unless the output is JSON."""
-    if as_json:
+    if wants_json():
         print_json({**row, "done": False})
         return Exit.REFUSED
     _show_blockers(row)
-    raise CommandFailed(
+    raise Refused(
         f"{row['node']} cannot {what}: {numbers([each['shard'] for each in row['blockers']])} would lack something",
-        state="nothing changed",
         next_step="add a node (moot node start --join), start what is down, or undo the drain of another node",
-        code=Exit.REFUSED,
         reason="BLOCKED",
     )
 
 
-async def until_left(addresses: list[Place], node: str, key: str, timeout_s: float, *, quiet: bool) -> dict[str, Any]:
+async def until_left(addresses: list[Place], node: str, key: str, timeout_s: float) -> dict[str, Any]:
     """Wait until the node has no leaderships (or replicas) left.
 
     Prints what is left whenever it changes. key: which of them.
@@ -124,7 +114,7 @@ async def until_left(addresses: list[Place], node: str, key: str, timeout_s: flo
         if row["standing"] == "removed" or (key == "shards_led" and not left):
             return {**row, "done": True}
         text = f"{counted(len(left), 'shard')} left on {node}: {listed(left)}" if left else f"nothing is left on {node}"
-        if text != told and not quiet:
+        if text != told:
             say(text)
             told = text
         if time.monotonic() >= deadline:
@@ -134,14 +124,12 @@ async def until_left(addresses: list[Place], node: str, key: str, timeout_s: flo
 
 @changing("moot nodes")
 def drain(
+    cluster: Cluster,
     node: NodeName,
     undo: Annotated[
         bool, typer.Option("--undo", help="End the drain: the node may lead shards and get replicas again.")
     ] = False,
     timeout: Annotated[float, typer.Option("--timeout", help="Seconds to wait until the node leads no shard.", min=0)] = 60.0,
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
 ) -> Exit:
     """Move all leaderships away from a node, before maintenance or because the node has problems.
 
@@ -154,25 +142,22 @@ def drain(
 
     Example: moot node drain n2 && ssh n2 reboot
     """
-    addresses = addresses_of(address, folder)
+    addresses = cluster.places
     wanted = admin_pb2.NODE_STANDING_ACTIVE if undo else admin_pb2.NODE_STANDING_DRAINING
     if undo and _row(run(_ask(addresses, node, admin_pb2.NODE_STANDING_UNSPECIFIED)))["standing"] == "decommissioning":
-        raise CommandFailed(
+        raise Refused(
             f"{node} is not drained: it is leaving the cluster",
-            state="nothing changed",
             next_step=f"to keep it: moot node decommission {node} --cancel",
-            code=Exit.REFUSED,
             reason="DECOMMISSIONING",
         )
     row = _row(run(_ask(addresses, node, wanted)))
     if row["blockers"]:
-        return refused(row, "be drained", as_json)
+        return refused(row, "be drained")
     if not undo:
-        row |= run(until_left(addresses, node, "shards_led", timeout, quiet=as_json)) | {"changed": row["changed"]}
+        row |= run(until_left(addresses, node, "shards_led", timeout)) | {"changed": row["changed"]}
     row.setdefault("done", True)
-    if as_json:
-        print_json(row)
-    elif undo:
+    if_json(row)
+    if undo:
         say(f"{node} is active: it may lead and get replicas")
     elif row["standing"] in ("decommissioning", "removed"):
         say(_told(row, dry_run=False, cancel=False))
@@ -184,6 +169,7 @@ def drain(
 
 @changing("moot node decommission {node} --status")
 def decommission(
+    cluster: Cluster,
     node: NodeName,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what would prevent it.")] = False,
     status: Annotated[bool, typer.Option("--status", help="Only show the progress.")] = False,
@@ -191,9 +177,6 @@ def decommission(
         bool, typer.Option("--cancel", help="Keep the node in the cluster. It may lead shards and get replicas again.")
     ] = False,
     timeout: Annotated[float, typer.Option("--timeout", help="Seconds to wait until it is removed.", min=0)] = 3600.0,
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
 ) -> Exit:
     """Remove a node from the cluster for good, after its replicas have moved to other nodes.
 
@@ -206,7 +189,7 @@ def decommission(
 
     Example: moot node decommission n2 --dry-run
     """
-    addresses = addresses_of(address, folder)
+    addresses = cluster.places
     wanted = admin_pb2.NODE_STANDING_DECOMMISSIONING
     if status or cancel:
         wanted = admin_pb2.NODE_STANDING_ACTIVE if cancel else admin_pb2.NODE_STANDING_UNSPECIFIED
@@ -214,16 +197,14 @@ def decommission(
     others = run(_others_first(addresses, node)) if waits else addresses
     row = _row(run(_ask(others, node, wanted, dry_run=dry_run)))  # who decides it knows it when it is asked again
     if row["blockers"]:
-        return refused(row, "leave", as_json)
+        return refused(row, "leave")
     if waits:
-        row |= run(until_left(others, node, "shards_held", timeout, quiet=as_json)) | {"changed": row["changed"]}
+        row |= run(until_left(others, node, "shards_held", timeout)) | {"changed": row["changed"]}
     done = row["standing"] == "removed" or dry_run or cancel
-    if row["standing"] == "removed" and way_to(address, folder).local:
-        forget_removed([node], folder)
-    if as_json:
-        print_json({**row, "done": done})
-    else:
-        say(_told(row, dry_run=dry_run, cancel=cancel))
+    if row["standing"] == "removed":
+        cluster.forget([node])
+    if_json({**row, "done": done})
+    say(_told(row, dry_run=dry_run, cancel=cancel))
     return Exit.DONE if done else Exit.NO
 
 

@@ -7,25 +7,18 @@ from typing import Annotated
 import typer
 
 from cluster.cli.lengths import length_ms
-from cluster.cli.output import AsJson, Exit, command, err, print_json
-from cluster.cli.reach import DEFAULT_FOLDER, Addresses, Folder, ask_cluster
+from cluster.cli.output import command, if_json, note, say
+from cluster.cli.reach import Cluster
 from cluster.overview.words import moment
-
-
-def register(node: typer.Typer) -> None:
-    """Add the commands of this module."""
-    node.command("invite")(invite)
 
 
 @command
 def invite(
+    cluster: Cluster,
     ttl: Annotated[
         str, typer.Option("--ttl", help="How long it can be used: 90s, 30m, 2h, 7d; a minute to 7 days.", metavar="TIME")
     ] = "1h",
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Let one new node join a secure cluster. Prints the command for the machine of that node.
 
     Put in the name of the node, its directory, and the address by which other nodes reach it. The invitation is good for one
@@ -35,20 +28,17 @@ def invite(
 
     Example: moot node invite --ttl 1h
     """
-    answer = ask_cluster(address, folder, "CreateInvitation", duration_ms=length_ms(ttl))
+    answer = cluster.ask("CreateInvitation", duration_ms=length_ms(ttl))
     joins = " ".join(f"--join {each}" for each in answer.peer_addresses)
     # The invitation comes by stdin, because everybody on a machine can see the arguments of its processes.
     line = f"echo {answer.invitation} | moot node start --node-id NAME --data-dir DIR --host ADDRESS {joins} --invitation -"
-    if as_json:
-        print_json(
-            {
-                "invitation": answer.invitation,
-                "expires_at_ms": answer.expires_at_ms,
-                "join": list(answer.peer_addresses),
-                "command": line,
-            }
-        )
-        return Exit.DONE
-    typer.echo(line)
-    err.print(f"for one node, until {moment(answer.expires_at_ms)} UTC", style="dim")
-    return Exit.DONE
+    if_json(
+        {
+            "invitation": answer.invitation,
+            "expires_at_ms": answer.expires_at_ms,
+            "join": list(answer.peer_addresses),
+            "command": line,
+        }
+    )
+    say(line)
+    note(f"for one node, until {moment(answer.expires_at_ms)} UTC")

@@ -12,8 +12,8 @@ import typer
 
 from cluster.cli.lengths import length_ms
 from cluster.cli.node_drain import NodeName, ask_until_answered, blocker_rows, refused, until_left
-from cluster.cli.output import AsJson, CommandFailed, Exit, WrongUsage, changing, print_json, say
-from cluster.cli.reach import DEFAULT_FOLDER, Addresses, Folder, addresses_of, run
+from cluster.cli.output import CommandFailed, Exit, WrongUsage, changing, if_json, say, wants_json
+from cluster.cli.reach import Cluster, run
 from cluster.overview.calls import Place
 from cluster.overview.status import maintenance_row, overview_data
 from cluster.overview.words import duration
@@ -23,17 +23,13 @@ STDERR: Final = 2
 """File descriptor for the output of the given command with --json, because stdout then holds only our JSON."""
 
 
-def register(node: typer.Typer) -> None:
-    """Add the commands of this module."""
-    node.command("maintenance")(maintenance)
-
-
 def _wrong(what: str, next_step: str) -> CommandFailed:
     return WrongUsage(what, state="nothing changed", next_step=next_step)
 
 
 @changing("moot nodes")
 def maintenance(
+    cluster: Cluster,
     node: NodeName,
     work: Annotated[
         list[str] | None,
@@ -48,9 +44,6 @@ def maintenance(
     end: Annotated[bool, typer.Option("--end", help="End the maintenance: the node may lead shards again.")] = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what would prevent it.")] = False,
     timeout: Annotated[float, typer.Option("--timeout", help="Seconds to wait until the node leads no shard.", min=0)] = 60.0,
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
 ) -> Exit:
     """Prepare a node for work on its machine. When the command returns, you may stop the node.
 
@@ -74,7 +67,7 @@ def maintenance(
         raise _wrong("a command goes with neither --end nor --dry-run", "leave one of them out")
     if work and shutil.which(work[0]) is None:
         raise _wrong(f"there is no command {work[0]!r} here", "write it after --, as you would type it")
-    addresses = addresses_of(address, folder)
+    addresses = cluster.places
     answer = run(ask_until_answered(addresses, "SetMaintenance", node_id=node, duration_ms=lasts_ms, dry_run=dry_run))
     row: dict[str, Any] = {
         "node": node,
@@ -83,25 +76,24 @@ def maintenance(
         "blockers": blocker_rows(answer.blockers),
     }
     if row["blockers"]:
-        return refused(row, "be stopped", as_json)
+        return refused(row, "be stopped")
     row["done"] = True
     if not end and not dry_run:
-        left = run(until_left(addresses, node, "shards_led", timeout, quiet=as_json))
+        left = run(until_left(addresses, node, "shards_led", timeout))
         row |= {"done": left["done"], "shards_led": left["shards_led"]}
         if work and row["done"]:
-            _do(work, node, addresses, row["maintenance"]["until_ms"], quiet=as_json)
+            _do(work, node, addresses, row["maintenance"]["until_ms"])
             row["maintenance"] = None
-    if as_json:
-        print_json(row)
-    elif row["done"]:
+    if_json(row)
+    if row["done"]:
         say(_told(row, dry_run=dry_run))
     return Exit.DONE if row["done"] else Exit.NO
 
 
-def _do(work: list[str], node: str, addresses: list[Place], until_ms: int, *, quiet: bool) -> None:
+def _do(work: list[str], node: str, addresses: list[Place], until_ms: int) -> None:
     """Run the given command, wait until the node is back and the cluster healthy, end the maintenance. Raises CommandFailed."""
     before = run(_generation(addresses, node))
-    code = subprocess.run(work, check=False, stdout=STDERR if quiet else None).returncode
+    code = subprocess.run(work, check=False, stdout=STDERR if wants_json() else None).returncode
     if code:
         raise CommandFailed(
             f"the command ended with exit code {code}",

@@ -10,7 +10,7 @@ from typing import Any
 
 from rich.text import Text
 
-from cluster.cli.output import CommandFailed, Exit, Unreachable, add_row, out, print_json, state, styled, table
+from cluster.cli.output import Exit, Refused, Unreachable, add_row, if_json, out, state, styled, table
 from cluster.cli.reach import run
 from cluster.errors import ClusterError, UnknownNode
 from cluster.overview.calls import Place, ask_all
@@ -30,16 +30,14 @@ _SAYINGS = {
 }
 
 
-def why(node: str, addresses: Sequence[Place], as_json: bool) -> Exit:
+def why(node: str, addresses: Sequence[Place]) -> Exit:
     """Print every node's opinion of `node`. Raises CommandFailed."""
     opinions, unmet, silent = run(_opinions(node, addresses))
-    if as_json:
-        print_json({"node_id": node, "opinions": opinions, "unmet": unmet, "silent": silent})
-    else:
-        _show(node, opinions)
-        for what, names in (("have not met it", unmet), ("do not answer", silent)):
-            if names:
-                out.print(Text(f"\n{what}: {', '.join(names)}", style="yellow"))
+    if_json({"node_id": node, "opinions": opinions, "unmet": unmet, "silent": silent})
+    _show(node, opinions)
+    for what, names in (("have not met it", unmet), ("do not answer", silent)):
+        if names:
+            out.print(Text(f"\n{what}: {', '.join(names)}", style="yellow"))
     return Exit.DONE if all(each["state"] == "alive" for each in opinions) else Exit.NO
 
 
@@ -49,13 +47,7 @@ async def _opinions(node: str, addresses: Sequence[Place]) -> tuple[list[dict[st
     heard = {name: answer for name, answer in answers.items() if not isinstance(answer, ClusterError)}
     if not heard:
         if any(isinstance(answer, UnknownNode) for answer in answers.values()):
-            raise CommandFailed(
-                f"nobody has met {node}",
-                state="nothing changed",
-                next_step="moot nodes shows what there is",
-                code=Exit.REFUSED,
-                reason=UnknownNode.reason,
-            )
+            raise Refused(f"nobody has met {node}", next_step="moot nodes shows what there is", reason=UnknownNode.reason)
         raise Unreachable()
     unmet = sorted(name for name, answer in answers.items() if isinstance(answer, UnknownNode))
     silent = sorted(answers.keys() - heard.keys() - set(unmet))

@@ -13,6 +13,13 @@ Exit codes, the same for every command:
 
 With --json a command writes exactly one JSON value to stdout; commands that watch write one for each line. Errors are a value
 too: {"error": {...}}. An expected error never shows a traceback.
+
+So a command gives its result in both forms, one after the other, and only the wanted one is printed:
+
+    if_json({"removed": name})
+    say(f"{name} is deleted")
+
+With --json all that goes through `out` is dropped. `wants_json` is for work that only one form needs.
 """
 
 from __future__ import annotations
@@ -27,7 +34,7 @@ import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from enum import IntEnum
-from typing import Annotated, Any, Final, ParamSpec, TextIO, TypeVar
+from typing import Annotated, Any, Final, TextIO
 
 import typer
 from rich.console import Console, ConsoleDimensions, ConsoleOptions, RenderableType
@@ -36,7 +43,7 @@ from rich.segment import Segment
 from rich.text import Text
 
 from cluster.cli.tables import Rows
-from cluster.cli.target_options import targeted
+from cluster.cli.target_options import keyword, targeted
 from cluster.errors import (
     Applied,
     ClusterError,
@@ -67,6 +74,22 @@ def visible(text: str) -> str:
     return _OBEYED.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
 
 
+class _Form:
+    """Of the command that runs: a process runs one at a time."""
+
+    as_json = False
+
+
+def wants_json() -> bool:
+    """Whether the command that runs has --json."""
+    return _Form.as_json
+
+
+def only_text() -> None:
+    """For a command that goes on to something that has no form in JSON: print its text all the same."""
+    _Form.as_json = False
+
+
 class _Output(Console):
     """Fits tables to a terminal, or to COLUMNS. Files and other programs get whole lines. Nobody gets control characters but
     those of styles.
@@ -79,6 +102,8 @@ class _Output(Console):
 
     def print(self, *objects: Any, **options: Any) -> None:
         """See Console."""
+        if wants_json() and not self.stderr:
+            return
         if len(objects) == 1 and isinstance(objects[0], Rows) and objects[0].is_long:
             for lines in objects[0].lines(self.width):
                 self.file.write(visible(lines))
@@ -106,8 +131,8 @@ out: Final = _Output(highlight=False, emoji=False, markup=False)
 err: Final = _Output(stderr=True, highlight=False, emoji=False, markup=False)
 """Neither reads markup: keys, payloads and reasons may hold brackets. For styles there is `styled`."""
 
-P = ParamSpec("P")
-R = TypeVar("R")
+Command = Callable[..., "Exit | None"]
+"""Returns its exit code, or None for 0."""
 
 
 class Exit(IntEnum):
@@ -148,6 +173,13 @@ class WrongUsage(CommandFailed):
         super().__init__(what, state=state, next_step=next_step, code=Exit.USAGE, reason=reason)
 
 
+class Refused(CommandFailed):
+    """The command has found something that forbids it, and has changed nothing."""
+
+    def __init__(self, what: str, *, next_step: str, reason: str) -> None:
+        super().__init__(what, state="nothing changed", next_step=next_step, code=Exit.REFUSED, reason=reason)
+
+
 class Unreachable(CommandFailed):
     """No node answered."""
 
@@ -157,6 +189,15 @@ class Unreachable(CommandFailed):
         next_step: str = "start nodes: moot up, moot restart N; or name one: --address host:port",
     ) -> None:
         super().__init__(what, state="nothing changed", next_step=next_step, code=Exit.UNREACHABLE, reason=Unavailable.reason)
+
+
+@contextlib.contextmanager
+def named_file(verb: str, path: object, state: str = "") -> Iterator[None]:
+    """For reading or writing a file that the command line names. Raises WrongUsage if the system refuses."""
+    try:
+        yield
+    except OSError as error:
+        raise WrongUsage(f"cannot {verb} {path}: {error.strerror}", state=state) from None
 
 
 def cannot_listen(host: str, port: int, error: OSError) -> WrongUsage:
@@ -225,25 +266,32 @@ def report(failed: CommandFailed, as_json: bool) -> None:
             err.print(text, soft_wrap=True)
 
 
-def changing(look: str) -> Callable[[Callable[P, R]], Callable[P, None]]:
+def changing(look: str) -> Callable[[Command], Callable[..., None]]:
     """`command` for one that changes a cluster. look: the command that shows whether it did, for when no answer comes. Names in
     braces are parameters.
     """
     return lambda function: command(function, look)
 
 
-def command(function: Callable[P, R], look: str = "") -> Callable[P, None]:
+def without_json(function: Command) -> Callable[..., None]:
+    """`command` for one that has no --json."""
+    return command(function, has_json=False)
+
+
+def command(function: Command, look: str = "", *, has_json: bool = True) -> Callable[..., None]:
     """Make a function a command: print expected errors, and turn them or the returned Exit into the exit code.
 
-    A command with the parameter `address` also gets the other options that name a cluster. look: see `changing`.
+    It gets the option --json, unless it has the parameter `as_json` itself. For its parameter `cluster` it gets the options
+    that name a cluster. look: see `changing`.
     """
+    signature = inspect.signature(function, eval_str=True)
+    added = [keyword("as_json", AsJson, False)] if has_json and "as_json" not in signature.parameters else []
 
     @functools.wraps(function)
-    def run(*arguments: P.args, **options: P.kwargs) -> None:
-        as_json = bool(options.get("as_json", False))
-        code: object = None
+    def run(**options: Any) -> None:
+        as_json = _Form.as_json = options.pop("as_json") if added else options.get("as_json", False)
         try:
-            code = function(*arguments, **options)
+            code = function(**options)
         except CommandFailed as failed:
             report(failed, as_json)
             code = failed.code
@@ -268,10 +316,13 @@ def command(function: Callable[P, R], look: str = "") -> Callable[P, None]:
                 report(told, as_json=False)
             _forget_unwritten(sys.stdout)
             code = told.code
-        if isinstance(code, Exit) and code is not Exit.DONE:
+        finally:
+            _Form.as_json = False
+        if code:
             raise typer.Exit(int(code))
 
     run.__doc__ = unwrapped(function.__doc__ or "")
+    run.__signature__ = signature.replace(parameters=[*signature.parameters.values(), *added])  # type: ignore[attr-defined]
     return targeted(run)
 
 
@@ -323,8 +374,16 @@ def print_json(value: object) -> None:
     typer.echo(json_text(value, indent=2 if sys.stdout.isatty() else None))
 
 
+def if_json(value: object) -> None:
+    """Print the result of a command for programs, if it has --json."""
+    if wants_json():
+        print_json(value)
+
+
 def show_json(value: object) -> None:
     """Print a JSON value for people: indented, and with colours unless it is long."""
+    if wants_json():
+        return
     text = json_text(value, indent=2)
     if len(text) <= COLOURED_MAX:
         out.print(JSON(text))
@@ -350,6 +409,12 @@ def sign(wanted: str, plain: str) -> str:
 def say(text: str | Text, style: str = "", *, hint: str = "") -> None:
     """Print one line of text as it is. It is not wrapped. hint: stands dimmed at its end."""
     out.print(Text.assemble(text, (hint and f"   {hint}", "dim")), style=style, soft_wrap=True)
+
+
+def note(text: str) -> None:
+    """Tell people what goes on, beside the result: dimmed, on stderr, and not with --json."""
+    if not wants_json():
+        err.print(text, style="dim")
 
 
 def table(*columns: str, title: str = "") -> Rows:
@@ -393,17 +458,17 @@ def state(text: str) -> Text:
 
 
 @contextlib.contextmanager
-def progress(what: str, total: int | None, *, hidden: bool = False) -> Iterator[Callable[..., None]]:
+def progress(what: str, total: int | None) -> Iterator[Callable[..., None]]:
     """Show a progress bar; elsewhere than in a terminal, write a line now and then. Gives a function that counts one more, or
-    is told how many are done. total: None if it is not known.
+    is told how many are done. total: None if it is not known. With --json nothing is shown.
     """
-    if not (hidden or err.is_terminal):
+    if not (wants_json() or err.is_terminal):
         yield _counted_in_lines(what, total)
         return
     from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
 
     columns = (TextColumn(what), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn())
-    with Progress(*columns, console=err, transient=True, disable=hidden) as shown:
+    with Progress(*columns, console=err, transient=True, disable=wants_json()) as shown:
         task = shown.add_task("", total=total)
         yield lambda done=None: shown.advance(task) if done is None else shown.update(task, completed=done)
 

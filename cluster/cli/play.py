@@ -16,7 +16,7 @@ import psutil
 import typer
 from rich.text import Text
 
-from cluster.cli.output import AsJson, CommandFailed, Exit, WrongUsage, cannot_listen, command, err, out, print_line, say
+from cluster.cli.output import CommandFailed, WrongUsage, cannot_listen, command, note, out, print_line, say, wants_json
 from cluster.cli.ports import HOST
 from cluster.cli.reach import run
 
@@ -26,11 +26,6 @@ VIRTUAL: Final = ("docker", "br-", "veth", "virbr", "vmnet", "utun", "tun", "tap
 """Beginnings of the names of network interfaces behind which there are no friends."""
 
 
-def register(app: typer.Typer) -> None:
-    """Add the command of this module."""
-    app.command()(play)
-
-
 @command
 def play(
     port: Annotated[int, typer.Option("--port", help="Port of the page; 0 for a free one.", min=0, max=65535)] = PORT,
@@ -38,8 +33,7 @@ def play(
         bool, typer.Option("--lan", help="Let browsers in the same network in, if they have the code of the invitation.")
     ] = False,
     browser: Annotated[bool, typer.Option("--browser/--no-browser", help="Open the page in the browser here.")] = True,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Chat, write and play cards in several browsers, and kill the node that leads it all.
 
     It starts three nodes and a page. On the page there is a button that kills the leader of everything that people use there.
@@ -65,7 +59,7 @@ def play(
 
         def ready(code: str) -> None:
             urls = [f"http://{host}:{port}/#{code}" for host in hosts]
-            if as_json:
+            if wants_json():
                 print_line({"urls": urls})
                 return
             say(Text.assemble("\nplay at        ", (urls[0], "bold")), hint="Ctrl-C ends it")
@@ -74,8 +68,7 @@ def play(
             if browser and _has_screen():
                 webbrowser.open(urls[0])
 
-        if not as_json:
-            err.print("starting three nodes ...", style="dim")
+        note("starting three nodes ...")
         from chaos.live.processes import NotReached
         from chaos.play.run import run_play
 
@@ -84,7 +77,6 @@ def play(
                 run(run_play(Path(folder), listening, [*hosts, "localhost"], ready))
             except NotReached as error:
                 raise CommandFailed(str(error), state="all nodes are stopped", reason="NOT_RECOVERED") from None
-    return Exit.DONE
 
 
 def _listen(host: str, port: int) -> socket.socket:

@@ -9,44 +9,30 @@ import asyncio
 import contextlib
 import os
 import time
-from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
-from pathlib import Path
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Coroutine, Sequence
 from typing import Annotated, Any, Final, TypeVar
 
 import typer
 import uvloop
 
-from cluster.cli.local import AddressTaken
+from cluster.cli.local import AddressTaken, forget_removed
 from cluster.cli.output import CommandFailed, Exit, Unreachable, WrongUsage
-from cluster.cli.target_cluster import LOCAL_FOLDER, NamedCluster, checked_principal, way_to
-from cluster.cli.target_options import option
+from cluster.cli.target_cluster import NamedCluster, checked_principal, way_to
+from cluster.cli.target_options import Target
 from cluster.client import Client, connect
 from cluster.client.proxies import proxy_for
 from cluster.errors import ClusterError, InvalidName, Unavailable
 from cluster.ids import DocumentId
-from cluster.overview.calls import REFUSALS, Place, ask_one
+from cluster.overview.calls import REFUSALS, Place, ask_all, ask_one
 from cluster.overview.words import counted
 from cluster.transport.dialling import dial
 
 OPEN_TIMEOUT_MS: Final = 2_000
 CHANGE_TIMEOUT_S: Final = 20.0
 """For a call that waits until other nodes know of a change."""
-DEFAULT_FOLDER: Final = LOCAL_FOLDER
 
 T = TypeVar("T")
 
-Addresses = Annotated[
-    list[str] | None,
-    option(
-        "--address",
-        "A node's gateway; repeat it for several. Default: the local cluster.",
-        envvar="MOOT_ADDRESS",
-        metavar="HOST:PORT",
-    ),
-]
-Folder = Annotated[
-    Path, option("--data", "Folder of the local cluster.", envvar="MOOT_CLUSTER", metavar="DIR", show_default=True)
-]
 Who = Annotated[
     str,
     typer.Option(
@@ -63,15 +49,69 @@ def run(coroutine: Coroutine[Any, Any, T]) -> T:
     return uvloop.run(coroutine)
 
 
-def addresses_of(given: Sequence[str] | None, folder: Path) -> list[Place]:
-    """Where to try, in order. Raises CommandFailed when nothing says where a cluster is."""
-    return way_to(given, folder).places
+class Cluster(Target):
+    """The cluster that the command line names. It is looked for at each use, so mistakes in the arguments are told first.
 
+    Whatever uses it raises CommandFailed if nothing says where a cluster is. Calls raise Unreachable, or what the cluster said.
+    who: the principal; empty for the default one.
+    """
 
-def node_id_of(name: str, given: Sequence[str] | None, folder: Path) -> str:
-    """The id of a node that the command line names; nodes of the local cluster also by their number. Raises InvalidRequest."""
-    local = way_to(given, folder).local
-    return name if local is None else local.find(name).node_id
+    @property
+    def way(self) -> NamedCluster:
+        """Where it is, and how to prove who acts."""
+        return way_to(self)
+
+    @property
+    def places(self) -> list[Place]:
+        """Where to try, in order."""
+        return self.way.places
+
+    def node_id(self, name: str) -> str:
+        """The id of a node; nodes of a local cluster may be named by their number. Raises InvalidRequest."""
+        local = self.way.local
+        return name if local is None else local.find(name).node_id
+
+    def forget(self, removed: Collection[str]) -> None:
+        """Let a local cluster forget nodes that were removed from it."""
+        if self.way.local:
+            forget_removed(removed, self.folder)
+
+    def client(self, who: str = "", **options: Any) -> contextlib.AbstractAsyncContextManager[Client]:
+        """A client, for an `async with` block. options: see `connect`."""
+        return reached(self.way, who, **options)
+
+    def call(self, use: Callable[[Client], Awaitable[T]], who: str = "", **options: Any) -> T:
+        """Do one thing with a client."""
+
+        async def connected() -> T:
+            async with self.client(who, **options) as client:
+                return await use(client)
+
+        return run(connected())
+
+    def ask(self, method: str, who: str = "", /, **fields: Any) -> Any:
+        """The answer to one admin call."""
+        return self.call(lambda client: client.admin(method, **fields), who)
+
+    async def ask_all(self, method: str, **fields: Any) -> dict[str, Any]:
+        """The answer or the error of each node, by its id."""
+        from cluster.overview.gateways import gateways
+
+        return await ask_all(await gateways(self.places), method, **fields)
+
+    def answers(self, method: str, **fields: Any) -> list[Any]:
+        """The answers of all nodes that give one. A node that refuses the caller speaks for all."""
+        found, trouble = [], ""
+        for node, answer in run(self.ask_all(method, **fields)).items():
+            if isinstance(answer, REFUSALS):
+                raise answer
+            if isinstance(answer, ClusterError):
+                trouble = f"{node}: {answer.message}"
+            else:
+                found.append(answer)
+        if not found:
+            raise Unreachable(f"no node answered: {trouble}", "moot status")
+        return found
 
 
 def document_of(text: str) -> DocumentId:
@@ -142,30 +182,13 @@ async def _refusal(address: str) -> str:
     return ""
 
 
-@contextlib.asynccontextmanager
-async def at(given: Sequence[str] | None, folder: Path, who: str = "", **options: Any) -> AsyncIterator[Client]:
-    """A client of the cluster that the command line names. options: see `connect`."""
-    async with reached(way_to(given, folder), who, **options) as client:
-        yield client
-
-
-def ask_cluster(given: Sequence[str] | None, folder: Path, method: str, **fields: Any) -> Any:
-    """The answer of the cluster that the command line names to one admin call. Raises Unreachable, or what the cluster said."""
-
-    async def call() -> Any:
-        async with at(given, folder) as client:
-            return await client.admin(method, **fields)
-
-    return run(call())
-
-
-async def ask_first(given: Sequence[str] | None, folder: Path, method: str, *, but_not: str = "", **fields: Any) -> Any:
+async def ask_first(places: Sequence[Place], method: str, *, but_not: str = "", **fields: Any) -> Any:
     """The answer of the first node that can be reached. There is no session with it, so the call may make the token void by
     which it came. but_not: a node that must not be asked. Raises Unreachable, or what the node said.
     """
     tried: list[str] = []
     refused: ClusterError | None = None
-    for place in addresses_of(given, folder):
+    for place in places:
         trouble = await _refusal(place.address)
         if but_not and not trouble:
             try:

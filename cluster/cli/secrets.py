@@ -10,8 +10,8 @@ import typer
 
 from cluster.cli.authority import Reason
 from cluster.cli.config import ConfigurationFile
-from cluster.cli.output import AsJson, Exit, WrongUsage, changing, command, print_json, say
-from cluster.cli.reach import DEFAULT_FOLDER, Addresses, Folder, ask_first, run
+from cluster.cli.output import Exit, WrongUsage, changing, command, if_json, say, without_json
+from cluster.cli.reach import Cluster, ask_first, run
 from cluster.cli.target_options import chosen
 from cluster.config import load
 from cluster.node.membership.cluster_file import CLUSTER_FILE
@@ -19,22 +19,13 @@ from cluster.overview.words import moment
 from cluster.security.certificates import certificate_fingerprint, key_fingerprint
 from cluster.security.secrets import NODE_KEY_FILE, Secrets, SecretsFolder
 
-app = typer.Typer(no_args_is_help=True, help="Make or replace the secrets of a secure cluster, and see which a node has.")
-
-
-def register(root: typer.Typer) -> None:
-    """Add the commands of this module."""
-    root.add_typer(app, name="secrets")
-
-
 NEW_FILES: Final = "all clients need new files: moot token create --context"
 ANY_NODE: Final = "any"
 """Stands for the name of the node, which does not matter here."""
 
 
-@app.command()
-@command
-def create() -> Exit:
+@without_json
+def create() -> None:
     """Print new secrets, for a new cluster whose nodes all get them as a file.
 
     Put the output into a file that only the nodes can read, and name it in `secrets_file` on each of them. A cluster that
@@ -45,17 +36,12 @@ def create() -> Exit:
     Example: (umask 077; moot secrets create > moot.secrets)
     """
     typer.echo(Secrets.create().encode(), nl=False)
-    return Exit.DONE
 
 
-@app.command()
 @command
 def status(
     config: ConfigurationFile = None,
-    data_dir: Annotated[
-        str | None, typer.Option("--data-dir", "--node-data", help="The data directory of the node.", show_default=False)
-    ] = None,
-    as_json: AsJson = False,
+    data_dir: Annotated[str | None, typer.Option("--data-dir", "--node-data", help="The data directory of the node.")] = None,
 ) -> Exit:
     """Say which secrets the node on this machine has, without showing them.
 
@@ -82,29 +68,23 @@ def status(
         "authority": certificate_fingerprint(secrets.authority.certificate_pem).hex() if secrets is not None else None,
         "node_key": key_fingerprint(key).hex() if key is not None else None,
     }
-    if as_json:
-        print_json(known)
-    elif secrets is None:
+    if_json(known)
+    if secrets is None:
         data = folder.path.parent
         known_node = (data / CLUSTER_FILE).exists()
-        typer.echo(
-            "this node has no secrets: its cluster is plain" if known_node else f"no secrets: {data} has no data of a node"
-        )
+        say("this node has no secrets: its cluster is plain" if known_node else f"no secrets: {data} has no data of a node")
     else:
-        typer.echo("\n".join(f"{name.replace('_', ' '):<10} {value}" for name, value in known.items()))
+        say("\n".join(f"{name.replace('_', ' '):<10} {value}" for name, value in known.items()))
     return Exit.DONE if secrets is not None else Exit.NO
 
 
-@app.command()
 @changing("moot access changes")
 def rotate(
+    cluster: Cluster,
     reason: Reason = "",
     stolen: Annotated[
         bool, typer.Option("--stolen", help="Somebody who does not belong has the secrets: all clients need new files at once.")
     ] = False,
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
 ) -> Exit:
     """Replace all secrets of a secure cluster while it runs.
 
@@ -118,11 +98,9 @@ def rotate(
 
     Example: moot secrets rotate --reason "as every year"
     """
-    answer = run(ask_first(address, folder, "RotateSecrets", reason=reason, stolen=stolen))
+    answer = run(ask_first(cluster.places, "RotateSecrets", reason=reason, stolen=stolen))
     lacking = list(answer.nodes_lacking)
-    if as_json:
-        print_json({"number": answer.number, "clients_until_ms": answer.clients_until_ms, "nodes_lacking": lacking})
-        return Exit.NO if lacking else Exit.DONE
+    if_json({"number": answer.number, "clients_until_ms": answer.clients_until_ms, "nodes_lacking": lacking})
     until = answer.clients_until_ms
     say("the secrets are replaced; " + (f"clients go on with their files until {moment(until)} UTC" if until else NEW_FILES))
     say_lacking(lacking)

@@ -9,24 +9,9 @@ from typing import Annotated, Any, Final
 import typer
 from rich.text import Text
 
-from cluster.cli.lazy import lazily
 from cluster.cli.leader import Lost, ShardLeader, lost_quorums, way_out
-from cluster.cli.output import (
-    AsJson,
-    CommandFailed,
-    Exit,
-    Unreachable,
-    add_row,
-    changing,
-    command,
-    out,
-    print_json,
-    say,
-    state,
-    styled,
-    table,
-)
-from cluster.cli.reach import DEFAULT_FOLDER, Addresses, Folder, addresses_of, node_id_of, run
+from cluster.cli.output import Exit, Refused, Unreachable, add_row, changing, command, if_json, out, say, state, styled, table
+from cluster.cli.reach import Cluster, run
 from cluster.cli.status import replicas_cell, shard_row, split_row
 from cluster.errors import ClusterError
 from cluster.overview.calls import Place, ask_all, ask_one
@@ -38,41 +23,18 @@ from cluster.v1 import admin_pb2
 TRANSFER_TIMEOUT_S: Final = 30.0
 ISOLATE_TIMEOUT_S: Final = 30.0
 
-app = typer.Typer(
-    no_args_is_help=True,
-    help="Show, move, split and repair shards.",
-    cls=lazily(
-        {
-            "move": "shards_move",
-            "split": "shards_split",
-            "recover": "shards_recover",
-            "why": "shards_placement",
-            "freeze": "shards_placement",
-            "thaw": "shards_placement",
-            "time": "shards_time",
-        }
-    ),
-)
 ShardNumber = Annotated[int, typer.Argument(help="The shard's number, as `moot shards list` shows it.", min=0, metavar="SHARD")]
-
-
-def register(root: typer.Typer) -> None:
-    """Add the commands of this module."""
-    root.add_typer(app, name="shards")
 
 
 # list
 
 
-@app.command("list")
 @command
-def list_shards(
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
+def list_(
+    cluster: Cluster,
     halted: Annotated[
         bool, typer.Option("--halted", help="Only shards that have stopped applying commands on a node, and why.")
     ] = False,
-    as_json: AsJson = False,
 ) -> Exit:
     """List the shards with their leaders and replicas.
 
@@ -84,14 +46,11 @@ def list_shards(
 
     Example: moot shards list
     """
-    addresses = addresses_of(address, folder)
     if halted:
-        return _list_halted(addresses, as_json)
-    rows, version = run(_best_rows(addresses))
-    stopped = [] if all(row["leader"] for row in rows) else run(lost_quorums(addresses))
-    if as_json:
-        print_json({"shards": rows, "shard_map_version": version, "without_quorum": stopped})
-        return Exit.DONE
+        return _list_halted(cluster.places)
+    rows, version = run(_best_rows(cluster))
+    stopped = [] if all(row["leader"] for row in rows) else run(lost_quorums(cluster.places))
+    if_json({"shards": rows, "shard_map_version": version, "without_quorum": stopped})
     shown = table(">shard", "hashes", "leader", ">term", "replicas", ">committed", ">applied")
     for row in rows:
         leader = styled(row["leader"], "bold") if row["leader"] else styled("none", "red")
@@ -110,12 +69,12 @@ def planned(shard: int, split: dict[str, Any]) -> str:
     return f"shard {shard} is being divided at {split['at']:08x}: shard {split['child']} gets what is from there on"
 
 
-async def _best_rows(addresses: list[Place]) -> tuple[list[dict[str, Any]], int]:
+async def _best_rows(cluster: Cluster) -> tuple[list[dict[str, Any]], int]:
     """The newest knowledge about each shard, and the version of the newest shard map.
 
     Leader and progress come from the replica that knows most, the owned hashes from the newest map.
     """
-    answers = await ask_all(await gateways(addresses), "ListShards")
+    answers = await cluster.ask_all("ListShards")
     best: dict[int, tuple[tuple[bool, int, int], Any]] = {}
     version, intervals = -1, {}
     for node, listed in answers.items():
@@ -133,13 +92,12 @@ async def _best_rows(addresses: list[Place]) -> tuple[list[dict[str, Any]], int]
     return [shard_row(best[number][1]) | newest[number] for number in sorted(newest)], max(version, 0)
 
 
-def _list_halted(addresses: list[Place], as_json: bool) -> Exit:
+def _list_halted(addresses: list[Place]) -> Exit:
     rows = run(overview_data(addresses)).get("halted")
     if rows is None:
         raise Unreachable()
-    if as_json:
-        print_json({"halted": rows})
-    elif not rows:
+    if_json({"halted": rows})
+    if not rows:
         say("no shard is halted on the nodes that answered")
     else:
         shown = table(">shard", "node", ">entry", ">offset", "document", "cause")
@@ -162,9 +120,8 @@ def tell_lost_quorums(lost: Sequence[Lost]) -> None:
 # show
 
 
-@app.command("show")
 @command
-def show(shard: ShardNumber, address: Addresses = None, folder: Folder = DEFAULT_FOLDER, as_json: AsJson = False) -> Exit:
+def show(cluster: Cluster, shard: ShardNumber) -> Exit:
     """Show the replicas of a shard, their progress, and moves, splits and transfers in progress.
 
     The leader answers. If there is no leader, the replica with the newest configuration does.
@@ -173,16 +130,14 @@ def show(shard: ShardNumber, address: Addresses = None, folder: Folder = DEFAULT
 
     Example: moot shards show 3
     """
-    row = run(_configuration(addresses_of(address, folder), shard))
-    if as_json:
-        print_json(row)
-    else:
-        _print_configuration(row)
+    row = run(_configuration(cluster, shard))
+    if_json(row)
+    _print_configuration(row)
     return Exit.DONE if row["leader"] else Exit.NO
 
 
-async def _configuration(addresses: list[Place], shard: int) -> dict[str, Any]:
-    answers = await ask_all(await gateways(addresses), "GetShardConfiguration", shard_id=shard)
+async def _configuration(cluster: Cluster, shard: int) -> dict[str, Any]:
+    answers = await cluster.ask_all("GetShardConfiguration", shard_id=shard)
     held = [answer for answer in answers.values() if not isinstance(answer, ClusterError)]
     if not held:
         raise next((error for error in answers.values() if error.reason == "UNKNOWN_SHARD"), next(iter(answers.values())))
@@ -266,19 +221,16 @@ def _what_is_under_way(row: dict[str, Any]) -> list[str]:
 # transfer
 
 
-@app.command("transfer")
 @changing("moot shards show {shard}")
 def transfer(
+    cluster: Cluster,
     shard: ShardNumber,
     to: Annotated[
         str, typer.Option("--to", help="The next leader. Default: the voter with the longest log.", metavar="NODE")
     ] = "",
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
     timeout: Annotated[
         float, typer.Option("--timeout", help="Seconds until the command gives up.", min=0.1)
     ] = TRANSFER_TIMEOUT_S,
-    as_json: AsJson = False,
 ) -> Exit:
     """Transfer the leadership of a shard to another voter, before maintenance or to spread load.
 
@@ -290,8 +242,8 @@ def transfer(
 
     Example: moot shards transfer 3 --to n2
     """
-    addresses = addresses_of(address, folder)
-    successor = node_id_of(to, address, folder) if to else ""
+    addresses = cluster.places
+    successor = cluster.node_id(to) if to else ""
     done = run(_transfer(addresses, shard, successor, timeout))
     row = {
         "shard": shard,
@@ -301,9 +253,8 @@ def transfer(
         "term": done.term,
         "done": done.done,
     }
-    if as_json:
-        print_json(row)
-    elif not done.done:
+    if_json(row)
+    if not done.done:
         say(f"shard {shard} was not handed to {done.to_node}: {done.leader or 'nobody'} leads it; nothing is lost by that")
     elif done.from_node == done.to_node:
         say(f"{done.to_node} led shard {shard} already")
@@ -324,17 +275,14 @@ async def _transfer(addresses: list[Place], shard: int, to: str, timeout_s: floa
 # isolate
 
 
-@app.command("isolate")
 @changing("moot shards list --halted")
 def isolate(
+    cluster: Cluster,
     shard: ShardNumber,
     index: Annotated[int, typer.Argument(help="The Raft index of the entry.", min=1)],
     offset: Annotated[int, typer.Argument(help="The command's place in the entry, from 0.", min=0)],
     reason: Annotated[str, typer.Option("--reason", help="Why; it is kept for the audit.")],
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Skip one command that crashes nodes, and freeze its document.
 
     All replicas answer the command with POISONED and do not run it. All other documents continue. `moot shards list --halted`
@@ -344,14 +292,11 @@ def isolate(
 
     Example: moot shards isolate 3 1042 0 --reason "regular expression runs for ever"
     """
-    node, document = run(_isolate(addresses_of(address, folder), shard, index, offset, reason))
-    if as_json:
-        place = {"shard": shard, "raft_index": index, "offset": offset, "document": document}
-        print_json({**place, "isolated": True, "asked": node})
-    else:
-        frozen = document or "its document"
-        say(f"isolated command {offset} of entry {index} of shard {shard}; {frozen} is frozen, all others go on")
-    return Exit.DONE
+    node, document = run(_isolate(cluster.places, shard, index, offset, reason))
+    place = {"shard": shard, "raft_index": index, "offset": offset, "document": document}
+    if_json({**place, "isolated": True, "asked": node})
+    frozen = document or "its document"
+    say(f"isolated command {offset} of entry {index} of shard {shard}; {frozen} is frozen, all others go on")
 
 
 async def _isolate(addresses: list[Place], shard: int, index: int, offset: int, reason: str) -> tuple[str, str | None]:
@@ -362,12 +307,10 @@ async def _isolate(addresses: list[Place], shard: int, index: int, offset: int, 
     node = next((row.node_id for row in halted if (row.shard_id, row.raft_index, row.offset) == (shard, index, offset)), "")
     if not node:
         silent = [name for name, answer in answers.items() if isinstance(answer, ClusterError)]
-        raise CommandFailed(
+        raise Refused(
             f"shard {shard} has not halted at command {offset} of entry {index} on any node that answers"
             + (f"; {', '.join(silent)} did not answer" if silent else ""),
-            state="nothing changed",
             next_step="moot shards list --halted shows what has",
-            code=Exit.REFUSED,
             reason="NOT_HALTED",
         )
     fields = {"shard_id": shard, "raft_index": index, "offset": offset, "cause": reason}

@@ -18,8 +18,8 @@ from rich.live import Live
 from rich.text import Text
 
 from cluster.cli.leader import ShardLeader
-from cluster.cli.output import AsJson, CommandFailed, Exit, WrongUsage, changing, err, out, print_json, say, styled
-from cluster.cli.reach import DEFAULT_FOLDER, Addresses, Folder, addresses_of, node_id_of, run
+from cluster.cli.output import CommandFailed, WrongUsage, changing, if_json, note, out, say, styled, wants_json
+from cluster.cli.reach import Cluster, run
 from cluster.cli.shards import ShardNumber
 from cluster.overview.calls import Place
 from cluster.overview.gateways import gateways
@@ -38,11 +38,6 @@ _SENTENCES: Final = {
     "removing": "the old replica is removed",
     "recording": "the new place is written to the shard map",
 }
-
-
-def register(shards: typer.Typer) -> None:
-    """Add the commands of this module."""
-    shards.command("move")(move)
 
 
 @dataclass(slots=True)
@@ -101,17 +96,15 @@ class Progress:
 
 @changing("moot shards show {shard}")
 def move(
+    cluster: Cluster,
     shard: ShardNumber,
     leaving: Annotated[str, typer.Option("--from", help="The node that gives its replica away.", metavar="NODE")],
     joining: Annotated[
         str, typer.Option("--to", help="The node that gets the replica. It must not have one yet.", metavar="NODE")
     ],
     force: Annotated[bool, typer.Option("--force", help="Begin even if the new node looks dead.")] = False,
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
     timeout: Annotated[float, typer.Option("--timeout", help="Seconds until this stops waiting.", min=0.1)] = MOVE_TIMEOUT_S,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Move a replica of a shard to another node, while the shard keeps serving.
 
     First the new replica receives all data as a learner, without a vote. Then it replaces the old replica as a voter, in one
@@ -127,8 +120,8 @@ def move(
 
     Example: moot shards move 3 --from n1 --to n4
     """
-    addresses = addresses_of(address, folder)
-    leaving, joining = (node_id_of(name, address, folder) for name in (leaving, joining))
+    addresses = cluster.places
+    leaving, joining = (cluster.node_id(name) for name in (leaving, joining))
     if leaving == joining:
         raise WrongUsage(
             f"{leaving} cannot take the place of itself",
@@ -137,18 +130,15 @@ def move(
         )
     progress = Progress(shard, leaving, joining)
     try:
-        run(_shown(addresses, progress, timeout, force, quiet=as_json))
+        run(_shown(addresses, progress, timeout, force))
     except KeyboardInterrupt:
-        if not as_json:
-            err.print(f"\nstopped waiting; {_half_way(progress)}", style="dim")
+        note(f"\nstopped waiting; {_half_way(progress)}")
         raise
-    if as_json:
-        print_json(_row(progress))
-    elif not progress.changed and not progress.stage_ms:
+    if_json(_row(progress))
+    if not progress.changed and not progress.stage_ms:
         say(f"shard {shard}: {joining} has a replica and {leaving} has none; nothing to do")
     else:
         say(f"shard {shard}: {joining} votes, {leaving} has no replica any more", hint=duration(progress.took_ms))
-    return Exit.DONE
 
 
 def _row(progress: Progress) -> dict[str, Any]:
@@ -168,8 +158,8 @@ def _half_way(progress: Progress) -> str:
     return f"moot shards show {progress.shard} says where it stands, the same command again goes on"
 
 
-async def _shown(addresses: list[Place], progress: Progress, timeout_s: float, force: bool, *, quiet: bool) -> None:
-    if quiet:
+async def _shown(addresses: list[Place], progress: Progress, timeout_s: float, force: bool) -> None:
+    if wants_json():
         await _drive(addresses, progress, timeout_s, force, lambda _: None)
         return
     with Live(console=out, auto_refresh=False, transient=True) as live:

@@ -7,24 +7,16 @@ from typing import Annotated, Any
 import typer
 
 from cluster.cli.leader import lost_quorums
-from cluster.cli.output import AsJson, CommandFailed, Exit, add_row, changing, command, out, print_json, say, state, table
-from cluster.cli.reach import DEFAULT_FOLDER, Addresses, Folder, addresses_of, ask_cluster, run
+from cluster.cli.output import CommandFailed, Exit, add_row, changing, command, if_json, out, say, state, table, wants_json
+from cluster.cli.reach import Cluster, run
 from cluster.cli.shards import tell_lost_quorums
 from cluster.errors import NotLeader
 from cluster.overview.status import placement_row
 from cluster.overview.words import counted, duration, numbers
 
 Wanted = Annotated[
-    int | None,
-    typer.Argument(help="Only this shard, by its number in `moot shards list`.", min=0, metavar="SHARD", show_default=False),
+    int | None, typer.Argument(help="Only this shard, by its number in `moot shards list`.", min=0, metavar="SHARD")
 ]
-
-
-def register(shards: typer.Typer) -> None:
-    """Add the commands of this module."""
-    shards.command("why")(why)
-    shards.command("freeze")(freeze)
-    shards.command("thaw")(thaw)
 
 
 def summary(row: dict[str, Any]) -> str:
@@ -44,7 +36,7 @@ def summary(row: dict[str, Any]) -> str:
 
 
 @command
-def why(shard: Wanted = None, address: Addresses = None, folder: Folder = DEFAULT_FOLDER, as_json: AsJson = False) -> Exit:
+def why(cluster: Cluster, shard: Wanted = None) -> Exit:
     """Show which shards are moved or split automatically, and why.
 
     Each listed shard has one of these states. All other shards are as they should be.
@@ -63,7 +55,7 @@ def why(shard: Wanted = None, address: Addresses = None, folder: Folder = DEFAUL
     Example: moot shards why 3
     """
     try:
-        answer = ask_cluster(address, folder, "ExplainPlacement", **({} if shard is None else {"shard_id": shard}))
+        answer = cluster.ask("ExplainPlacement", **({} if shard is None else {"shard_id": shard}))
     except NotLeader as error:
         raise CommandFailed(
             error.message,
@@ -73,14 +65,10 @@ def why(shard: Wanted = None, address: Addresses = None, folder: Folder = DEFAUL
             reason="NO_LEADER",
         ) from error
     row = placement_row(answer)
-    if as_json:
-        print_json(row)
-    else:
-        _print(row, shard)
-        if any(each["state"] == "unknown" for each in row["shards"]):
-            tell_lost_quorums(
-                [each for each in run(lost_quorums(addresses_of(address, folder))) if shard in (None, each["shard"])]
-            )
+    if_json(row)
+    _print(row, shard)
+    if not wants_json() and any(each["state"] == "unknown" for each in row["shards"]):
+        tell_lost_quorums([each for each in run(lost_quorums(cluster.places)) if shard in (None, each["shard"])])
     troubled = any(each["state"] != "busy" for each in row["shards"])
     return Exit.NO if troubled or (shard is None and not row["settled"]) else Exit.DONE
 
@@ -116,7 +104,7 @@ def _print(row: dict[str, Any], shard: int | None) -> None:
 
 
 @changing("moot shards why")
-def freeze(shard: Wanted = None, address: Addresses = None, folder: Folder = DEFAULT_FOLDER, as_json: AsJson = False) -> Exit:
+def freeze(cluster: Cluster, shard: Wanted = None) -> None:
     """Stop automatic moves of replicas and leaders, for all shards or for one.
 
     Use it while you work on the cluster, or to keep a shard where you moved it by hand. `moot shards thaw` ends it. Moves that
@@ -127,11 +115,11 @@ def freeze(shard: Wanted = None, address: Addresses = None, folder: Folder = DEF
 
     Example: moot shards freeze 3
     """
-    return _set(shard, True, address, folder, as_json)
+    _set(shard, True, cluster)
 
 
 @changing("moot shards why")
-def thaw(shard: Wanted = None, address: Addresses = None, folder: Folder = DEFAULT_FOLDER, as_json: AsJson = False) -> Exit:
+def thaw(cluster: Cluster, shard: Wanted = None) -> None:
     """Allow automatic moves of replicas and leaders again.
 
     Without a shard it ends a freeze of all shards. A shard that was frozen by its number stays frozen until it is named.
@@ -140,19 +128,16 @@ def thaw(shard: Wanted = None, address: Addresses = None, folder: Folder = DEFAU
 
     Example: moot shards thaw
     """
-    return _set(shard, False, address, folder, as_json)
+    _set(shard, False, cluster)
 
 
-def _set(shard: int | None, frozen: bool, address: Addresses, folder: Folder, as_json: bool) -> Exit:
+def _set(shard: int | None, frozen: bool, cluster: Cluster) -> None:
     fields: dict[str, Any] = {} if shard is None else {"shard_id": shard}
-    answer = ask_cluster(address, folder, "FreezePlacement", frozen=frozen, **fields)
+    answer = cluster.ask("FreezePlacement", frozen=frozen, **fields)
     row = {"frozen": answer.frozen, "frozen_shards": list(answer.frozen_shards), "changed": answer.changed}
-    if as_json:
-        print_json(row)
-        return Exit.DONE
+    if_json(row)
     what = "every shard" if shard is None else f"shard {shard}"
     say(f"{what} {'stands still' if frozen else 'may move by itself'}{'' if answer.changed else ', as before'}")
     if not frozen and (answer.frozen or answer.frozen_shards):
         rest = "everything" if answer.frozen else numbers(answer.frozen_shards)
         say(f"still frozen: {rest}", "yellow")
-    return Exit.DONE

@@ -11,29 +11,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
-from pathlib import Path
 from typing import Annotated, Any, Final
 
 import typer
 
 from cluster.cli.archive_place import ArchivePlace, KeyFile, MachineCredentials
-from cluster.cli.local import forget_removed
-from cluster.cli.output import (
-    AsJson,
-    CommandFailed,
-    Exit,
-    WrongUsage,
-    add_row,
-    changing,
-    out,
-    print_json,
-    progress,
-    say,
-    styled,
-    table,
-)
-from cluster.cli.reach import DEFAULT_FOLDER, Addresses, Folder, addresses_of, node_id_of, run
-from cluster.cli.target_cluster import way_to
+from cluster.cli.output import CommandFailed, Refused, WrongUsage, add_row, changing, if_json, out, progress, say, styled, table
+from cluster.cli.reach import Cluster, run
 from cluster.errors import ArchiveDamaged, ClusterError, InvalidRequest, NothingSurvives, StaleConfiguration
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.overview.calls import Place, ask_all, ask_one
@@ -51,18 +35,14 @@ PLANS_MAX: Final = 4
 """How often the plan is made again for what is left to do."""
 
 
-def register(shards: typer.Typer) -> None:
-    """Add the command of this module."""
-    shards.command("recover")(recover)
-
-
 @changing("moot shards recover --list")
 def recover(
+    cluster: Cluster,
     lost: Annotated[
         list[str] | None,
         typer.Option("--lost", help="Nodes that are gone for good: n2,n3. Name all nodes that do not answer.", metavar="NODES"),
     ] = None,
-    reason: Annotated[str, typer.Option("--reason", help="Why; it is kept for the audit.", show_default=False)] = "",
+    reason: Annotated[str, typer.Option("--reason", help="Why; it is kept for the audit.")] = "",
     unsafe: Annotated[
         bool, typer.Option("--unsafe", help="Confirm that data which only the lost nodes have is given up.")
     ] = False,
@@ -73,10 +53,7 @@ def recover(
     archive: Annotated[
         str,
         typer.Option(
-            "--archive",
-            help="The setting `archive` of the nodes: bring back what it has, and no survivor.",
-            metavar="STORE",
-            show_default=False,
+            "--archive", help="The setting `archive` of the nodes: bring back what it has, and no survivor.", metavar="STORE"
         ),
     ] = "",
     key_file: KeyFile = "",
@@ -85,10 +62,7 @@ def recover(
         bool, typer.Option("--give-up", help="Continue even if some shards have no replica left. Their documents are lost.")
     ] = False,
     listed: Annotated[bool, typer.Option("--list", help="List earlier recoveries.")] = False,
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Restore shards that have lost the majority of their voters for good. Commands may be lost.
 
     If a lost node can be started again, start it instead: then nothing is lost. This command is for disks that are gone. Each
@@ -108,34 +82,31 @@ def recover(
 
     Example: moot shards recover --unsafe --lost n2,n3 --reason "rack 4 burnt down"
     """
-    addresses = addresses_of(address, folder)
+    addresses = cluster.places
     if listed:
-        return _list(addresses, as_json)
+        _list(addresses)
+        return
     names = _named(lost, asked=dry_run or (unsafe and bool(reason)), unsafe=unsafe)
-    gone = frozenset(NodeId(_lost_node(name, address, folder)) for name in names)
-    work = _Recovery(addresses, gone, frozenset(map(ShardId, shard or ())), reason, quiet=as_json)
+    gone = frozenset(NodeId(_lost_node(name, cluster)) for name in names)
+    work = _Recovery(addresses, gone, frozenset(map(ShardId, shard or ())), reason)
     plan = run(work.plan())
     if archive:
         work.read_archive(ArchivePlace(archive, machine, key_file))
     newer = work.newer(plan)
     if not (give_up or dry_run or plan.barred):
         _check_none_dead(plan, work.archives)
-    if not as_json:
-        _show(plan, newer, offer=not archive and work.archives)
+    _show(plan, newer, offer=not archive and work.archives)
     if not dry_run and not plan.done:
-        if not as_json:
-            out.print()
+        out.print()
         plan = run(work.carry_out(plan))
-    if not dry_run and way_to(address, folder).local:
-        forget_removed(plan.lost, folder)
-    if as_json:
-        print_json(_row(plan, newer, done=not dry_run))
-    elif dry_run:
+    if not dry_run:
+        cluster.forget(plan.lost)
+    if_json(_row(plan, newer, done=not dry_run))
+    if dry_run:
         say("\nnothing changed", hint="--unsafe --reason TEXT instead of --dry-run does it")
     else:
         back = f"{', '.join(plan.lost)} never come back; replicas are rebuilt by themselves"
         say(f"\n{back}", hint="moot status --wait-healthy")
-    return Exit.DONE
 
 
 def _named(lost: list[str] | None, *, asked: bool, unsafe: bool) -> list[str]:
@@ -151,10 +122,10 @@ def _named(lost: list[str] | None, *, asked: bool, unsafe: bool) -> list[str]:
     )
 
 
-def _lost_node(name: str, address: Addresses, folder: Path) -> str:
+def _lost_node(name: str, cluster: Cluster) -> str:
     """The id of a lost node. A local cluster forgets it after the recovery, and the same command may come again."""
     try:
-        return node_id_of(name, address, folder)
+        return cluster.node_id(name)
     except InvalidRequest:
         return name
 
@@ -162,12 +133,10 @@ def _lost_node(name: str, address: Addresses, folder: Path) -> str:
 def _check_none_dead(plan: RecoveryPlan, archives: bool) -> None:
     """Raise CommandFailed if a shard has no replica left. archives: whether the cluster has an archive."""
     if plan.dead:
-        raise CommandFailed(
+        raise Refused(
             f"nothing survives of {numbers(plan.dead)}: without the lost nodes that is dead for ever",
-            state="nothing changed",
             next_step="start one of the nodes that hold it; or say --give-up, and the other shards go on"
             + ("; or restore the whole cluster from its archive: moot backup restore" if archives else ""),
-            code=Exit.REFUSED,
             reason=NothingSurvives.reason,
         )
 
@@ -175,14 +144,11 @@ def _check_none_dead(plan: RecoveryPlan, archives: bool) -> None:
 class _Recovery:
     """One run of the command."""
 
-    def __init__(
-        self, addresses: list[Place], lost: frozenset[NodeId], only: frozenset[ShardId], reason: str, *, quiet: bool
-    ) -> None:
+    def __init__(self, addresses: list[Place], lost: frozenset[NodeId], only: frozenset[ShardId], reason: str) -> None:
         self._addresses = addresses
         self._lost = lost
         self._only = only
         self._reason = reason
-        self._quiet = quiet
         self._survivors: dict[str, Place] = {}
         """By node id, the nodes that answered and are not lost."""
         self._archive: tuple[Archive, Catalog] | None = None
@@ -213,7 +179,7 @@ class _Recovery:
                 state="nothing changed",
                 next_step="name what the nodes have as `archive`: moot config show",
             )
-        with progress("reading", None, hidden=self._quiet) as advance:
+        with progress("reading", None) as advance:
             archive = place.archive(self._cluster, advance)
             self._archive, self._place = (archive, read_catalog(archive, whole=whole)), place
 
@@ -290,7 +256,7 @@ class _Recovery:
             entries = {"first_index": portion.first_index, "term": portion.term, "payloads": portion.payloads}
             fields = {"shard_id": each.shard, "recovered": each.recovered, **entries}
             await ask_one(self._survivors[each.source], "AppendArchived", timeout_s=STEP_TIMEOUT_S, **fields)
-        if stretches and not self._quiet:
+        if stretches:
             say(styled("  done", "green") + f"  shard {each.shard} has the entries up to {stretches[-1].last} from the archive")
 
     async def _go_on(self, shards: Iterable[ShardRecovery]) -> None:
@@ -305,8 +271,7 @@ class _Recovery:
 
     async def _step(self, address: Place, method: str, what: str, **fields: Any) -> None:
         await ask_one(address, method, timeout_s=STEP_TIMEOUT_S, **fields)
-        if not self._quiet:
-            say(styled("  done", "green") + f"  {what}")
+        say(styled("  done", "green") + f"  {what}")
 
 
 # -- messages of nodes -------------------------------------------------------------------------------------------------------
@@ -412,7 +377,7 @@ def _show(plan: RecoveryPlan, newer: Mapping[ShardId, list[Stretch]], *, offer: 
         say("the cluster has an archive: it may still have them, and --archive STORE brings them back", "yellow")
 
 
-def _list(addresses: list[Place], as_json: bool) -> Exit:
+def _list(addresses: list[Place]) -> None:
     """Print earlier recoveries, the oldest first, as the first node that answers knows them."""
 
     async def ask() -> Any:
@@ -433,16 +398,13 @@ def _list(addresses: list[Place], as_json: bool) -> Exit:
         }
         for each in run(ask()).recoveries
     ]
-    if as_json:
-        print_json({"recoveries": rows})
-        return Exit.DONE
+    if_json({"recoveries": rows})
     if not rows:
         say("no shard was ever recovered without its majority")
-        return Exit.DONE
+        return
     shown = table("=when", "by", "why", "lost", "shards (from, log to)", "dead")
     for row in rows:
         shards = ", ".join(f"{each['shard']} ({each['source']}, {each['last_index']})" for each in row["shards"])
         lost, dead = " ".join(row["lost"]), " ".join(map(str, row["dead"]))
         add_row(shown, moment(row["at_ms"]), row["by"], row["reason"], lost, shards, dead)
     out.print(shown)
-    return Exit.DONE

@@ -14,8 +14,8 @@ from typing import Annotated, Any, Final
 import typer
 
 from cluster.cli.leader import ShardLeader, check_quorum
-from cluster.cli.output import AsJson, CommandFailed, Exit, WrongUsage, changing, err, print_json, say
-from cluster.cli.reach import DEFAULT_FOLDER, Addresses, Folder, addresses_of, document_of, run
+from cluster.cli.output import CommandFailed, WrongUsage, changing, if_json, note, say
+from cluster.cli.reach import Cluster, document_of, run
 from cluster.cli.shards import ShardNumber
 from cluster.ids import SYSTEM_SHARD
 from cluster.overview.calls import Place
@@ -25,11 +25,6 @@ from cluster.shardmap.hashing import HASH_SPACE, key_hash
 
 SPLIT_TIMEOUT_S: Final = 600.0
 POLL_S: Final = 0.1
-
-
-def register(shards: typer.Typer) -> None:
-    """Add the commands of this module."""
-    shards.command("split")(split)
 
 
 @dataclass(slots=True)
@@ -76,29 +71,19 @@ class Watched:
 
 @changing("moot shards show {shard}")
 def split(
+    cluster: Cluster,
     shard: ShardNumber,
     at: Annotated[
         str,
-        typer.Option(
-            "--at",
-            help="The first key hash of the new shard, as `moot shards list` writes them.",
-            metavar="HASH",
-            show_default=False,
-        ),
+        typer.Option("--at", help="The first key hash of the new shard, as `moot shards list` writes them.", metavar="HASH"),
     ] = "",
     at_key: Annotated[
-        str,
-        typer.Option(
-            "--at-key", help="The new shard begins with the hash of this document.", metavar="SPACE/KEY", show_default=False
-        ),
+        str, typer.Option("--at-key", help="The new shard begins with the hash of this document.", metavar="SPACE/KEY")
     ] = "",
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show where it would be split.")] = False,
     wait: Annotated[bool, typer.Option("--wait/--no-wait", help="Wait until both shards serve.")] = True,
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
     timeout: Annotated[float, typer.Option("--timeout", help="Seconds until this stops waiting.", min=0.1)] = SPLIT_TIMEOUT_S,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Split a shard in two.
 
     The shard keeps its lower key hashes. The upper ones go to a new shard on the same nodes. Without --at both get about the
@@ -123,18 +108,14 @@ def split(
     if at_key:
         document = document_of(at_key)
         watched.at = key_hash(document.space, document.key)
-    addresses = addresses_of(address, folder)
+    addresses = cluster.places
     try:
         run(_drive(addresses, watched, timeout, dry_run=dry_run, wait=wait))
     except KeyboardInterrupt:
-        if not as_json:
-            err.print(f"\nstopped waiting; {_goes_on(watched)}", style="dim")
+        note(f"\nstopped waiting; {_goes_on(watched)}")
         raise
-    if as_json:
-        print_json(_row(watched))
-    else:
-        _print(watched, dry_run=dry_run)
-    return Exit.DONE
+    if_json(_row(watched))
+    _print(watched, dry_run=dry_run)
 
 
 def _hash_of(text: str) -> int:

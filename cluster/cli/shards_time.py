@@ -6,8 +6,8 @@ from typing import Annotated, Any
 
 import typer
 
-from cluster.cli.output import AsJson, Exit, Unreachable, command, print_json, say
-from cluster.cli.reach import DEFAULT_FOLDER, Addresses, Folder, addresses_of, run
+from cluster.cli.output import Exit, Unreachable, command, if_json, say
+from cluster.cli.reach import Cluster, run
 from cluster.errors import ClusterError
 from cluster.overview.calls import ask_all
 from cluster.overview.findings import DOCUMENTS_AHEAD_MS_MAX
@@ -16,20 +16,12 @@ from cluster.overview.status import documents_time
 from cluster.overview.words import duration
 
 
-def register(shards: typer.Typer) -> None:
-    """Add the commands of this module."""
-    shards.command("time")(time)
-
-
 @command
 def time(
+    cluster: Cluster,
     speed: Annotated[
-        int | None,
-        typer.Option("--speed", help="How fast it passes until it is right, in percent.", min=10, max=90, show_default=False),
+        int | None, typer.Option("--speed", help="How fast it passes until it is right, in percent.", min=10, max=90)
     ] = None,
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
 ) -> Exit:
     """Show how far the time of documents is ahead of the clocks, and correct it sooner.
 
@@ -43,22 +35,21 @@ def time(
 
     Example: moot shards time --speed 50
     """
-    lacking, told = run(_ask(address, folder, speed))
-    if as_json:
-        print_json({**told, "nodes_lacking": lacking})
-    elif told["documents_ahead_ms"] <= DOCUMENTS_AHEAD_MS_MAX:
+    lacking, told = run(_ask(cluster, speed))
+    if_json({**told, "nodes_lacking": lacking})
+    if told["documents_ahead_ms"] <= DOCUMENTS_AHEAD_MS_MAX:
         say("the time of documents is that of the clocks")
     else:
         ahead, left = duration(told["documents_ahead_ms"]), duration(told["documents_right_in_ms"])
         say(f"the time of documents is {ahead} ahead of the clocks, and right in {left}")
-    if lacking and not as_json:
+    if lacking:
         say(f"{', '.join(lacking)}: no answer, or a release without this command; what is led there takes longer")
     return Exit.NO if lacking else Exit.DONE
 
 
-async def _ask(address: Addresses, folder: Folder, speed: int | None) -> tuple[list[str], dict[str, Any]]:
+async def _ask(cluster: Cluster, speed: int | None) -> tuple[list[str], dict[str, Any]]:
     """The nodes that did not take the speed, and the time of documents afterwards."""
-    places = await gateways(addresses_of(address, folder))
+    places = await gateways(cluster.places)
     taken = await ask_all(places, "SetDocumentSpeed", speed_percent=speed) if speed is not None else {}
     answers = [each for each in (await ask_all(places, "GetStatus")).values() if not isinstance(each, ClusterError)]
     if not answers:

@@ -3,46 +3,17 @@
 from __future__ import annotations
 
 import json
-from pathlib import Path
-from typing import Annotated, Any, Final
+from typing import Annotated, Any
 
 import typer
 from rich.text import Text
 
-from cluster.cli.lazy import lazily
-from cluster.cli.output import AsJson, Exit, Unreachable, WrongUsage, add_row, command, out, print_json, say, styled, table
-from cluster.cli.reach import DEFAULT_FOLDER, Addresses, Folder, addresses_of, ask_cluster, at, run
+from cluster.cli.output import Exit, WrongUsage, add_row, command, if_json, out, print_json, say, styled, table, wants_json
+from cluster.cli.reach import Cluster, run
 from cluster.errors import ClusterError, InvalidName
 from cluster.ids import check_space
-from cluster.overview.calls import REFUSALS, Place, ask_all
-from cluster.overview.gateways import gateways
 from cluster.overview.words import counted, moment
 from cluster.stubs.names import is_integer
-
-MORE: Final = {
-    "aggregate": "space_aggregate",
-    "find": "space_aggregate",
-    "feed": "space_feed",
-    "deploy": "space_deploy",
-    "rollback": "space_deploy",
-    "retry": "space_deploy",
-    "restore-fields": "space_restore_fields",
-    "explain": "space_explain",
-    "schema": "space_schema",
-    "fork": "space_fork",
-    "usage": "space_usage",
-    "fund": "space_usage",
-    "settings": "space_settings",
-}
-"""Commands of this group that are in other modules: command -> module."""
-
-app = typer.Typer(no_args_is_help=True, help="Deploy and show document types.", cls=lazily(MORE))
-
-
-def register(root: typer.Typer) -> None:
-    """Add the commands of this module."""
-    root.add_typer(app, name="space")
-
 
 SpaceName = Annotated[str, typer.Argument(help="The space's name, the first half of a document's address.", metavar="NAME")]
 
@@ -69,22 +40,19 @@ def checked_space(name: str) -> str:
     return name
 
 
-@app.command("list")
 @command
-def list_spaces(address: Addresses = None, folder: Folder = DEFAULT_FOLDER, as_json: AsJson = False) -> Exit:
+def list_(cluster: Cluster) -> None:
     """List the deployed document types.
 
     Exit codes: 0. 3 if no node answers.
 
     Example: moot space list
     """
-    rows = [space_row(space) for space in ask_cluster(address, folder, "ListSpaces").spaces]
-    if as_json:
-        print_json({"spaces": rows})
-        return Exit.DONE
+    rows = [space_row(space) for space in cluster.ask("ListSpaces").spaces]
+    if_json({"spaces": rows})
     if not rows:
         say("no space is deployed", hint="moot space deploy NAME FILE")
-        return Exit.DONE
+        return
     shown = table("space", "code", ">version", "deployed by", "=at (UTC)", ">bytes")
     for row in rows:
         add_row(
@@ -97,12 +65,10 @@ def list_spaces(address: Addresses = None, folder: Folder = DEFAULT_FOLDER, as_j
             row["bundle_bytes"],
         )
     out.print(shown)
-    return Exit.DONE
 
 
-@app.command()
 @command
-def show(name: SpaceName, address: Addresses = None, folder: Folder = DEFAULT_FOLDER, as_json: AsJson = False) -> Exit:
+def show(cluster: Cluster, name: SpaceName) -> None:
     """Show the versions, channels, visible fields and records of a space.
 
     For each version it shows how many documents in memory use it. Documents on disk keep the code of their last command until
@@ -113,14 +79,14 @@ def show(name: SpaceName, address: Addresses = None, folder: Folder = DEFAULT_FO
     Example: moot space show chat
     """
     checked_space(name)
-    answer, counts, failed = run(_shown(address, folder, name))
+    answer, counts, failed = run(_shown(cluster, name))
     schema = json.loads(answer.schema or b"{}")
     # After a rollback the same code was deployed twice: its documents count for the later deployment.
     versions = [_version_row(each, counts) for each in reversed(answer.timeline)][::-1]
     row = {**space_row(answer.space), "schema": schema, "versions": versions, "failed_upgrades": failed}
-    if as_json:
+    if wants_json():
         print_json(row)
-        return Exit.DONE
+        return
     what = f"version {row['version']}, code {row['code_hash'][:12]}, {counted(row['bundle_bytes'], 'byte')}"
     say(styled(name, "bold") + f"  {what}")
     _print_versions(name, versions, failed)
@@ -151,17 +117,16 @@ def show(name: SpaceName, address: Addresses = None, folder: Folder = DEFAULT_FO
         say(f"\nindex {index}: {', '.join((*ordered_by, 'key'))}", hint=f"moot space find {name} {index}")
     for refusal, description in schema.get("refusals", {}).items():
         out.print(Text(f"refuses with {refusal}: {description['description']}", style="dim"))
-    return Exit.DONE
 
 
-async def _shown(address: list[str] | None, folder: Path, name: str) -> tuple[Any, dict[str, int], list[dict[str, Any]]]:
+async def _shown(cluster: Cluster, name: str) -> tuple[Any, dict[str, int], list[dict[str, Any]]]:
     """The space, the number of documents in memory by code hash, and the documents whose upgrade failed.
 
     The documents are those of all nodes that answer.
     """
-    async with at(address, folder) as client:
+    async with cluster.client() as client:
         answer: Any = await client.admin("GetSpace", space=name)
-    answers = (await ask_all(await gateways(addresses_of(address, folder)), "GetSpace", space=name)).values()
+    answers = (await cluster.ask_all("GetSpace", space=name)).values()
     counts: dict[str, int] = {}
     failed: list[dict[str, Any]] = []
     for each in answers:
@@ -259,15 +224,12 @@ def _type(kind: dict[str, Any]) -> str:
     return {"null": "nothing"}.get(name, str(name))
 
 
-@app.command()
 @command
 def errors(
+    cluster: Cluster,
     name: SpaceName,
     error_id: Annotated[str, typer.Option("--id", help="Only the failure with this error id.")] = "",
     limit: Annotated[int, typer.Option("--limit", help="At most this many, newest first.", min=1, max=1000)] = 20,
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
 ) -> Exit:
     """Show recent failures of a space's code, and commands that exceeded their budget, with the line at which it happened.
 
@@ -279,16 +241,14 @@ def errors(
     Example: moot space errors guestbook --limit 1
     """
     checked_space(name)
-    rows = run(_errors(addresses_of(address, folder), name, error_id, limit))
-    if as_json:
-        print_json({"errors": rows})
-    elif not rows:
+    rows = _errors(cluster, name, error_id, limit)
+    if_json({"errors": rows})
+    if not rows:
         say(f"no node knows the error id {error_id}" if error_id else "nothing has failed since the nodes were started")
-    else:
-        for row in rows:
-            what = f"{row['document']} at {row['position']}, {row['channel'] or 'create'} by {row['sender']}"
-            print_failure(row["error_id"], row["time_ms"], what, row["traceback"])
-    if not as_json and len(rows) < limit:
+    for row in rows:
+        what = f"{row['document']} at {row['position']}, {row['channel'] or 'create'} by {row['sender']}"
+        print_failure(row["error_id"], row["time_ms"], what, row["traceback"])
+    if len(rows) < limit:
         say(f"earlier failures: moot doc replay {name}/KEY", "dim")
     return Exit.NO if error_id and not rows else Exit.DONE
 
@@ -300,17 +260,9 @@ def print_failure(error_id: str, time_ms: int, what: str, traceback: str) -> Non
     out.print(Text(traceback.rstrip() + "\n", style="dim"))
 
 
-async def _errors(addresses: list[Place], name: str, error_id: str, limit: int) -> list[dict[str, Any]]:
+def _errors(cluster: Cluster, name: str, error_id: str, limit: int) -> list[dict[str, Any]]:
     found: dict[str, dict[str, Any]] = {}
-    answered, trouble = 0, ""
-    answers = await ask_all(await gateways(addresses), "ListSpaceErrors", space=name, error_id=error_id, limit=limit)
-    for node, listed in answers.items():
-        if isinstance(listed, REFUSALS):
-            raise listed
-        if isinstance(listed, ClusterError):
-            trouble = f"{node}: {listed.message}"
-            continue
-        answered += 1
+    for listed in cluster.answers("ListSpaceErrors", space=name, error_id=error_id, limit=limit):
         for each in listed.errors:
             found.setdefault(
                 each.error_id,
@@ -324,6 +276,4 @@ async def _errors(addresses: list[Place], name: str, error_id: str, limit: int) 
                     "traceback": each.traceback,
                 },
             )
-    if not answered:
-        raise Unreachable(f"no node answered: {trouble}", "moot status")
     return sorted(found.values(), key=lambda row: -int(row["time_ms"]))[:limit]

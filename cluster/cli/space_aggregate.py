@@ -10,8 +10,6 @@ import msgspec
 import typer
 
 from cluster.cli.output import (
-    AsJson,
-    Exit,
     WrongUsage,
     add_row,
     command,
@@ -22,8 +20,9 @@ from cluster.cli.output import (
     shortened,
     styled,
     table,
+    wants_json,
 )
-from cluster.cli.reach import DEFAULT_FOLDER, Addresses, Folder, Who, at, run
+from cluster.cli.reach import Cluster, Who, run
 from cluster.cli.space import SpaceName, checked_space
 from cluster.documents.views.indexes import PAGE_SIZE_DEFAULT
 from cluster.overview.words import counted
@@ -33,22 +32,14 @@ Follow = Annotated[bool, typer.Option("--watch", help="Show it again after each 
 OUTDATED: Final = "some documents do not have the newest code yet: ask again"
 
 
-def register(app: typer.Typer) -> None:
-    """Add the commands of this module to `moot space`."""
-    app.command()(aggregate)
-    app.command()(find)
-
-
 @command
 def aggregate(
+    cluster: Cluster,
     name: SpaceName,
-    wanted: Annotated[str, typer.Argument(help="The name of the aggregate's class.", metavar="AGGREGATE", show_default=False)],
+    wanted: Annotated[str, typer.Argument(help="The name of the aggregate's class.", metavar="AGGREGATE")],
     watch: Follow = False,
     who: Who = "",
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Show an aggregate over all documents of a space.
 
     It has everything that was acknowledged before. After new code was deployed it takes a while until all documents have it.
@@ -61,21 +52,20 @@ def aggregate(
     checked_space(name)
 
     async def ask() -> None:
-        async with at(address, folder, who) as client:
+        async with cluster.client(who) as client:
             if not watch:
-                _show_counted(await client.aggregate(name, wanted), print_json if as_json else None, name, wanted)
+                _show_counted(await client.aggregate(name, wanted), print_json, name, wanted)
                 return
             async with client.query(name, wanted) as changes:
                 async for change in changes:
-                    _show_counted(Counted(**change.view), print_line if as_json else None, name, wanted)
+                    _show_counted(Counted(**change.view), print_line, name, wanted)
 
     run(ask())
-    return Exit.DONE
 
 
-def _show_counted(found: Counted, print_as: Callable[[Any], None] | None, name: str, wanted: str) -> None:
+def _show_counted(found: Counted, print_as: Callable[[Any], None], name: str, wanted: str) -> None:
     """print_as: prints JSON, if that is wanted."""
-    if print_as is not None:
+    if wants_json():
         print_as({"space": name, "aggregate": wanted, **msgspec.structs.asdict(found)})
         return
     shown = table("measure", "of", ">value")
@@ -96,28 +86,20 @@ def _say_what_lacks(found: Counted | Found) -> None:
 
 @command
 def find(
+    cluster: Cluster,
     name: SpaceName,
-    index: Annotated[
-        str,
-        typer.Argument(help="The aggregate and its index, as in Market.listed.", metavar="INDEX", show_default=False),
-    ],
+    index: Annotated[str, typer.Argument(help="The aggregate and its index, as in Market.listed.", metavar="INDEX")],
     where: Annotated[
-        list[str] | None,
-        typer.Argument(help="Values of the index's first fields.", metavar="[FIELD=VALUE]...", show_default=False),
+        list[str] | None, typer.Argument(help="Values of the index's first fields.", metavar="[FIELD=VALUE]...")
     ] = None,
     start: Annotated[str | None, typer.Option("--start", help="Only from this value of the next field on.")] = None,
     stop: Annotated[str | None, typer.Option("--stop", help="Only values of the next field before this one.")] = None,
     limit: Annotated[int, typer.Option("--limit", help="At most this many documents.")] = PAGE_SIZE_DEFAULT,
     reverse: Annotated[bool, typer.Option("--reverse", help="The last ones first.")] = False,
-    after: Annotated[
-        str, typer.Option("--after", help="Go on behind an earlier page.", metavar="TOKEN", show_default=False)
-    ] = "",
+    after: Annotated[str, typer.Option("--after", help="Go on behind an earlier page.", metavar="TOKEN")] = "",
     watch: Follow = False,
     who: Who = "",
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Find documents of a space by an index.
 
     It has everything that was acknowledged before. `moot space show` lists the indexes and their fields. With --watch and
@@ -134,21 +116,20 @@ def find(
     page: dict[str, Any] = {"start": start, "stop": stop, "limit": limit, "reverse": reverse, "after": after}
 
     async def ask() -> None:
-        async with at(address, folder, who) as client:
+        async with cluster.client(who) as client:
             if not watch:
-                _show_found(await client.find(name, index, given, **page), print_json if as_json else None, name, index)
+                _show_found(await client.find(name, index, given, **page), print_json, name, index)
                 return
             async with client.query(name, index, given, **page) as changes:
                 async for change in changes:
-                    _show_found(Found(**change.view), print_line if as_json else None, name, index)
+                    _show_found(Found(**change.view), print_line, name, index)
 
     run(ask())
-    return Exit.DONE
 
 
-def _show_found(found: Found, print_as: Callable[[Any], None] | None, name: str, index: str) -> None:
+def _show_found(found: Found, print_as: Callable[[Any], None], name: str, index: str) -> None:
     """print_as: prints JSON, if that is wanted."""
-    if print_as is not None:
+    if wants_json():
         print_as({"space": name, "index": index, **msgspec.to_builtins(found)})
         return
     values = [row["value"] if isinstance(row["value"], dict) else {"value": row["value"]} for row in found.rows]

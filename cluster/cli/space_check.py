@@ -10,14 +10,13 @@ from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import asdict
 from hashlib import blake2b
-from pathlib import Path
 from typing import Any, Final
 
 import msgspec
 from rich.text import Text
 
-from cluster.cli.output import Exit, add_row, out, print_json, progress, say, shortened_apart, styled, table
-from cluster.cli.reach import addresses_of, at, run
+from cluster.cli.output import Exit, add_row, if_json, out, progress, say, shortened_apart, styled, table
+from cluster.cli.reach import Cluster, run
 from cluster.client import Client
 from cluster.documents.deploy.link_check import BrokenLink, broken_links, may_link, sources_of
 from cluster.documents.deploy.loader import BundleLoader
@@ -42,13 +41,11 @@ SHOWN_MAX: Final = 30
 DIFFERENCE_KINDS: Final = ("upgrade", "message", "outcome", "answer", "effect", "state", "view", "aggregate", "steps")
 
 
-def check_code(
-    name: str, bundle: bytes, sample: int, force: bool, address: list[str] | None, folder: Path, as_json: bool
-) -> Exit:
+def check_code(name: str, bundle: bytes, sample: int, force: bool, cluster: Cluster) -> Exit:
     """Run the histories and print the differences. The exit code says whether there are any."""
 
     async def ask() -> tuple[Any, dict[str, Program] | None, list[dict[str, Any]]]:
-        async with at(address, folder) as client:
+        async with cluster.client() as client:
             judged = await client.admin("DeploySpace", space=name, bundle=bundle, check_only=True, force=force)
             programs = await _linked_code(client, name, bundle)
             try:
@@ -61,55 +58,48 @@ def check_code(
                 if len(keys) >= LISTED_MAX:
                     break
         chosen = sorted(sorted(keys, key=lambda key: blake2b(key.encode(), digest_size=8).digest())[:sample])
-        places = addresses_of(address, folder)
+        places = cluster.places
         return judged, programs, [await exported_history(places, DocumentId(name, key)) for key in chosen]
 
     judged, programs, histories = run(ask())
     viewers = chosen_viewers(BundleLoader().load(bundle))
     links = None if programs is None else broken_links(name, programs)
     messages = None if programs is None else broken_messages(name, programs)
-    found, skipped = _shadowed(histories, bundle, quiet=as_json)
+    found, skipped = _shadowed(histories, bundle)
     differs = bool(links or messages) or any(one.counts for one in found)
     dropped = list(judged.fields_dropped)
-    if as_json:
-        print_json(
-            {
-                "space": name,
-                "code_hash": judged.space.code_hash.hex(),
-                "version": judged.space.version,
-                "differs": differs,
-                "fields_dropped": dropped,
-                "warnings": list(judged.warnings),
-                "links_broken": None if links is None else [asdict(each) for each in links],
-                "messages_broken": None if messages is None else [asdict(each) for each in messages],
-                "viewers_chosen": [asdict(each) for each in viewers],
-                "documents": [_row(one) for one in found],
-                "not_compared": skipped,
-            }
-        )
-    else:
-        print_differences(found, skipped, dropped)
-        for warning in judged.warnings:
-            say(warning, "yellow")
-        if programs is None:
-            say("links and messages were not checked: only operators may see the code of all spaces", "yellow")
-        _say_broken(links or (), messages or ())
-        _say_chosen(viewers)
+    if_json(
+        {
+            "space": name,
+            "code_hash": judged.space.code_hash.hex(),
+            "version": judged.space.version,
+            "differs": differs,
+            "fields_dropped": dropped,
+            "warnings": list(judged.warnings),
+            "links_broken": None if links is None else [asdict(each) for each in links],
+            "messages_broken": None if messages is None else [asdict(each) for each in messages],
+            "viewers_chosen": [asdict(each) for each in viewers],
+            "documents": [_row(one) for one in found],
+            "not_compared": skipped,
+        }
+    )
+    print_differences(found, skipped, dropped)
+    for warning in judged.warnings:
+        say(warning, "yellow")
+    if programs is None:
+        say("links and messages were not checked: only operators may see the code of all spaces", "yellow")
+    _say_broken(links or (), messages or ())
+    _say_chosen(viewers)
     return Exit.NO if differs else Exit.DONE
 
 
-def say_doubts(name: str, bundle: bytes, address: list[str] | None, folder: Path) -> None:
+def say_doubts(name: str, bundle: bytes, cluster: Cluster) -> None:
     """After a deployment, name views whose caller chooses a principal, and what links and messages between spaces do not bring.
     Who may not see the code of other spaces is not told of the latter.
     """
-
-    async def ask() -> dict[str, Program] | None:
-        async with at(address, folder) as client:
-            return await _linked_code(client, name, bundle)
-
     with suppress(ClusterError):  # the code is deployed, whatever becomes of these questions
         _say_chosen(chosen_viewers(BundleLoader().load(bundle)))
-        if programs := run(ask()):
+        if programs := cluster.call(lambda client: _linked_code(client, name, bundle)):
             _say_broken(broken_links(name, programs), broken_messages(name, programs))
 
 
@@ -144,13 +134,13 @@ async def _linked_code(client: Client, name: str, bundle: bytes) -> dict[str, Pr
     return programs
 
 
-def _shadowed(histories: list[dict[str, Any]], bundle: bytes, *, quiet: bool) -> tuple[list[Shadowed], dict[str, str]]:
+def _shadowed(histories: list[dict[str, Any]], bundle: bytes) -> tuple[list[Shadowed], dict[str, str]]:
     loader = BundleLoader()
     after = loader.load(bundle)
     programs: dict[bytes, Program] = {}
     found: list[Shadowed] = []
     skipped: dict[str, str] = {}
-    with progress("running histories", len(histories), hidden=quiet) as count:
+    with progress("running histories", len(histories)) as count:
         for exported in histories:
             document = DocumentId.parse(exported["document"])
             for code, encoded in exported["bundles"].items():

@@ -9,8 +9,8 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from cluster.cli.output import AsJson, CommandFailed, Exit, WrongUsage, changing, print_json, say, styled
-from cluster.cli.reach import DEFAULT_FOLDER, Addresses, Folder, ask_cluster, at, run
+from cluster.cli.output import CommandFailed, Exit, WrongUsage, changing, if_json, print_json, say, styled, wants_json
+from cluster.cli.reach import Cluster
 from cluster.cli.space import SpaceName, checked_space, space_row
 from cluster.cli.space_check import check_code, say_doubts
 from cluster.client import Client
@@ -18,17 +18,11 @@ from cluster.documents.deploy.bundle import Bundle, classes_as_typed, code_hash,
 from cluster.errors import Applied, ClusterError, CodeMissing, OutcomeUnknown, Unavailable, UnknownSpace
 from cluster.typescript.building import build
 
-CodePath = Annotated[Path, typer.Argument(help="A Python file, FILE.py:Class, or a package directory.", show_default=False)]
+CodePath = Annotated[Path, typer.Argument(help="A Python file, FILE.py:Class, or a package directory.")]
 CALL_TIMEOUT_MS: Final = 30_000
 """A node answers earlier, also if it still compiles."""
 COMPILING_S_MAX: Final = 600
 """A node gives up after 120 seconds of computing, which take longer on a busy machine."""
-
-
-def register(app: typer.Typer) -> None:
-    """Add the commands of this module to `moot space`."""
-    for function in (deploy, rollback, retry):
-        app.command()(function)
 
 
 def in_terminal() -> bool:
@@ -65,6 +59,7 @@ def plan_of(text: str) -> dict[str, Any]:
 
 @changing("moot space show {name}")
 def deploy(
+    cluster: Cluster,
     name: SpaceName,
     file: CodePath,
     plan: Annotated[
@@ -80,9 +75,6 @@ def deploy(
     drop_fields: Annotated[
         bool, typer.Option("--drop-fields", help="Deploy even if documents lose what they hold in fields that end.")
     ] = False,
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
 ) -> Exit:
     """Deploy a document type, or a new version of it.
 
@@ -110,13 +102,13 @@ def deploy(
     bundle = files.encode()
     with classes_as_typed(file):
         if check:
-            return check_code(name, bundle, sample, force, address, folder, as_json)
+            return check_code(name, bundle, sample, force, cluster)
         order = {"space": name, "bundle": bundle, "plan": chosen, "force": force}
-        judged = run(_deploy(address, folder, **order, drop_fields=drop_fields, check_only=True))
-        agreed = _agreed(judged, drop_fields, force, as_json)
-        answer = run(_deploy(address, folder, **order, drop_fields=agreed))
+        judged = _deploy(cluster, **order, drop_fields=drop_fields, check_only=True)
+        agreed = _agreed(judged, drop_fields, force)
+        answer = _deploy(cluster, **order, drop_fields=agreed)
     row = {**space_row(answer.space), "changed": answer.changed, "fields_dropped": list(answer.fields_dropped)}
-    if as_json:
+    if wants_json():
         print_json({**row, "warnings": list(judged.warnings)})
     elif answer.changed:
         whom = "" if not chosen else f" for {plan}"
@@ -126,19 +118,18 @@ def deploy(
         _say_dropped(row["fields_dropped"])
         if row["fields_dropped"]:
             say(f"back     write was= on the new fields, deploy that, then: moot space restore-fields {name}", "dim")
-        say_doubts(name, bundle, address, folder)
+        say_doubts(name, bundle, cluster)
         say(f"try      moot space show {name}; moot doc create {name}/KEY", "dim")
     else:
         say(f"{name} ran this code already ({row['code_hash'][:12]})")
-        deployed = ask_cluster(address, folder, "GetBundle", code_hash=answer.space.code_hash).bundle
+        deployed = cluster.ask("GetBundle", code_hash=answer.space.code_hash).bundle
         if format_of(deployed) != format_of(bundle):
             say("it keeps the rules of the release that deployed it; raise its version to get those of today", "dim")
     return Exit.DONE
 
 
-async def _deploy(address: Addresses, folder: Path, **fields: Any) -> Any:
-    async with at(address, folder, call_timeout_ms=CALL_TIMEOUT_MS) as client:
-        return await deployed(client, **fields)
+def _deploy(cluster: Cluster, **fields: Any) -> Any:
+    return cluster.call(lambda client: deployed(client, **fields), call_timeout_ms=CALL_TIMEOUT_MS)
 
 
 async def deployed(client: Client, **fields: Any) -> Any:
@@ -170,7 +161,7 @@ async def _is_replaced(client: Client, space: str, bundle: bytes, **_: Any) -> b
     return told.space.code_hash != wanted and any(each.code_hash == wanted for each in told.timeline)
 
 
-def _agreed(judged: Any, drop_fields: bool, force: bool, as_json: bool) -> bool:
+def _agreed(judged: Any, drop_fields: bool, force: bool) -> bool:
     """Whether documents may lose what they hold. judged: the answer to the same deployment as a check. Raises CommandFailed if
     they would and nobody agrees.
     """
@@ -179,10 +170,9 @@ def _agreed(judged: Any, drop_fields: bool, force: bool, as_json: bool) -> bool:
     told = "\n".join(judged.warnings) or f"documents would lose {', '.join(judged.fields_dropped)}; a renamed field needs was="
     if not loses and (force or not judged.warnings):
         return drop_fields
-    asks = not as_json and in_terminal()
+    asks = not wants_json() and in_terminal()
     if asks or not loses:
-        if not as_json:
-            say(told, "yellow")
+        say(told, "yellow")
         if not asks or typer.confirm("Deploy it all the same?", err=True):
             return drop_fields or loses
     raise CommandFailed(
@@ -201,6 +191,7 @@ def _say_dropped(fields: list[str]) -> None:
 
 @changing("moot space show {name}")
 def rollback(
+    cluster: Cluster,
     name: SpaceName,
     drop_fields: Annotated[
         bool | None,
@@ -210,10 +201,7 @@ def rollback(
             show_default="asks in a terminal, else drops them",
         ),
     ] = None,
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Withdraw the newest code of a space, and deploy the code before it again, for all documents.
 
     Documents with the new code go back when they are used next, if that needs no upgrade hook. If it does need one, they keep
@@ -228,8 +216,8 @@ def rollback(
     Example: moot space rollback guestbook
     """
     checked_space(name)
-    asks = drop_fields is None and not as_json and in_terminal()
-    answer = ask_cluster(address, folder, "RollbackSpace", space=name, keep_fields=asks or drop_fields is False)
+    asks = drop_fields is None and not wants_json() and in_terminal()
+    answer = cluster.ask("RollbackSpace", space=name, keep_fields=asks or drop_fields is False)
     if answer.held_back:
         would = f"documents would lose {', '.join(answer.fields_dropped)}, with all values"
         if not asks or not typer.confirm(f"{would}. Roll back?", err=True):
@@ -240,11 +228,9 @@ def rollback(
                 code=Exit.REFUSED,
                 reason="FIELDS_LOST",
             )
-        answer = ask_cluster(address, folder, "RollbackSpace", space=name)
+        answer = cluster.ask("RollbackSpace", space=name)
     row = {**space_row(answer.space), "returns": answer.returns, "fields_dropped": list(answer.fields_dropped)}
-    if as_json:
-        print_json(row)
-        return Exit.DONE
+    if_json(row)
     say(styled(name, "bold") + f" runs {row['code_hash'][:12]} again (deployment {row['deployments']})")
     if answer.returns:
         say("documents that have the withdrawn code go back when they are used next")
@@ -254,11 +240,10 @@ def rollback(
         say(
             "documents that have the withdrawn code stay on it: going back would need a hook. Deploy a later version.", "yellow"
         )
-    return Exit.DONE
 
 
 @changing("moot space show {name}")
-def retry(name: SpaceName, address: Addresses = None, folder: Folder = DEFAULT_FOLDER, as_json: AsJson = False) -> Exit:
+def retry(cluster: Cluster, name: SpaceName) -> None:
     """Retry failed upgrades of documents, each when the document is used next.
 
     Exit codes: 0 done. 3 no node answers. 4 there is no such space.
@@ -266,9 +251,6 @@ def retry(name: SpaceName, address: Addresses = None, folder: Folder = DEFAULT_F
     Example: moot space retry guestbook
     """
     checked_space(name)
-    row = space_row(ask_cluster(address, folder, "RetryUpgrades", space=name).space)
-    if as_json:
-        print_json(row)
-    else:
-        say(f"documents of {name} whose upgrade failed are tried again when they are used next")
-    return Exit.DONE
+    row = space_row(cluster.ask("RetryUpgrades", space=name).space)
+    if_json(row)
+    say(f"documents of {name} whose upgrade failed are tried again when they are used next")

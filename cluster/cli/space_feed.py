@@ -6,31 +6,21 @@ from typing import Annotated
 
 import typer
 
-from cluster.cli.output import Exit, command, print_line
-from cluster.cli.reach import DEFAULT_FOLDER, Addresses, Folder, Who, at, run
+from cluster.cli.output import command, print_line
+from cluster.cli.reach import Cluster, Who, run
 from cluster.cli.space import SpaceName, checked_space
-
-
-def register(app: typer.Typer) -> None:
-    """Add the command of this module to `moot space`."""
-    app.command()(feed)
 
 
 @command
 def feed(
+    cluster: Cluster,
     name: SpaceName,
-    aggregate: Annotated[
-        str, typer.Argument(help="The name of the aggregate's class.", metavar="AGGREGATE", show_default=False)
-    ],
-    after: Annotated[
-        str, typer.Option("--after", help="Go on where a feed printed this.", metavar="TOKEN", show_default=False)
-    ] = "",
+    aggregate: Annotated[str, typer.Argument(help="The name of the aggregate's class.", metavar="AGGREGATE")],
+    after: Annotated[str, typer.Option("--after", help="Go on where a feed printed this.", metavar="TOKEN")] = "",
     count: Annotated[int, typer.Option("--count", help="End after this many changes; 0 for never.", min=0)] = 0,
     who: Who = "",
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
     as_json: Annotated[bool, typer.Option("--json", help="Print errors as JSON, too.")] = False,
-) -> Exit:
+) -> None:
     """Follow what the documents of a space export to an aggregate, until Ctrl-C.
 
     Each line is a JSON object with a document and its value. First comes every document that takes part, then each one again
@@ -46,7 +36,7 @@ def feed(
 
     async def follow() -> None:
         shown, last = 0, after
-        async with at(address, folder, who) as client:
+        async with cluster.client(who) as client:
             async for change in client.feed(name, aggregate, after=after):
                 line = {"document": change.document, "value": change.value}
                 print_line(line if change.after == last else {**line, "after": change.after})
@@ -56,4 +46,3 @@ def feed(
                     return
 
     run(follow())
-    return Exit.DONE

@@ -10,14 +10,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Container, Sequence
+from collections.abc import Container
 from pathlib import Path
 from typing import Annotated, Any, Final
 
 import typer
 
-from cluster.cli.output import AsJson, CommandFailed, Exit, changing, print_json, progress, say, styled
-from cluster.cli.reach import DEFAULT_FOLDER, Addresses, Folder, at, reached, run
+from cluster.cli.output import Exit, Refused, changing, if_json, progress, say, styled
+from cluster.cli.reach import Cluster, reached, run
 from cluster.cli.space import SpaceName, checked_space, plan_text
 from cluster.cli.target_cluster import NamedCluster, way_of_node
 from cluster.client import Client
@@ -43,27 +43,19 @@ READS_MAX: Final = 20
 """Reads of a document that has older code. The node may have to compile the new one first."""
 
 
-def register(app: typer.Typer) -> None:
-    """Add the command of this module to `moot space`."""
-    app.command()(fork)
-
-
 @changing("moot doc list {to}")
 def fork(
+    cluster: Cluster,
     name: SpaceName,
-    to: Annotated[str, typer.Argument(help="The space that gets the copies.", metavar="NEW", show_default=False)],
+    to: Annotated[str, typer.Argument(help="The space that gets the copies.", metavar="NEW")],
     restored: Annotated[
         Path,
         typer.Option(
             "--from",
             help="The data directory that `moot backup restore` made. Its node runs on this machine.",
             metavar="DIRECTORY",
-            show_default=False,
         ),
     ],
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
 ) -> Exit:
     """Copy all documents of a space from a restored node, as they were, into a new space of a running cluster.
 
@@ -79,22 +71,18 @@ def fork(
     """
     checked_space(name)
     checked_space(to)
-    count, left_out = run(_forked(way_of_node(restored), address, folder, name, to, quiet=as_json))
-    if as_json:
-        print_json({"space": name, "to": to, "documents": count, "left_out": left_out})
-    else:
-        say(styled(to, "bold") + f" has {counted(count - len(left_out), 'document')} of {name} as they were")
-        for key, why in left_out.items():
-            say(f"{name}/{key} is left out: {why}", "yellow")
+    count, left_out = run(_forked(way_of_node(restored), cluster, name, to))
+    if_json({"space": name, "to": to, "documents": count, "left_out": left_out})
+    say(styled(to, "bold") + f" has {counted(count - len(left_out), 'document')} of {name} as they were")
+    for key, why in left_out.items():
+        say(f"{name}/{key} is left out: {why}", "yellow")
     return Exit.NO if left_out else Exit.DONE
 
 
-async def _forked(
-    way: NamedCluster, address: Sequence[str] | None, folder: Path, name: str, to: str, *, quiet: bool
-) -> tuple[int, dict[str, str]]:
+async def _forked(way: NamedCluster, cluster: Cluster, name: str, to: str) -> tuple[int, dict[str, str]]:
     """How many documents the restored space has, and why some are left out."""
     left_out: dict[str, str] = {}
-    async with reached(way) as past, at(address, folder) as present:
+    async with reached(way) as past, cluster.client() as present:
         codes = await _deployed(past, present, name, to)
         there = {key async for key, _ in present.list(to, page_size=PAGE)}
         keys = [key async for key, _ in past.list(name, page_size=PAGE)]
@@ -106,7 +94,7 @@ async def _forked(
             advance()
 
         lacking = [key for key in keys if key not in there]
-        with progress("copying", len(lacking), hidden=quiet) as advance:
+        with progress("copying", len(lacking)) as advance:
             for first in range(0, len(lacking), AT_ONCE):
                 await asyncio.gather(*map(copy, lacking[first : first + AT_ONCE]))
     return len(keys), left_out
@@ -139,11 +127,9 @@ async def _deployed(past: Client, present: Client, name: str, to: str) -> frozen
             await ask_patiently(present, "DeploySpace", space=to, bundle=bundle, plan=each.plan, drop_fields=True)
     else:
         if found - {each.code_hash for each in standing} or wanted.keys() - found:
-            raise CommandFailed(
+            raise Refused(
                 f"{to} has other code than the restored {name}, and it would run on the copies",
-                state="nothing changed",
                 next_step=f"name a new space; or if the code of {to} is wrong: moot space rollback {to}",
-                code=Exit.REFUSED,
                 reason="OTHER_CODE",
             )
     return frozenset(wanted)

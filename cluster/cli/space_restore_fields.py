@@ -10,13 +10,10 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Mapping
-from pathlib import Path
 from typing import Any, Final
 
-import typer
-
-from cluster.cli.output import AsJson, Exit, changing, print_json, progress, say, styled
-from cluster.cli.reach import DEFAULT_FOLDER, Addresses, Folder, Who, addresses_of, at, run
+from cluster.cli.output import Exit, changing, if_json, progress, say, styled
+from cluster.cli.reach import Cluster, Who, run
 from cluster.cli.space import SpaceName, checked_space
 from cluster.cli.space_fork import AT_ONCE, PAGE, ask_patiently, in_use, standing_in, used_record
 from cluster.client import Client
@@ -38,15 +35,8 @@ BEGINNING: Final = (1, 1)
 """If nodes have deleted the beginning of a history, the archive is read."""
 
 
-def register(app: typer.Typer) -> None:
-    """Add the command of this module to `moot space`."""
-    app.command("restore-fields")(restore_fields)
-
-
 @changing("moot space show {name}")
-def restore_fields(
-    name: SpaceName, who: Who = "", address: Addresses = None, folder: Folder = DEFAULT_FOLDER, as_json: AsJson = False
-) -> Exit:
+def restore_fields(cluster: Cluster, name: SpaceName, who: Who = "") -> Exit:
     """Bring back what documents held in fields that a deployment dropped.
 
     First deploy code that has these fields: roll back, or write `was="old name"` on the new ones. Each document then gets the
@@ -59,24 +49,22 @@ def restore_fields(
     Example: moot space restore-fields guestbook
     """
     checked_space(name)
-    changed, left_out = run(_restored(name, who, address, folder, quiet=as_json))
-    if as_json:
-        print_json({"space": name, "documents": changed, "left_out": left_out})
-    else:
-        say(styled(name, "bold") + f": {counted(changed, 'document')} got values back")
-        for key, why in list(left_out.items())[:SHOWN_MAX]:
-            say(f"{name}/{key}: {why}", "yellow")
-        if len(left_out) > SHOWN_MAX:
-            say(f"and {len(left_out) - SHOWN_MAX} more: --json has them all", "dim")
+    changed, left_out = run(_restored(name, who, cluster))
+    if_json({"space": name, "documents": changed, "left_out": left_out})
+    say(styled(name, "bold") + f": {counted(changed, 'document')} got values back")
+    for key, why in list(left_out.items())[:SHOWN_MAX]:
+        say(f"{name}/{key}: {why}", "yellow")
+    if len(left_out) > SHOWN_MAX:
+        say(f"and {len(left_out) - SHOWN_MAX} more: --json has them all", "dim")
     return Exit.NO if left_out else Exit.DONE
 
 
-async def _restored(name: str, who: str, address: Addresses, folder: Path, *, quiet: bool) -> tuple[int, dict[str, str]]:
+async def _restored(name: str, who: str, cluster: Cluster) -> tuple[int, dict[str, str]]:
     """How many documents have changed, and why others are left out."""
     left_out: dict[str, str] = {}
     changed: set[str] = set()
-    places = await gateways(addresses_of(address, folder))
-    async with at(address, folder, who) as client:
+    places = await gateways(cluster.places)
+    async with cluster.client(who) as client:
         codes = in_use(standing_in(await ask_patiently(client, "GetSpace", space=name)))
         loader = BundleLoader()
         programs: dict[str, Program] = {}
@@ -95,7 +83,7 @@ async def _restored(name: str, who: str, address: Addresses, folder: Path, *, qu
                 left_out[key] = why
             advance()
 
-        with progress("restoring", len(keys), hidden=quiet) as advance:
+        with progress("restoring", len(keys)) as advance:
             for first in range(0, len(keys), AT_ONCE):
                 await asyncio.gather(*map(restore, keys[first : first + AT_ONCE]))
     return len(changed), dict(sorted(left_out.items()))

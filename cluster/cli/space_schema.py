@@ -9,8 +9,8 @@ from typing import Annotated, Any
 
 import typer
 
-from cluster.cli.output import AsJson, Exit, WrongUsage, command, json_text, print_json, say, visible
-from cluster.cli.reach import DEFAULT_FOLDER, Addresses, Folder, ask_cluster
+from cluster.cli.output import command, json_text, named_file, print_json, say, visible, wants_json
+from cluster.cli.reach import Cluster
 from cluster.cli.space import checked_space
 from cluster.cli.space_deploy import read_bundle
 from cluster.documents.deploy.loader import BundleLoader
@@ -25,27 +25,20 @@ class Format(StrEnum):
     TYPESCRIPT = "typescript"
 
 
-def register(app: typer.Typer) -> None:
-    """Add the commands of this module to `moot space`."""
-    app.command()(schema)
-
-
 @command
 def schema(
+    cluster: Cluster,
     source: Annotated[
         str, typer.Argument(help="A space of a running cluster, or a Python file or directory.", metavar="NAME|FILE")
     ],
     form: Annotated[
         Format, typer.Option("--format", help="json, or typed code for clients. python-sync: without asyncio.")
     ] = Format.JSON,
-    output: Annotated[Path | None, typer.Option("--output", help="Write to a file.", show_default=False)] = None,
+    output: Annotated[Path | None, typer.Option("--output", help="Write to a file.")] = None,
     space: Annotated[
         str, typer.Option("--space", help="For a file: the name of the space, which the generated code mentions.")
     ] = "",
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Print the JSON Schema of a document type, or a typed client in Python or TypeScript.
 
     A name with a dot, a slash or a colon is a file, which needs no cluster. Any other name is a space. The same code always
@@ -56,28 +49,28 @@ def schema(
 
     Example: moot space schema cards.py --format python --output cards_client.py
     """
-    described, name = _read(source, space, address, folder)
+    described, name = _read(source, space, cluster)
     text = _written(described, name, form)
     if output is not None:
-        _write(output, text)
-    if as_json:
+        with named_file("write", output, "nothing was written"):
+            output.write_text(text, encoding="utf-8")
+    if wants_json():
         more = {"output": str(output)} if output is not None else {"text": text} if form is not Format.JSON else {}
         print_json({"space": name, "format": str(form), "schema": described, **more})
     elif output is not None:
         say(f"wrote {output}")
     else:
         typer.echo(visible(text), nl=False)
-    return Exit.DONE
 
 
-def _read(source: str, space: str, address: list[str] | None, folder: Path) -> tuple[dict[str, Any], str]:
+def _read(source: str, space: str, cluster: Cluster) -> tuple[dict[str, Any], str]:
     """The schema, and the name of the space."""
     if not {".", "/", ":"}.isdisjoint(source):
         path = Path(source)
         bundle = read_bundle(path)
         return BundleLoader().load(bundle.encode()).schema(), checked_space(space) if space else path.absolute().stem
 
-    found: dict[str, Any] = json.loads(ask_cluster(address, folder, "GetSpace", space=checked_space(source)).schema)
+    found: dict[str, Any] = json.loads(cluster.ask("GetSpace", space=checked_space(source)).schema)
     return found, source
 
 
@@ -89,10 +82,3 @@ def _written(described: dict[str, Any], name: str, form: Format) -> str:
     if form is Format.TYPESCRIPT:
         return typescript_stub(described, name)
     return json_text(described, indent=2) + "\n"
-
-
-def _write(path: Path, text: str) -> None:
-    try:
-        path.write_text(text, encoding="utf-8")
-    except OSError as error:
-        raise WrongUsage(f"cannot write {path}: {error.strerror}", state="nothing was written") from None

@@ -7,35 +7,26 @@ from typing import Annotated, Any
 
 import typer
 
-from cluster.cli.authority import Reason
-from cluster.cli.output import AsJson, Exit, WrongUsage, add_row, changing, out, print_json, say, table
-from cluster.cli.reach import DEFAULT_FOLDER, Addresses, Folder, ask_cluster
+from cluster.cli.authority import Reason, change_rows
+from cluster.cli.output import WrongUsage, add_row, changing, if_json, out, say, table
+from cluster.cli.reach import Cluster
 from cluster.cli.space import SpaceName, checked_space
 from cluster.errors import UnknownSpace
 from cluster.overview.words import moment
 
 
-def register(app: typer.Typer) -> None:
-    """Add the command of this module to `moot space`."""
-    app.command()(settings)
-
-
 @changing("moot space settings {name}")
 def settings(
+    cluster: Cluster,
     name: SpaceName,
     changes: Annotated[
-        list[str] | None,
-        typer.Option("--set", help="A setting to change. May be repeated.", metavar="NAME=VALUE", show_default=False),
+        list[str] | None, typer.Option("--set", help="A setting to change. May be repeated.", metavar="NAME=VALUE")
     ] = None,
     reset: Annotated[
-        list[str] | None,
-        typer.Option("--reset", help="A setting that becomes as usual. May be repeated.", metavar="NAME", show_default=False),
+        list[str] | None, typer.Option("--reset", help="A setting that becomes as usual. May be repeated.", metavar="NAME")
     ] = None,
     reason: Reason = "",
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Show the settings of a space, or change some.
 
     Exit codes: 0 done, and all nodes know it. 2 the command line is wrong. 3 no node answers. 4 refused: nothing has changed.
@@ -46,20 +37,17 @@ def settings(
     given = _given(changes or [], reset or [])
     changed = False
     if given:
-        changed = ask_cluster(address, folder, "ConfigureSpace", space=name, settings=given, reason=reason).changed
+        changed = cluster.ask("ConfigureSpace", space=name, settings=given, reason=reason).changed
     try:
-        found = ask_cluster(address, folder, "GetSpaceSettings", space=name)
+        found = cluster.ask("GetSpaceSettings", space=name)
     except UnknownSpace:
         if not given:
             raise
-        if as_json:  # operators choose the language of a space before it is there
-            print_json({"space": name, "changed": changed, "settings": {}, "changes": []})
-        else:
-            say(f"this counts for {name} from its first deployment on")
-        return Exit.DONE
-    if as_json:
-        print_json({"space": name, "changed": changed, **_row(found)})
-        return Exit.DONE
+        if_json({"space": name, "changed": changed, "settings": {}, "changes": []})
+        say(f"this counts for {name} from its first deployment on")
+        return
+    values = {each.name: json.loads(each.value) if each.value else None for each in found.settings}
+    if_json({"space": name, "changed": changed, "settings": values, "changes": change_rows(found.changes)})
     shown = table("setting", "value", "legal", "for")
     for each in found.settings:
         value = _text(json.loads(each.value)) if each.value else f"{each.usual} (usual)"
@@ -72,7 +60,6 @@ def settings(
         out.print(listed)
     if given and not changed:
         say("nothing has changed: the space had these settings", "dim")
-    return Exit.DONE
 
 
 def _given(changes: list[str], reset: list[str]) -> dict[str, str]:
@@ -93,10 +80,3 @@ def _text(value: Any) -> str:
     if isinstance(value, list):
         return ", ".join(value) or "none"
     return value if isinstance(value, str) else f"{value:,}"
-
-
-def _row(found: Any) -> dict[str, Any]:
-    return {
-        "settings": {each.name: json.loads(each.value) if each.value else None for each in found.settings},
-        "changes": [{"at_ms": each.at_ms, "by": each.by, "what": each.what, "reason": each.reason} for each in found.changes],
-    }

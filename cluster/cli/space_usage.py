@@ -9,30 +9,19 @@ import typer
 from rich.text import Text
 
 from cluster.cli.authority import Reason
-from cluster.cli.output import AsJson, Exit, Unreachable, WrongUsage, add_row, changing, command, out, print_json, say, table
-from cluster.cli.reach import DEFAULT_FOLDER, Addresses, Folder, addresses_of, ask_cluster, run
+from cluster.cli.output import WrongUsage, add_row, changing, command, if_json, out, say, table
+from cluster.cli.reach import Cluster
 from cluster.cli.space import SpaceName, checked_space
-from cluster.errors import ClusterError
-from cluster.overview.calls import REFUSALS, Place, ask_all
-from cluster.overview.gateways import gateways
 from cluster.overview.status import PATIENT_S
 from cluster.overview.words import moment
 
 
-def register(app: typer.Typer) -> None:
-    """Add the commands of this module to `moot space`."""
-    app.command()(usage)
-    app.command()(fund)
-
-
 @command
 def usage(
+    cluster: Cluster,
     name: SpaceName,
     limit: Annotated[int, typer.Option("--limit", help="At most so many documents and principals.", min=1, max=1000)] = 10,
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Show what a space has used since the nodes were started, and what is left of its balance.
 
     The unit is a step of a handler. All that ran is counted: handlers that refuse or fail too, and what views, policies and
@@ -43,10 +32,8 @@ def usage(
     Example: moot space usage chat
     """
     checked_space(name)
-    found = run(_used(addresses_of(address, folder), name, limit))
-    if as_json:
-        print_json(found)
-        return Exit.DONE
+    found = _used(cluster, name, limit)
+    if_json(found)
     read = f", {found['steps_read']:,} of them for readers" if found["steps_read"] else ""
     say(Text.assemble((name, "bold"), f"  {found['steps']:,} steps since the nodes were started{read}"))
     for title in ("documents", "principals"):
@@ -56,28 +43,18 @@ def usage(
                 add_row(shown, row["name"], f"{row['steps']:,}")
             out.print(shown)
     _show_balance(name, found["balance"])
-    return Exit.DONE
 
 
-async def _used(places: list[Place], space: str, limit: int) -> dict[str, Any]:
+def _used(cluster: Cluster, space: str, limit: int) -> dict[str, Any]:
     """What all nodes together have counted."""
-    steps, steps_read, balance, trouble = 0, 0, None, ""
+    steps, steps_read, balance = 0, 0, None
     uses: dict[str, Counter[str]] = {"documents": Counter(), "principals": Counter()}
-    answered = False
-    for node, answer in (await ask_all(await gateways(places), "GetUsage", timeout_s=PATIENT_S, space=space)).items():
-        if isinstance(answer, REFUSALS):
-            raise answer
-        if isinstance(answer, ClusterError):
-            trouble = f"{node}: {answer.message}"
-            continue
-        answered = True
+    for answer in cluster.answers("GetUsage", timeout_s=PATIENT_S, space=space):
         steps += answer.steps
         steps_read += answer.steps_read
         balance = _balance_row(answer.balance) if answer.HasField("balance") else balance
         for title, counter in uses.items():
             counter.update({use.name: use.steps for use in getattr(answer, title)})
-    if not answered:
-        raise Unreachable(f"no node answered: {trouble}", "moot status")
     most = {
         title: [{"name": name, "steps": each} for name, each in counter.most_common(limit)] for title, counter in uses.items()
     }
@@ -86,20 +63,15 @@ async def _used(places: list[Place], space: str, limit: int) -> dict[str, Any]:
 
 @changing("moot space usage {name}")
 def fund(
+    cluster: Cluster,
     name: SpaceName,
-    steps: Annotated[
-        int | None, typer.Argument(help="How many steps are added to its balance.", min=0, show_default=False)
-    ] = None,
+    steps: Annotated[int | None, typer.Argument(help="How many steps are added to its balance.", min=0)] = None,
     daily: Annotated[
-        int | None,
-        typer.Option("--daily", help="Its quota: what it has at least each day (UTC). 0: none.", min=0, show_default=False),
+        int | None, typer.Option("--daily", help="Its quota: what it has at least each day (UTC). 0: none.", min=0)
     ] = None,
     unlimited: Annotated[bool, typer.Option("--unlimited", help="Let it use more than it has, from now on.")] = False,
     reason: Reason = "",
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Pay for what a space uses. From the first payment on it takes no writes when its balance is used up. Reads go on.
 
     A small message costs little more than 100 steps: `moot space usage` shows what yours cost.
@@ -116,15 +88,10 @@ def fund(
             next_step=f"moot space fund {name} STEPS; with 0 it takes no writes when it has used up what it has",
         )
     quota = {} if daily is None else {"daily": daily}
-    answer = ask_cluster(
-        address, folder, "FundSpace", space=name, steps=steps or 0, unlimited=unlimited, reason=reason, **quota
-    )
+    answer = cluster.ask("FundSpace", space=name, steps=steps or 0, unlimited=unlimited, reason=reason, **quota)
     balance = _balance_row(answer.balance)
-    if as_json:
-        print_json({"space": name, "balance": balance})
-    else:
-        _show_balance(name, balance)
-    return Exit.DONE
+    if_json({"space": name, "balance": balance})
+    _show_balance(name, balance)
 
 
 def _balance_row(balance: Any) -> dict[str, Any]:

@@ -12,10 +12,22 @@ from rich.console import RenderableType
 from rich.live import Live
 
 from cluster.cli.local import LocalCluster
-from cluster.cli.output import AsJson, Exit, add_row, command, out, print_json, print_line, say, state, styled, table
+from cluster.cli.output import (
+    Exit,
+    add_row,
+    command,
+    if_json,
+    out,
+    print_json,
+    print_line,
+    say,
+    state,
+    styled,
+    table,
+    wants_json,
+)
 from cluster.cli.overview import not_shown, overview
-from cluster.cli.reach import DEFAULT_FOLDER, Addresses, Folder, ask_cluster, document_of, run
-from cluster.cli.target_cluster import way_to
+from cluster.cli.reach import Cluster, document_of, run
 from cluster.overview.calls import Place
 from cluster.overview.releases import mixture
 from cluster.overview.status import overview_data
@@ -25,17 +37,9 @@ from cluster.v1 import admin_pb2
 REFRESH_S: Final = 1.0
 
 
-def register(app: typer.Typer) -> None:
-    """Add the commands of this module."""
-    app.command()(status)
-    app.command()(nodes)
-    app.command()(where)
-
-
 @command
 def status(
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
+    cluster: Cluster,
     watch: Annotated[bool, typer.Option("--watch", help="Show it again every second until Ctrl-C.")] = False,
     wait_healthy: Annotated[bool, typer.Option("--wait-healthy", help="Wait until it is healthy and nothing moves.")] = False,
     timeout: Annotated[float, typer.Option("--timeout", help="Seconds for --wait-healthy.", min=0)] = 60.0,
@@ -49,7 +53,6 @@ def status(
             show_default="replication_factor",
         ),
     ] = None,
-    as_json: AsJson = False,
 ) -> Exit:
     """Show whether a cluster is healthy, and what to do about problems.
 
@@ -67,18 +70,18 @@ def status(
 
     Example: moot status --wait-healthy --timeout 30
     """
-    way = way_to(address, folder)
+    way = cluster.way
     addresses, local = way.places, way.local
     if watch:
-        return run(_watch(addresses, local, as_json))
+        return run(_watch(addresses, local))
     data = run(_settled(addresses, local, timeout if wait_healthy else 0.0, copies))
-    if as_json:
+    if wants_json():
         print_json(data)
     elif data["state"] != "refused":
         out.print(overview(data))
     if not data["reachable"]:
         failed = not_shown(data)
-        if not as_json:
+        if not wants_json():
             raise failed
         return failed.code
     return Exit.DONE if data["settled" if wait_healthy else "healthy"] else Exit.NO
@@ -95,8 +98,8 @@ async def _settled(
         await asyncio.sleep(0.2)
 
 
-async def _watch(addresses: Sequence[Place], local: LocalCluster | None, as_json: bool) -> Exit:
-    if as_json:
+async def _watch(addresses: Sequence[Place], local: LocalCluster | None) -> Exit:
+    if wants_json():
         while True:
             print_line(await overview_data(addresses, local))
             await asyncio.sleep(REFRESH_S)
@@ -110,10 +113,8 @@ async def _watch(addresses: Sequence[Place], local: LocalCluster | None, as_json
 
 @command
 def nodes(
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
+    cluster: Cluster,
     why: Annotated[str, typer.Option("--why", metavar="NODE", help="What each node believes about this node, and why.")] = "",
-    as_json: AsJson = False,
 ) -> Exit:
     """List the nodes: state, address, number of leaders and replicas, release, labels.
 
@@ -128,20 +129,18 @@ def nodes(
 
     Example: moot nodes --why n2
     """
-    way = way_to(address, folder)
+    way = cluster.way
     if why:
         from cluster.cli.nodes_why import why as explain
 
-        return explain(why, way.places, as_json)
+        return explain(why, way.places)
     data = run(overview_data(way.places, way.local))
     if not data["reachable"]:
         raise not_shown(data)
-    if as_json:
-        print_json({"nodes": data["nodes"]})
-    else:
-        out.print(_nodes_table(data["nodes"]))
-        if mixed := mixture(row["version"] for row in data["nodes"]):
-            say(mixed)
+    if_json({"nodes": data["nodes"]})
+    out.print(_nodes_table(data["nodes"]))
+    if mixed := mixture(row["version"] for row in data["nodes"]):
+        say(mixed)
     return Exit.DONE
 
 
@@ -192,10 +191,7 @@ def replicas_cell(row: dict[str, Any]) -> str:
 
 @command
 def where(
-    document: Annotated[str, typer.Argument(help="The document: SPACE/KEY", metavar="DOCUMENT", show_default=False)],
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
+    cluster: Cluster, document: Annotated[str, typer.Argument(help="The document: SPACE/KEY", metavar="DOCUMENT")]
 ) -> Exit:
     """Show where a document is, or would be: its shard, the leader, and the replicas.
 
@@ -204,26 +200,24 @@ def where(
     Example: moot where chat/lobby
     """
     target = document_of(document)
-    answer = ask_cluster(address, folder, "Where", document={"space": target.space, "key": target.key})
+    answer = cluster.ask("Where", document={"space": target.space, "key": target.key})
     row = {
         "document": str(target),
         "hash": answer.hash,
         **shard_row(answer.shard),
         "leader_gateway_address": answer.leader_gateway_address or None,
     }
-    if as_json:
-        print_json(row)
-    else:
-        shown = table("document", "hash", ">shard", "leader", "at", "replicas")
-        leader = styled(row["leader"], "bold") if row["leader"] else styled("none", "red")
-        add_row(
-            shown,
-            row["document"],
-            f"{row['hash']:08x}",
-            row["shard"],
-            leader,
-            row["leader_gateway_address"] or "",
-            replicas_cell(row),
-        )
-        out.print(shown)
+    if_json(row)
+    shown = table("document", "hash", ">shard", "leader", "at", "replicas")
+    leader = styled(row["leader"], "bold") if row["leader"] else styled("none", "red")
+    add_row(
+        shown,
+        row["document"],
+        f"{row['hash']:08x}",
+        row["shard"],
+        leader,
+        row["leader_gateway_address"] or "",
+        replicas_cell(row),
+    )
+    out.print(shown)
     return Exit.DONE if row["leader"] else Exit.NO

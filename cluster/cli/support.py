@@ -10,30 +10,19 @@ from typing import Annotated
 
 import typer
 
-from cluster.cli.output import AsJson, Exit, WrongUsage, command, print_json, say
-from cluster.cli.reach import DEFAULT_FOLDER, Addresses, Folder, run
-from cluster.cli.target_cluster import way_to
+from cluster.cli.output import WrongUsage, command, if_json, say
+from cluster.cli.reach import Cluster, run
 from cluster.overview.support import support_files
 from cluster.own_folders import private
 
-app = typer.Typer(no_args_is_help=True, help="Collect what a bug report needs.")
 
-
-def register(root: typer.Typer) -> None:
-    """Add the commands of this module."""
-    root.add_typer(app, name="support")
-
-
-@app.command()
 @command
 def bundle(
+    cluster: Cluster,
     file: Annotated[
         Path | None, typer.Argument(help="Where to write it.", metavar="FILE.zip", show_default="moot-support-TIME.zip")
     ] = None,
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Write one file for a bug report: status, settings, logs, metrics and recent errors of all nodes.
 
     It has names of documents and users, but no contents of documents and no secrets. Look into it before you give it away.
@@ -44,7 +33,7 @@ def bundle(
     Example: moot support bundle slow-answers.zip
     """
     target = file or Path(time.strftime("moot-support-%Y-%m-%d-%H%M%S.zip"))
-    way = way_to(address, folder)
+    way = cluster.way
     files = run(support_files(way.places, way.local))
     missing = sorted(name.partition("/")[0] for name in files if name.endswith("/missing.txt"))
     try:
@@ -57,10 +46,7 @@ def bundle(
         with contextlib.suppress(OSError):
             target.unlink()  # half a file, as on a full disk, would be in the way of the next try
         raise
-    if as_json:
-        print_json({"file": str(target), "files": sorted(files), "nodes_missing": missing})
-        return Exit.DONE
+    if_json({"file": str(target), "files": sorted(files), "nodes_missing": missing})
     say(f"{target} has names of documents and users, but no contents and no secrets: look into it before you give it away")
     if missing:
         say(f"{', '.join(missing)}: not everything is there, see missing.txt; add the log of each", "yellow")
-    return Exit.DONE

@@ -24,7 +24,7 @@ from typing import Any, Final
 
 from cluster.cli.local import LocalCluster, NoCluster
 from cluster.cli.output import Unreachable, WrongUsage
-from cluster.cli.target_options import Target, chosen
+from cluster.cli.target_options import DEFAULT_FOLDER, Target
 from cluster.client.context_file import Context, check_address
 from cluster.client.contexts import Contexts
 from cluster.client.credentials import Token, certificate_of, from_command
@@ -32,7 +32,6 @@ from cluster.errors import ConfigurationInvalid, InvalidName
 from cluster.ids import Principal
 from cluster.overview.calls import Way
 
-LOCAL_FOLDER: Final = Path(".moot")
 LOCAL_NAME: Final = "localhost"
 """Every node has a certificate of the cluster for this name, also if others get one of a public authority."""
 
@@ -59,27 +58,26 @@ def _by_name(who: str) -> Mapping[str, Any]:
     return {"principal": who or principal_of("")}
 
 
-def way_to(given: Sequence[str] | None, folder: Path) -> NamedCluster:
-    """The cluster that the command line names. given: --address. Raises CommandFailed."""
-    listed = [part.strip() for each in given or [] for part in each.split(",") if part.strip()]
+def way_to(target: Target) -> NamedCluster:
+    """The cluster that the command line names. Raises CommandFailed."""
+    listed = [part.strip() for each in target.address for part in each.split(",") if part.strip()]
     for address in listed:
         try:
             check_address(address)
         except ConfigurationInvalid as error:
             raise WrongUsage(error.message, state="nothing was tried") from None
-    target = chosen()
     if target.node_data:
         return way_of_node(Path(os.path.expanduser(target.node_data)), listed, target.ca)
-    variable = os.environ.get("MOOT_CONTEXT", "") if listed or folder == LOCAL_FOLDER else ""
+    variable = os.environ.get("MOOT_CONTEXT", "") if listed or target.folder == DEFAULT_FOLDER else ""
     if target.context or variable:
         return _way_of_context(Contexts.of_user(os.environ).find(target.context or variable), listed)
     if listed:
         return _way_of_options(listed, target)
     saved = Contexts.of_user(os.environ)
     try:
-        return way_of_local(LocalCluster.open(folder))
+        return way_of_local(LocalCluster.open(target.folder))
     except NoCluster as error:
-        if folder == LOCAL_FOLDER and saved.used:
+        if target.folder == DEFAULT_FOLDER and saved.used:
             return _way_of_context(saved.load(saved.used), ())
         raise Unreachable(error.message, f"{error.next_step}; or a node: --address host:port") from None
 

@@ -1,7 +1,7 @@
-"""Options that say which cluster a command talks to and how it proves who acts, beside --address and --data.
+"""Options that say which cluster a command talks to and how it proves who acts.
 
-They stand before the command or after it: `moot --context prod status`, `moot status --context prod`. Every command with the
-parameter `address` gets them from `targeted`, and reach.py uses what was given. So no command mentions them.
+All but --data stand before the command or after it: `moot --context prod status`, `moot status --context prod`. No command
+mentions them. It has one parameter, `cluster: Cluster` of reach.py, and `targeted` puts the options in its place.
 """
 
 from __future__ import annotations
@@ -9,19 +9,19 @@ from __future__ import annotations
 import functools
 import inspect
 from collections.abc import Callable
-from dataclasses import dataclass, replace
-from typing import Annotated, Any, Final, ParamSpec
+from dataclasses import asdict, dataclass, replace
+from pathlib import Path
+from typing import Annotated, Any, Final
 
 import typer
 
-P = ParamSpec("P")
-
 PANEL: Final = "Which cluster"
+DEFAULT_FOLDER: Final = Path(".moot")
 
 
 def option(name: str, help: str, **more: Any) -> Any:
     """One of the options that say which cluster a command talks to."""
-    return typer.Option(name, help=help, rich_help_panel=PANEL, **{"show_default": False, **more})
+    return typer.Option(name, help=help, rich_help_panel=PANEL, **more)
 
 
 ContextName = Annotated[
@@ -37,6 +37,17 @@ NodeData = Annotated[
 NodeAddresses = Annotated[
     list[str] | None, option("--address", "A node's gateway; repeat it for several.", metavar="HOST:PORT")
 ]
+Addresses = Annotated[
+    list[str] | None,
+    option(
+        "--address",
+        "A node's gateway; repeat it for several. Default: the local cluster.",
+        envvar="MOOT_ADDRESS",
+        metavar="HOST:PORT",
+    ),
+]
+"""The same after the command, where the variable counts too."""
+Folder = Annotated[Path, option("--data", "Folder of the local cluster.", envvar="MOOT_CLUSTER", metavar="DIR")]
 Authority = Annotated[str, option("--ca", "With --address: the cluster's certificate.", metavar="FILE")]
 TokenCommand = Annotated[str, option("--token-command", "With --address: a command that prints a token.", metavar="COMMAND")]
 
@@ -50,17 +61,31 @@ class Target:
     ca: str = ""
     token_command: str = ""
     address: tuple[str, ...] = ()
+    folder: Path = DEFAULT_FOLDER
 
     @property
     def options(self) -> list[str]:
         """As they are written on a command line."""
         single = {"context": self.context, "node-data": self.node_data, "ca": self.ca, "token-command": self.token_command}
         named = [("address", each) for each in self.address]
+        if self.folder != DEFAULT_FOLDER:
+            named.append(("data", str(self.folder)))
         return [word for name, value in (*single.items(), *named) if value for word in (f"--{name}", value)]
 
 
-_OPTIONS: Final = {"context": ContextName, "node_data": NodeData, "ca": Authority, "token_command": TokenCommand}
-"""Those that `targeted` adds. Commands have --address themselves."""
+def keyword(name: str, annotation: Any, default: Any = inspect.Parameter.empty) -> inspect.Parameter:
+    """An option that a decorator adds to the signature of a command."""
+    return inspect.Parameter(name, inspect.Parameter.KEYWORD_ONLY, default=default, annotation=annotation)
+
+
+_OPTIONS: Final = (
+    keyword("address", Addresses, None),
+    keyword("folder", Folder, DEFAULT_FOLDER),
+    keyword("context", ContextName, ""),
+    keyword("node_data", NodeData, ""),
+    keyword("ca", Authority, ""),
+    keyword("token_command", TokenCommand, ""),
+)
 
 
 class _Chosen:
@@ -70,7 +95,7 @@ class _Chosen:
 
 
 def chosen() -> Target:
-    """What the command line says."""
+    """What the options before the command say."""
     return _Chosen.target
 
 
@@ -79,34 +104,27 @@ def choose(target: Target) -> None:
     _Chosen.target = target
 
 
-def targeted(function: Callable[P, None]) -> Callable[P, None]:
-    """Add the options to a command that has the parameter `address`. An option that it has itself is left out."""
+def targeted(function: Callable[..., None]) -> Callable[..., None]:
+    """Give a command the options in the place of its parameter `cluster`, if that is a kind of Target. An option that it has
+    itself is left out.
+    """
     signature = inspect.signature(function, eval_str=True)
-    if "address" not in signature.parameters:
+    own = dict(signature.parameters)
+    kind = own.pop("cluster").annotation if "cluster" in own else None
+    if not (isinstance(kind, type) and issubclass(kind, Target)):
         return function
-    added = {name: option for name, option in _OPTIONS.items() if name not in signature.parameters}
+    added = [each for each in _OPTIONS if each.name not in own]
 
     @functools.wraps(function)
-    def run(*arguments: P.args, **options: P.kwargs) -> None:
-        invocation: Any = options.pop("invocation", None)
-        given: dict[str, Any] = {name: value for name in added if (value := options.pop(name, ""))}
-        choose(replace(chosen(), **given))
-        target = chosen()
-        named = target.context or target.node_data or target.address
-        if named and invocation is not None and invocation.get_parameter_source("address").name == "ENVIRONMENT":
-            options["address"] = None  # an option counts more than a variable
-        if target.address and not options.get("address"):
-            options["address"] = list(target.address)
-        try:
-            function(*arguments, **options)
-        finally:
-            choose(Target())
+    def run(invocation: Any, address: list[str] | None, **options: Any) -> None:
+        given = {each.name: value for each in added if (value := options.pop(each.name, ""))}
+        target = kind(**asdict(chosen()) | given)
+        is_named = target.context or target.node_data or target.address
+        is_variable = invocation.get_parameter_source("address").name == "ENVIRONMENT"
+        if address and not (is_named and is_variable):  # an option counts more than a variable
+            target = replace(target, address=tuple(address))
+        function(cluster=target, **options)
 
-    keyword = inspect.Parameter.KEYWORD_ONLY
-    parameters = [
-        *signature.parameters.values(),
-        *(inspect.Parameter(name, keyword, default="", annotation=option) for name, option in added.items()),
-        inspect.Parameter("invocation", keyword, annotation=typer.Context),
-    ]
+    parameters = [*own.values(), *added, keyword("invocation", typer.Context)]
     run.__signature__ = signature.replace(parameters=parameters)  # type: ignore[attr-defined]
     return run

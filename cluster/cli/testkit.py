@@ -9,21 +9,15 @@ from typing import Annotated, Final
 
 import typer
 
-from cluster.cli.output import AsJson, Exit, command
+from cluster.cli.output import command
 
 HERE: Final = Path()
 
 
-def register(app: typer.Typer) -> None:
-    """Add the command of this module."""
-    app.command("testkit")(serve_tests)
-
-
 @command
-def serve_tests(
-    path: Annotated[Path, typer.Argument(help="The project of the document, or its file.")] = HERE,
-    as_json: AsJson = False,
-) -> Exit:
+def testkit(
+    path: Annotated[Path, typer.Argument(help="The project of the document, or its file.")] = HERE,  # noqa: PT028, it is no test
+) -> None:
     """Answer the tests of a document that are not in Python.
 
     `moot-client/test` starts it. It builds the document, prints a line when it is ready, and then answers each line of JSON
@@ -42,4 +36,3 @@ def serve_tests(
         print('{"ok":"ready"}', file=answers, flush=True)
         for line in sys.stdin.buffer:
             print(kit.answer(line).decode(), file=answers, flush=True)
-    return Exit.DONE

@@ -9,25 +9,18 @@ import typer
 
 from cluster.cli.authority import Reason
 from cluster.cli.lengths import length_ms
-from cluster.cli.output import AsJson, CommandFailed, Exit, WrongUsage, changing, command, err, print_json, say
-from cluster.cli.reach import DEFAULT_FOLDER, Addresses, Folder, ask_cluster
+from cluster.cli.output import CommandFailed, Exit, WrongUsage, changing, command, if_json, note, say
+from cluster.cli.reach import Cluster
 from cluster.cli.space import checked_space
 from cluster.client.context_file import Context
 from cluster.overview.words import moment
 
 SUFFIX: Final = ".toml"
 
-app = typer.Typer(no_args_is_help=True, help="Make and revoke tokens, by which users prove who they are.")
 
-
-def register(root: typer.Typer) -> None:
-    """Add the commands of this module."""
-    root.add_typer(app, name="token")
-
-
-@app.command()
 @command
 def create(
+    cluster: Cluster,
     principal: Annotated[
         str,
         typer.Argument(help="For whom, for example alice@staff. The cluster needs the authority.", metavar="AGENT@AUTHORITY"),
@@ -39,7 +32,6 @@ def create(
             "--space",
             help="Only for documents of this space. May be repeated. Without it the token is for the whole cluster.",
             metavar="SPACE",
-            show_default=False,
         ),
     ] = None,
     context: Annotated[
@@ -48,13 +40,9 @@ def create(
             "--context",
             help="Write a file for the user instead, with the token, the addresses of nodes and the cluster's certificate.",
             metavar="FILE.toml",
-            show_default=False,
         ),
     ] = None,
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Make a token for a user. Whoever has it can act as that user until it expires.
 
     Only the token goes to stdout, so that scripts can take it. The cluster does not keep it. With --context it goes into a file
@@ -74,37 +62,29 @@ def create(
             next_step=f"write --context {context}{SUFFIX}; or to use that context: moot --context {context} token create ...",
         )
     wanted = [checked_space(space) for space in spaces or ()]
-    answer = ask_cluster(address, folder, "CreateToken", principal=principal, duration_ms=length_ms(ttl), spaces=wanted)
+    answer = cluster.ask("CreateToken", principal=principal, duration_ms=length_ms(ttl), spaces=wanted)
     until = f"valid until {moment(answer.expires_at_ms)} UTC"
     row: dict[str, Any] = {"principal": principal, "expires_at_ms": answer.expires_at_ms, "spaces": wanted}
     if context is None:
-        if as_json:
-            print_json(row | {"token": answer.token})
-        else:
-            typer.echo(answer.token)
-            err.print(until, style="dim")
-        return Exit.DONE
+        if_json(row | {"token": answer.token})
+        say(answer.token)
+        note(until)
+        return
     try:
         Context(tuple(answer.gateway_addresses), answer.authority, answer.token).save(context)
     except OSError as error:
         raise CommandFailed(f"cannot write {context}: {error.strerror}", state="the token is lost", code=Exit.USAGE) from None
-    if as_json:
-        print_json(row | {"context": str(context)})
-    else:
-        say(f"{context} lets {principal} in, {until}")
-        say("send it by a way that nobody else reads", "dim")
-    return Exit.DONE
+    if_json(row | {"context": str(context)})
+    say(f"{context} lets {principal} in, {until}")
+    say("send it by a way that nobody else reads", "dim")
 
 
-@app.command()
 @changing("moot access changes")
 def revoke(
+    cluster: Cluster,
     principal: Annotated[str, typer.Argument(help="Whose tokens, for example alice@staff.", metavar="AGENT@AUTHORITY")],
     reason: Reason = "",
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
-) -> Exit:
+) -> None:
     """Let no token count any more that a user has now. Open connections of the user end within a second.
 
     Tokens that are made later count. So somebody who logs in at a provider has to be locked out there first. Roles stay: moot
@@ -114,11 +94,8 @@ def revoke(
 
     Example: moot token revoke alice@staff --reason "lost her laptop"
     """
-    answer = ask_cluster(address, folder, "RevokeTokens", principal=principal, reason=reason)
-    if as_json:
-        print_json({"principal": principal, "issuer": answer.issuer})
-    else:
-        say(f"no token that {principal} has now counts any more")
-        if answer.issuer:
-            say(f"new ones do: to keep this user out, lock the account at {answer.issuer}")
-    return Exit.DONE
+    answer = cluster.ask("RevokeTokens", principal=principal, reason=reason)
+    if_json({"principal": principal, "issuer": answer.issuer})
+    say(f"no token that {principal} has now counts any more")
+    if answer.issuer:
+        say(f"new ones do: to keep this user out, lock the account at {answer.issuer}")

@@ -12,10 +12,9 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
-from cluster.cli.output import AsJson, Exit, add_row, command, out, print_json, styled, table
-from cluster.cli.reach import DEFAULT_FOLDER, Addresses, Folder, run
+from cluster.cli.output import Exit, add_row, command, if_json, out, styled, table, wants_json
+from cluster.cli.reach import Cluster, run
 from cluster.cli.tables import Rows
-from cluster.cli.target_cluster import way_to
 from cluster.overview.busy import KINDS, busy_data
 from cluster.overview.calls import Place
 from cluster.overview.next_steps import Unreached
@@ -27,18 +26,8 @@ GAP: Final = 4
 Listed = Sequence[dict[str, Any]]
 
 
-def register(app: typer.Typer) -> None:
-    """Add the command of this module."""
-    app.command()(top)
-
-
 @command
-def top(
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    once: Annotated[bool, typer.Option("--once", help="Show it once, and end.")] = False,
-    as_json: AsJson = False,
-) -> Exit:
+def top(cluster: Cluster, once: Annotated[bool, typer.Option("--once", help="Show it once, and end.")] = False) -> Exit:
     """Show what is busy now: nodes, shards, documents, users, handlers and workers.
 
     It shows the last 30 seconds again every second, until Ctrl-C. A share is that of one core: a node at 100 % lets everybody
@@ -48,14 +37,12 @@ def top(
 
     Example: moot top --once
     """
-    places = way_to(address, folder).places
-    if not once and not as_json:
+    places = cluster.places
+    if not once and not wants_json():
         return run(_follow(places))
     data = run(busy_data(places))
-    if as_json:
-        print_json(data)
-    else:
-        out.print(_shown(data))
+    if_json(data)
+    out.print(_shown(data))
     return Exit.DONE
 
 

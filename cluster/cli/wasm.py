@@ -1,4 +1,4 @@
-"""`moot wasm new`, `build`, `check`: documents in WebAssembly. The first is `moot new --lang c`."""
+"""`moot wasm build`, `check`: documents in WebAssembly. `moot wasm new` is `moot new --lang c`."""
 
 from __future__ import annotations
 
@@ -11,8 +11,7 @@ from typing import Annotated, Any, Final
 import typer
 
 from cluster.cli.compilers import build_command, source_of
-from cluster.cli.new import Language, new
-from cluster.cli.output import AsJson, Exit, WrongUsage, command, out, print_json, say
+from cluster.cli.output import WrongUsage, command, if_json, out, say
 from cluster.documents.deploy.bundle import MANIFEST, PACKAGE_JSON, document_path, from_path, source_in_typescript
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.text_files import text_of
@@ -22,22 +21,12 @@ HERE: Final = Path()
 STDERR: Final = 2
 """Where compilers write, because --json promises one JSON value on the standard output."""
 
-app = typer.Typer(no_args_is_help=True, help="Begin, build and check documents in WebAssembly.")
 
 Folder = Annotated[Path, typer.Argument(help="The folder with document.json, or its project.", metavar="FOLDER")]
 
 
-def register(root: typer.Typer) -> None:
-    """Add the commands of this module."""
-    root.add_typer(app, name="wasm")
-
-
-app.command(context_settings={"default_map": {"lang": Language.C}})(new)  # people look for it here
-
-
-@app.command()
 @command
-def build(folder: Folder = HERE, as_json: AsJson = False) -> Exit:
+def build(folder: Folder = HERE) -> None:
     """Build the module of a document from its source, and check both module and document.json.
 
     The source is beside the module, under its name: tally.c for tally.wasm. The command that builds it is printed. A project in
@@ -55,23 +44,21 @@ def build(folder: Folder = HERE, as_json: AsJson = False) -> Exit:
         arguments = build_command(source, module)
     else:
         arguments = typescript_command(folder)
-    if not as_json:
-        out.print(shlex.join(arguments), style="dim", soft_wrap=True)
+    out.print(shlex.join(arguments), style="dim", soft_wrap=True)
     if subprocess.run(arguments, stdout=STDERR, check=False).returncode:
         raise WrongUsage(f"{source.name} was not built", next_step="correct what the compiler names")
-    return _told(_manifest(folder), as_json, {"command": arguments})
+    _told(_manifest(folder), {"command": arguments})
 
 
-@app.command()
 @command
-def check(folder: Folder = HERE, as_json: AsJson = False) -> Exit:
+def check(folder: Folder = HERE) -> None:
     """Say what is wrong with document.json and its module, as a deployment would. This needs no compiler.
 
     Exit codes: 0 it can be deployed. 2 there is no document.json. 4 it would be refused, and why.
 
     Example: moot wasm check
     """
-    return _told(_manifest(folder), as_json, {})
+    _told(_manifest(folder), {})
 
 
 def module_of(manifest: Path) -> Path:
@@ -97,10 +84,7 @@ def _schema(manifest: Path) -> dict[str, Any]:
     return BundleLoader().load(from_path(manifest).encode()).schema()
 
 
-def _told(manifest: Path, as_json: bool, more: dict[str, Any]) -> Exit:
+def _told(manifest: Path, more: dict[str, Any]) -> None:
     schema = _schema(manifest)
-    if as_json:
-        print_json({"document": schema["document"], "version": schema["version"], **more})
-    else:
-        say(f"{manifest}: {schema['document']}, version {schema['version']}: can be deployed")
-    return Exit.DONE
+    if_json({"document": schema["document"], "version": schema["version"], **more})
+    say(f"{manifest}: {schema['document']}, version {schema['version']}: can be deployed")

@@ -14,10 +14,10 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from cluster.cli.output import AsJson, CommandFailed, Exit, WrongUsage, command, err, failure_of, print_line, report, say
-from cluster.cli.reach import DEFAULT_FOLDER, Addresses, Folder, reached, run
+from cluster.cli.output import CommandFailed, Exit, WrongUsage, command, err, failure_of, print_line, report, say, wants_json
+from cluster.cli.reach import Cluster, reached, run
 from cluster.cli.standard_streams import lost_if_refused
-from cluster.cli.target_cluster import NamedCluster, way_to
+from cluster.cli.target_cluster import NamedCluster
 from cluster.cli.worker_processes import LOOK_S, Supervisor
 from cluster.client import Client
 from cluster.client.credentials import claims_of
@@ -35,11 +35,6 @@ GRACE_S: Final = 25.0
 """How long functions may go on after SIGTERM. Kubernetes kills after 30 s."""
 
 
-def register(app: typer.Typer) -> None:
-    """Add the command of this module."""
-    app.command()(worker)
-
-
 @dataclass(frozen=True, slots=True)
 class _Order:
     """What one process is to do. first: whether it tells what it runs. parent: the process with which it ends, if any."""
@@ -48,27 +43,25 @@ class _Order:
     spaces: tuple[str, ...]
     concurrency: int
     way: NamedCluster
-    as_json: bool
     first: bool = True
     parent: int = 0
 
 
 @command
 def worker(
-    path: Annotated[Path, typer.Argument(help="A Python file with functions, or a folder.", show_default=False)],
+    cluster: Cluster,
+    path: Annotated[Path, typer.Argument(help="A Python file with functions, or a folder.")],
     spaces: Annotated[
         list[str] | None,
         typer.Option(
             "--space",
             help="Whose documents ask; may be repeated. Default: the spaces of the document classes in the folder.",
             metavar="NAME",
-            show_default=False,
         ),
     ] = None,
     processes: Annotated[int, typer.Option("--processes", help="How many processes.", min=1, max=PROCESSES_MAX)] = 1,
     concurrency: Annotated[
-        int,
-        typer.Option("--concurrency", help="Functions that one process runs at a time.", min=1, max=CONCURRENCY_MAX),
+        int, typer.Option("--concurrency", help="Functions that one process runs at a time.", min=1, max=CONCURRENCY_MAX)
     ] = CONCURRENCY,
     reload: Annotated[bool, typer.Option("--reload", help="Begin again when a Python file of the folder changes.")] = False,
     until_stdin_closes: Annotated[
@@ -77,9 +70,6 @@ def worker(
             "--until-stdin-closes", help="Stop when stdin ends, that is, when the process that started this one ends."
         ),
     ] = False,
-    address: Addresses = None,
-    folder: Folder = DEFAULT_FOLDER,
-    as_json: AsJson = False,
 ) -> Exit:
     """Run the functions of a project that answer what documents ask.
 
@@ -104,7 +94,7 @@ def worker(
             check_space(space)
         except InvalidName as error:
             raise WrongUsage(error.message, next_step="--space shop") from None
-    order = _Order(path, tuple(spaces or ()), concurrency, way_to(address, folder), as_json)
+    order = _Order(path, tuple(spaces or ()), concurrency, cluster.way)
     if processes == 1 and not reload and not until_stdin_closes:
         run(_work(order))
         return Exit.DONE
@@ -119,7 +109,7 @@ def _in_child(order: _Order) -> int:
         run(_work(order))
     except (CommandFailed, ClusterError) as error:
         failed = error if isinstance(error, CommandFailed) else failure_of(error)
-        report(failed, order.as_json)
+        report(failed, wants_json())
         return int(failed.code)
     return 0
 
@@ -133,7 +123,7 @@ async def _work(order: _Order) -> None:
 
     def told(text: str) -> None:
         with lost_if_refused():  # else the question would wait for the end of its lease
-            if order.as_json:
+            if wants_json():
                 print_line({"failed": text})
             else:
                 err.print(text, soft_wrap=True)
@@ -148,7 +138,7 @@ async def _work(order: _Order) -> None:
             for space in spaces:
                 working.serve(client, space, functions)
         if order.first:
-            _tell(project, spaces, order.as_json)
+            _tell(project, spaces)
             stack.callback(asyncio.ensure_future(_tell_missing(client, spaces, told)).cancel)
         while not stop.is_set() and order.parent in (0, os.getppid()):
             with contextlib.suppress(TimeoutError):
@@ -179,9 +169,9 @@ def _loaded(order: _Order) -> tuple[Project, tuple[str, ...]]:
     return project, spaces
 
 
-def _tell(project: Project, spaces: tuple[str, ...], as_json: bool) -> None:
+def _tell(project: Project, spaces: tuple[str, ...]) -> None:
     for function in project.functions:
-        if as_json:
+        if wants_json():
             row = {"function": function.name, "principal": function.principal, "takes": function.takes.name}
             print_line({**row, "spaces": list(spaces)})
         else:

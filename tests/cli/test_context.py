@@ -16,8 +16,8 @@ import pytest
 
 from cluster.cli.local import LocalCluster
 from cluster.cli.output import Exit
-from cluster.cli.reach import DEFAULT_FOLDER
 from cluster.cli.target_cluster import way_to
+from cluster.cli.target_options import Target
 from cluster.client.context_file import Context
 from cluster.client.contexts import Contexts
 from cluster.config import InitialNode
@@ -110,7 +110,7 @@ def test_a_local_cluster_in_the_working_directory_comes_before_the_context_in_us
     saved.use("prod")
 
     def found() -> str:
-        return way_to(None, DEFAULT_FOLDER).addresses[0].partition(":")[0]
+        return way_to(Target()).addresses[0].partition(":")[0]
 
     assert found() == "prod.example"
     LocalCluster.create(tmp_path / ".moot", 1)

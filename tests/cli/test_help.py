@@ -83,6 +83,16 @@ def test_all_documented_commands_exist() -> None:
     }
 
 
+def test_every_function_that_is_a_command_can_be_typed() -> None:
+    """app.py names them, and nothing else would notice one that it lacks."""
+    declared = {
+        (f"cluster.cli.{path.stem}", name)
+        for path in (terminal.ROOT / "cluster" / "cli").glob("*.py")
+        for name in re.findall(r"^@(?:command|changing|without_json)\b.*\n(?:@.*\n)*def (\w+)", path.read_text(), re.MULTILINE)
+    }
+    assert declared == {(command_of(path).callback.__module__, command_of(path).callback.__name__) for path in ALL}
+
+
 def test_systemd_units_in_the_help_are_those_that_are_delivered() -> None:
     named = {unit for path in ALL for unit in re.findall(r"systemctl \w+ (\S+)", command_of(path).help or "")}
     delivered = {unit.name for unit in (terminal.ROOT / "deploy").glob("*.service")}

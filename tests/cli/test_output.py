@@ -60,7 +60,8 @@ def test_progress_is_told_in_lines_where_there_is_no_terminal(
     with output.progress("seeds", 20) as advance:
         advance()
         advance(1_000)
-    with output.progress("seeds", 20, hidden=True) as advance:
+    monkeypatch.setattr(output, "wants_json", lambda: True)
+    with output.progress("seeds", 20) as advance:
         advance()
     assert capsys.readouterr().err == "seeds 1 of 20\nseeds 1,000 of 20\n"
 

@@ -49,13 +49,13 @@ async def test_a_local_cluster_forgets_the_nodes_that_a_recovery_removed(
 def test_an_archive_of_other_clusters_is_no_help(tmp_path: Path) -> None:
     (tmp_path / ("0" * 32)).mkdir()
     with pytest.raises(WrongUsage, match="this cluster has no archive there"):
-        _Recovery([], frozenset(), frozenset(), "", quiet=True).read_archive(ArchivePlace(str(tmp_path), False, ""))
+        _Recovery([], frozenset(), frozenset(), "").read_archive(ArchivePlace(str(tmp_path), False, ""))
 
 
 def test_what_an_idle_shard_had_is_looked_for_in_the_whole_archive() -> None:
     bucket = idle()
     place: Any = SimpleNamespace(clusters=[CLUSTER], archive=lambda cluster, advance: Archive(bucket, cluster))
-    work = _Recovery([], frozenset(), frozenset(), "", quiet=True)
+    work = _Recovery([], frozenset(), frozenset(), "")
     work._cluster = CLUSTER
     work.read_archive(place)
     found = work.newer(RecoveryPlan((NodeId("n2"),), False, False, (survivor(7),)))

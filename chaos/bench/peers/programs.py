@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from chaos.bench.h2load import ToolMissing
-from chaos.bench.send import Say
+from chaos.bench.measuring import Say
 
 HERE: Final = Path(__file__).parent
 INSTALL_TIMEOUT_S: Final = 900

@@ -5,8 +5,6 @@ A system that is not loaded stays idle. Every second round goes through the ways
 
 from __future__ import annotations
 
-import os
-import platform
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack
 from itertools import product
@@ -17,13 +15,13 @@ import grpc
 import psutil
 
 from chaos.bench.h2load import ToolMissing
+from chaos.bench.measuring import Say, machine
 from chaos.bench.peers.callers import CallFailed
 from chaos.bench.peers.load import Level, Load, WrongValues, check_values, load
 from chaos.bench.peers.programs import Programs
 from chaos.bench.peers.server import ServerFailed
 from chaos.bench.peers.summary import Measured, ratios, rows
 from chaos.bench.peers.systems import SYSTEMS, System
-from chaos.bench.send import Say
 from chaos.live.processes import NotReached
 from cluster.errors import ClusterError
 
@@ -45,14 +43,7 @@ FAILURES: Final = (
 
 
 async def bench_peers(
-    folder: Path,
-    say: Say,
-    *,
-    programs: Path,
-    levels: Sequence[Level],
-    ways: Sequence[str] = WAYS,
-    rounds: int = 10,
-    seconds: float = 1.5,
+    folder: Path, say: Say, *, programs: Path, levels: Sequence[Level], ways: Sequence[str], rounds: int, seconds: float
 ) -> dict[str, Any]:
     """Run the benchmark in an empty folder. programs: the folder of installed programs."""
     installed = Programs(programs, say)
@@ -89,9 +80,7 @@ async def bench_peers(
     return {
         "rounds": rounds,
         "seconds": seconds,
-        "cores": os.cpu_count(),
-        "machine": platform.machine(),
-        "python": platform.python_version(),
+        **machine(),
         "systems": {name: {"version": system.version, "kept": system.kept} for name, system in running.items()},
         "rows": rows(measured),
         "ratios": ratios(measured),

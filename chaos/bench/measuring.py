@@ -1,0 +1,77 @@
+"""What all benchmarks need: their failure, CPU times, the machine, and load generators in processes of their own.
+
+A benchmark is a coroutine `bench_NAME(folder, say, **options)`. It gets an empty folder, and returns what `--json` prints. Its
+options, their defaults and its table are in `cluster/cli/bench.py`.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import platform
+import statistics
+import subprocess
+import sys
+from collections.abc import Callable, Coroutine, Mapping
+from dataclasses import asdict
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+import psutil
+import uvloop
+
+LOAD_TIMEOUT_S: Final = 180
+
+J = TypeVar("J")
+
+Say = Callable[[str], None]
+"""Reports progress, one line at a time."""
+
+
+class RunFailed(Exception):
+    """A run does not count: its load failed, or what the servers have is not what was sent."""
+
+
+def machine() -> dict[str, Any]:
+    """Where a result was measured."""
+    return {"cores": os.cpu_count(), "machine": platform.machine(), "python": platform.python_version()}
+
+
+def cpu_s(*processes: psutil.Process) -> float:
+    """The CPU time of processes so far, user and system."""
+    return sum(sum(process.cpu_times()[:2]) for process in processes)
+
+
+def cpu_of(processes: Mapping[str, psutil.Process]) -> dict[str, float]:
+    """The same for each of them."""
+    return {name: cpu_s(process) for name, process in processes.items()}
+
+
+def pauses(name: str, times_ms: list[float]) -> dict[str, Any]:
+    """The median and the range of a few times, and under this name all of them."""
+    return {
+        "p50_ms": round(statistics.median(times_ms), 1),
+        "max_ms": round(max(times_ms), 1),
+        "min_ms": round(min(times_ms), 1),
+        name: [round(each, 1) for each in times_ms],
+    }
+
+
+def generate(job: Any, timeout_s: float = LOAD_TIMEOUT_S) -> dict[str, Any]:
+    """Run a load generator in a process of its own, and get its report. Raises RunFailed.
+
+    job: a dataclass. The generator is its module, which ends with `do_job`.
+    """
+    environment = {**os.environ, "PYTHONPATH": str(Path(__file__).parents[2])}
+    command, given = [sys.executable, "-m", type(job).__module__], json.dumps(asdict(job))
+    done = subprocess.run(command, input=given, capture_output=True, text=True, timeout=timeout_s, env=environment, check=False)
+    if done.returncode != 0:
+        raise RunFailed(f"the load process exited with {done.returncode}: {done.stderr.strip()[-600:]}")
+    report: dict[str, Any] = json.loads(done.stdout)
+    return report
+
+
+def do_job(kind: type[J], run: Callable[[J], Coroutine[Any, Any, Any]]) -> None:
+    """Be a load generator: read a job as JSON from stdin, run it, and print its report as JSON."""
+    job = kind(**json.load(sys.stdin))
+    json.dump(asdict(uvloop.run(run(job))), sys.stdout)
