@@ -21,11 +21,6 @@ from cluster.typescript.building import build
 PORT: Final = 7480
 
 
-def register(app: typer.Typer) -> None:
-    """Add the command of this module."""
-    app.command()(dev)
-
-
 @command
 def dev(
     path: Annotated[Path, typer.Argument(help="A Python file, FILE.py:Class, or a directory.", show_default=False)],

@@ -87,11 +87,6 @@ GUESTS: Final = {
 }
 
 
-def register(app: typer.Typer) -> None:
-    """Add the command of this module."""
-    app.command()(new)
-
-
 @command
 def new(
     name: Annotated[str, typer.Argument(help="Name of the directory, the module and the space.", metavar="NAME")],

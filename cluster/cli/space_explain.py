@@ -16,11 +16,6 @@ from cluster.documents.deploy.lint_explanations import EXPLANATIONS, GROUPS, Exp
 from cluster.typescript.building import is_typescript
 
 
-def register(app: typer.Typer) -> None:
-    """Add the commands of this module to `moot space`."""
-    app.command()(explain)
-
-
 @command
 def explain(
     code: Annotated[str, typer.Argument(help="A code that `moot space deploy` prints. Without one, all are listed.")] = "",
