@@ -42,7 +42,7 @@ from cluster.shard.apply.applier import HandlerFailure
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.model.entries import Command
 from cluster.shard.reads.connections import GRACE_MS
-from cluster.simulate.driver import Deliver, Point, PumpDriver
+from cluster.simulate.driver import APPLIED, APPLYING, Deliver, Point, PumpDriver
 from cluster.storage.engine import Family
 
 if TYPE_CHECKING:
@@ -528,10 +528,10 @@ class SimulatedNode:
 
     def _passed(self, point: Point) -> None:
         """Called between two steps of a turn: the checkers look at the node, and an armed crash ends the process."""
-        if point is Point.APPLYING:
+        if point is APPLYING:
             self.world.stepped(self)
             self._applying_ms = 0.0
-        elif point is Point.APPLIED:
+        elif point is APPLIED:
             self._stopped_ms = None
             self.world.applied(self)
         if self.armed is not None and self.armed.point == point:

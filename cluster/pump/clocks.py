@@ -131,10 +131,11 @@ class Clocks:
 
     def _voters(self, replica: ShardReplica) -> dict[ReplicaId, float]:
         """How far the known clocks of a shard's voters are ahead of this node's. Its own replica counts too, if it votes."""
-        voters = replica.raft.configuration.voters
-        places = {peer: node for peer, node in replica.raft.configuration.places if peer in voters}
-        offsets_ms = self._offsets_ms
-        ahead = {peer: offsets_ms[node] - self._offset_ms for peer, node in places.items() if node in offsets_ms}
+        configuration, offsets_ms = replica.raft.configuration, self._offsets_ms
+        voters, ahead = configuration.voters, {}
+        for peer, node in configuration.places:
+            if peer in voters and node in offsets_ms:
+                ahead[peer] = offsets_ms[node] - self._offset_ms
         if replica.replica in voters:
             ahead[replica.replica] = 0.0
         return ahead

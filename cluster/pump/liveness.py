@@ -132,9 +132,6 @@ class News:
     restarted: set[NodeId] = field(default_factory=set)
     shards: set[ShardId] = field(default_factory=set)
 
-    def __bool__(self) -> bool:
-        return bool(self.nodes or self.shards)
-
 
 class _Peer:
     """What a node knows about one peer.
@@ -343,7 +340,7 @@ class NodeLiveness:
 
     def _count_from_ms(self, contact_ms: float) -> float:
         """From when the silence since a contact counts: later than the contact by the time in which this node stood still."""
-        if not self._standstills:
+        if not self._standstills or self._standstills[-1][1] <= contact_ms:
             return contact_ms
         still_ms = sum([ended - max(began, contact_ms) for began, ended in self._standstills if ended > contact_ms])
         return contact_ms + min(still_ms, self.standstill_ms_max)
@@ -477,7 +474,7 @@ class NodeLiveness:
 
     @property
     def has_news(self) -> bool:
-        return bool(self._news)
+        return bool(self._news.nodes or self._news.shards)
 
     def take_news(self) -> News:
         """The changes since the last call."""

@@ -220,6 +220,8 @@ class Schedule:
         if self._due:
             self._ring_due(wall_ms)
         timers = self._timers
+        if timers and timers[0][0] > now_ms and not self._leaderless:
+            return
         again: list[ShardId] = []
         for _ in range(TIMERS_PER_TURN):
             if not timers or timers[0][0] > now_ms:

@@ -42,6 +42,10 @@ class Point(StrEnum):
     """The pump has applied them. Nothing of its output is carried out."""
 
 
+STEPPED, SENDING, SENT, WRITTEN, SYNCED, APPLYING, APPLIED = Point
+"""Each turn passes most of them, and an attribute of an enum takes ten times as long to look up."""
+
+
 class Sync(NamedTuple):
     """A sync in progress. It makes everything durable that was written before it began.
 
@@ -96,14 +100,14 @@ class PumpDriver:
             self._turn_alone()
             return
         output = pump.step(self._now_ms(), self._wall_ms())
-        self._passed(Point.STEPPED)
+        self._passed(STEPPED)
         self.carry_out(output)
         if pump.needs_sync and self.syncing is None:
             self.syncing = Sync(pump.written, self.engine.batches_written)
             self._start_sync()
-        self._passed(Point.APPLYING)
+        self._passed(APPLYING)
         output = pump.apply(self._now_ms())
-        self._passed(Point.APPLIED)
+        self._passed(APPLIED)
         self.carry_out(output)
 
     def _turn_alone(self) -> None:
@@ -111,12 +115,12 @@ class PumpDriver:
 
         def write(batch: Batch) -> None:
             self.engine.write(batch)
-            self._passed(Point.WRITTEN)
+            self._passed(WRITTEN)
 
         held, needs_sync = run_alone(self.pump, lambda step: step(self._now_ms()), self._wall_ms, write, lambda: False)
         if needs_sync:
             self.engine.sync()
-            self._passed(Point.SYNCED)
+            self._passed(SYNCED)
         self.carry_out(held)
 
     def finish_sync(self) -> None:
@@ -124,9 +128,9 @@ class PumpDriver:
         assert self.syncing is not None
         sync, self.syncing = self.syncing, None
         self.engine.sync_through(sync.batches)
-        self._passed(Point.SYNCED)
+        self._passed(SYNCED)
         output = self.pump.persisted(sync.write, self._now_ms())
-        self._passed(Point.SYNCED)
+        self._passed(SYNCED)
         self.carry_out(output)
 
     def carry_out(self, output: Output) -> None:
@@ -134,11 +138,11 @@ class PumpDriver:
         for receiver, lane, frame in output.frames:
             if not self._send(receiver, lane, frame):
                 self.pump.on_frame_lost(receiver, lane, self._now_ms())
-            self._passed(Point.SENDING)
-        self._passed(Point.SENT)
+            self._passed(SENDING)
+        self._passed(SENT)
         if output.write and output.batch:
             self.engine.write(output.batch)
-            self._passed(Point.WRITTEN)
+            self._passed(WRITTEN)
         for stream, events in output.deliveries:
             deliver = self._streams.get(stream)
             if deliver is not None:

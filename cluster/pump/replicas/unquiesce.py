@@ -76,6 +76,8 @@ class Unquiescer:
         """Queue the groups that there is news for, and wake the next ones."""
         if self._liveness.has_news:
             self._hear()
+        if not self.busy:
+            return
         self._look_at_next()
         for shard, restarted in self._take().items():
             replica = self._replicas.get(shard)

@@ -123,8 +123,9 @@ class SnapshotSender:
 
     def take_failed(self) -> list[ShardReplica]:
         """The replicas of which a transfer failed since the last call."""
-        failed = self._failed
-        self._failed = {}
+        if not self._failed:
+            return []
+        failed, self._failed = self._failed, {}
         return list(failed.values())
 
     def taken_ms(self, now_ms: float) -> float:

@@ -7,9 +7,7 @@ frame per peer and lane, and one list of deltas and replies per client stream.
 
 from __future__ import annotations
 
-from copy import copy
-
-from msgspec import Struct, field
+from msgspec import Struct, field, structs
 
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.raft.messages import Message
@@ -354,7 +352,7 @@ class Turn(Struct):
 
     def take(self) -> Turn:
         """Take everything out of this turn. It is empty afterwards, and can be used again by all who hold it."""
-        taken = copy(self)
+        taken = structs.replace(self)
         self.batch = Batch()
         self.persisted = []
         self.raft_now = {}

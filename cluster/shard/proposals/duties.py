@@ -72,12 +72,19 @@ class Duties:
     @property
     def urgent(self) -> bool:
         """Whether `take` has something to do now."""
-        return any(duty.urgent for duty in self._held)
+        for duty in self._held:  # noqa: SIM110 - asked after every event, and `any` takes three times as long
+            if duty.urgent:
+                return True
+        return False
 
     @property
     def deadline_ms(self) -> float:
         """When `take` has something to do, by this node's clock."""
-        return min([duty.deadline_ms for duty in self._held], default=math.inf)
+        earliest_ms = math.inf
+        for duty in self._held:
+            if (deadline_ms := duty.deadline_ms) < earliest_ms:
+                earliest_ms = deadline_ms
+        return earliest_ms
 
     def take(self, now_ms: float, time_ms: int) -> list[Command]:
         """See `Duty.take`."""
