@@ -240,7 +240,7 @@ class NodeConfig:
     )
     grpc_server: str = _setting(
         Choice(("http2", "grpcio")),
-        "what serves gRPC; grpcio is much slower and has no HTTP on the same port, and is kept until http2 has proven itself",
+        "has no effect: there is one server for gRPC and HTTP",
         default="http2",
         kw_only=True,
     )

@@ -21,7 +21,6 @@
     rpc.py          what the client needs of a transport: calls to a gateway
     channel.py      opens channels to gateways, and chooses their transport
     proxies.py      finds the proxy for an address
-    grpcio_channel.py  the package grpcio as a transport
     redirects.py    moves the session to another gateway, when its own one says so or all have failed
     pulses.py       knows when a gateway last said something to anybody in this process
     second_gateway.py  finds another one beside a gateway that says nothing

@@ -1,6 +1,4 @@
-"""Opens channels to gateways: chooses the transport and the way, and refuses clients that another process has opened.
-
-The transport is `cluster.http2.client`. For one more release MOOT_TRANSPORT=grpcio selects the package grpcio.
+"""Opens channels to gateways: chooses the way, and refuses clients that another process has opened.
 
 **Forks.** A process that was forked from one with an open client has a copy of its connections. If both used them, both would
 fail. So the new process may open clients of its own, and those of its parent raise ForkedProcess there.
@@ -15,23 +13,15 @@ from typing import Final
 from cluster.client.credentials import Credentials
 from cluster.client.proxies import proxy_for
 from cluster.client.rpc import Channel
-from cluster.errors import ConfigurationInvalid, RejectedError, Unavailable
+from cluster.errors import RejectedError, Unavailable
 from cluster.http2.client import Http2Channel
 from cluster.http2.dialling import UNIX, Dialer, split_address
 from cluster.http2.limits import OF_CLIENTS, Http2Limits
 
-TRANSPORT_VARIABLE: Final = "MOOT_TRANSPORT"
-TRANSPORTS: Final = ("http2", "grpcio")
 PORT_MAX: Final = 65_535
 RESPONSE_BYTES_MAX: Final = 64 * 1024 * 1024
 _RESOLVERS: Final = re.compile(r"dns:(//[^/]*/)?|ipv[46]:")
 """What gRPC's libraries allow before an address. It changes nothing here."""
-
-
-if os.environ.get(TRANSPORT_VARIABLE) == "grpcio":
-    # grpcio reads this when it is imported. Its own handler for forks starts threads in the new process, which then ends by a
-    # signal, also if it never calls a cluster: for example the workers of a ProcessPoolExecutor.
-    os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 
 
 class ForkedProcess(RejectedError):
@@ -39,13 +29,9 @@ class ForkedProcess(RejectedError):
 
 
 class _Process:
-    """generation: how many forks lie between this process and the one that was started.
-
-    used: that of the process which has opened a channel of grpcio; None before that.
-    """
+    """generation: how many forks lie between this process and the one that was started."""
 
     generation = 0
-    used: int | None = None
 
 
 def _count_fork() -> None:
@@ -73,8 +59,7 @@ def check_process(opened_in: int) -> None:
 def open_channel(address: str, credentials: Credentials, limits: Http2Limits = OF_CLIENTS) -> Channel:
     """A channel to one gateway, with a connection of its own. It connects at the first call.
 
-    Raises Unavailable for an address that cannot be one, ConfigurationInvalid for an unknown transport, and with grpcio
-    ForkedProcess.
+    Raises Unavailable for an address that cannot be one.
     """
     address = _RESOLVERS.sub("", address, count=1)
     is_local = address.startswith(UNIX)
@@ -85,15 +70,6 @@ def open_channel(address: str, credentials: Credentials, limits: Http2Limits = O
     if port > PORT_MAX:
         raise Unavailable(f"{address} cannot be reached: ports end at {PORT_MAX}")
     proxy = proxy_for(address, os.environ)
-    transport = os.environ.get(TRANSPORT_VARIABLE) or TRANSPORTS[0]
-    if transport == "grpcio":
-        return _open_grpcio(address, credentials, limits, proxied=proxy is not None)
-    if transport != "http2":
-        raise ConfigurationInvalid(
-            f"{TRANSPORT_VARIABLE} is one of {', '.join(TRANSPORTS)}, not {transport!r}",
-            field=TRANSPORT_VARIABLE,
-            value=transport,
-        )
     return Http2Channel(
         address,
         Dialer(address, credentials.tls(), credentials.server_name or host, proxy),
@@ -102,19 +78,3 @@ def open_channel(address: str, credentials: Credentials, limits: Http2Limits = O
         limits=limits,
         message_bytes_max=RESPONSE_BYTES_MAX,
     )
-
-
-def _open_grpcio(address: str, credentials: Credentials, limits: Http2Limits, *, proxied: bool) -> Channel:
-    if _Process.used not in (None, _Process.generation):
-        raise ForkedProcess(
-            "this process was forked from one that had used a client, and grpcio does not work after a fork. Leave out "
-            "MOOT_TRANSPORT=grpcio, start it by spawn, multiprocessing.get_context('spawn'), or fork before a client is used"
-        )
-    _Process.used = _Process.generation
-    try:
-        from cluster.client.grpcio_channel import open_grpcio
-    except ModuleNotFoundError:
-        told = f"{TRANSPORT_VARIABLE}=grpcio needs that package: pip install grpcio"
-        raise ConfigurationInvalid(told, field=TRANSPORT_VARIABLE, value="grpcio") from None
-
-    return open_grpcio(address, credentials, limits, RESPONSE_BYTES_MAX, proxied=proxied)

@@ -1,8 +1,8 @@
 """Finds out why a connection to a gateway does not open: because the gateway does not know the client, or because the two sides
 do not agree about TLS.
 
-The error of Python's `ssl` says what is wrong. Where there is none, because the client speaks plain text or grpcio made the
-connection, the handshake is tried once more. That happens only after a first connection has failed.
+The error of Python's `ssl` says what is wrong. Where there is none, because the client speaks plain text, the handshake is
+tried once more. That happens only after a first connection has failed.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Calls to a gateway: what the client needs of a transport. `channel.py` chooses one.
+"""Calls to a gateway: what the client needs of a transport. `channel.py` opens one.
 
 Calls that end with another status than OK raise `cluster.http2.status.RpcError`.
 """

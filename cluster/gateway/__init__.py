@@ -5,7 +5,6 @@ The gateway knows nothing of shards or disks. All it uses of the node is the pro
 | file | what it does |
 |---|---|
 | `server.py` | the gRPC server; begin here |
-| `grpcio_server.py` | the same handlers on the server of the package grpcio |
 | `backend.py` | the interface to the node |
 | `calls.py` | what all gRPC handlers share: decoding, the caller, errors |
 | `documents.py` | DocumentService |

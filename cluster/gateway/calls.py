@@ -18,6 +18,7 @@ from cluster.gateway.grpc_errors import Doubted, FailedCall, abort, internal_fai
 from cluster.gateway.identity import Caller, host_of
 from cluster.gateway.stream_proof import StreamProof
 from cluster.gateway.token_identity import TokenIdentity
+from cluster.http2.call import Call
 from cluster.http2.status import Metadata
 from cluster.session.failures import failure_of
 
@@ -28,10 +29,8 @@ FIRST_MESSAGE_S: Final = 1.0
 RequestT = TypeVar("RequestT", bound=Message)
 ResponseT = TypeVar("ResponseT", bound=Message)
 
-Context = Any
-"""What a handler is given of its call: `cluster.http2.call.Call`, or a `grpc.aio.ServicerContext`. Both have what is used here:
-peer, invocation_metadata, time_remaining, read, write and abort.
-"""
+Context = Call
+"""What a handler is given of its call."""
 
 
 class Identity(Protocol):

@@ -19,11 +19,11 @@ from urllib.parse import quote, unquote
 import grpc
 from google.protobuf.message import Message
 from google.rpc import error_details_pb2, status_pb2  # type: ignore[import-untyped]
-from grpc import aio
 from grpc_status import rpc_status
 
 from cluster import errors
 from cluster.errors import ClusterError
+from cluster.http2.call import Call
 from cluster.http2.messages import MESSAGE_SAFE, CallFailed
 from cluster.http2.status import Metadata, StatusCode
 from cluster.logs import log_event, named
@@ -190,11 +190,10 @@ def fill_error(error: wire.Error, failure: Failure) -> None:
         error.details.update(failure.details)
 
 
-async def abort(context: aio.ServicerContext[Any, Any], failure: Failure) -> NoReturn:
+async def abort(context: Call, failure: Failure) -> NoReturn:
     """End the RPC with the failure's status. Raises grpc's abort exception, as its abort does."""
     status = status_of(failure)
     await context.abort(status.code, status.details, status.trailing_metadata)
-    raise AssertionError("abort returned")
 
 
 def status_of(failure: Failure) -> Any:

@@ -48,10 +48,10 @@ class GrpcStream:
 
     def _look(self, frame: Message, unsent: int) -> None:
         """End the stream if its client has taken nothing since the last look. unsent: what was left of the frame then, 0 at the
-        first look. grpcio does not tell what is left: there the whole frame has to leave in time.
+        first look.
         """
         unsent = unsent or frame.ByteSize()
-        left = getattr(self._context, "unsent_bytes", unsent)
+        left = self._context.unsent_bytes
         if left < unsent:
             self._alarm = self._loop.call_later(self._limits.write_timeout_ms / 1000, self._look, frame, left)
         else:

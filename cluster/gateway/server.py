@@ -15,13 +15,13 @@ import time
 from collections import Counter
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from google.protobuf.internal import api_implementation
 
 from cluster.access import NO_ACCESS, Access
 from cluster.errors import ConfigurationInvalid, Unavailable
-from cluster.gateway import admin, documents, grpcio_server, health
+from cluster.gateway import admin, documents, health
 from cluster.gateway.backend import Backend
 from cluster.gateway.calls import Identity, doubt_of
 from cluster.gateway.discretion import discreet
@@ -44,13 +44,6 @@ if TYPE_CHECKING:
     from cluster.gateway.guard import App
 
 logger = logging.getLogger(__name__)
-
-GRPC_SERVERS: Final = ("http2", "grpcio")
-"""What can serve gRPC: `cluster.http2`, or the server of the package grpcio."""
-
-
-class _Server(Protocol):
-    async def stop(self, grace: float, /) -> None: ...
 
 
 class Client(Protocol):
@@ -76,7 +69,7 @@ class Gateway:
     host: listening beyond loopback needs an `identity` that authenticates; the insecure header is refused there.
     also: further addresses of this machine, for a gateway without TLS. One that is taken is left out.
     port: 0 takes a free one. clock_ms: Unix milliseconds, for the times in session identities. Never goes back.
-    grpc_server: one of GRPC_SERVERS. HTTP and TLS need the first.
+    grpc_server: has no effect. Programs of 0.2.0 may pass it.
     tls: see `cluster.security.tls.gateway_context`. names: host names and IP addresses by which clients reach a gateway with
     TLS; HTTP requests to others are refused. access: the newest decisions about access that the node knows.
     surroundings: what each new session is told about the cluster. origins: of other sites whose pages may connect.
@@ -94,7 +87,7 @@ class Gateway:
         identity: Identity | None = None,
         randomness: random.Random | None = None,
         clock_ms: Clock | None = None,
-        grpc_server: str = GRPC_SERVERS[0],
+        grpc_server: str = "http2",
         tls: ssl.SSLContext | None = None,
         access: Callable[[], Access] | None = None,
         names: Collection[str] = ("127.0.0.1", "localhost"),
@@ -105,12 +98,6 @@ class Gateway:
         if api_implementation.Type() == "python":
             # The pure-Python parser recurses without a bound on nested messages (CVE-2025-4565). The compiled one has a bound.
             raise ConfigurationInvalid("the compiled protobuf runtime is needed to read untrusted bytes")
-        if tls is not None and grpc_server == "grpcio":
-            raise ConfigurationInvalid(
-                "a secure cluster needs grpc_server = 'http2', because 'grpcio' has no TLS here",
-                field="grpc_server",
-                value=grpc_server,
-            )
         self._limits = limits or Limits()
         self._host = host
         self._port = port
@@ -120,13 +107,12 @@ class Gateway:
         self._backend = FairBackend(discreet(backend, self._identity), self._limits)
         self._random = randomness or random.Random()
         self._clock_ms = clock_ms or _unix_time_ms
-        self._grpc_server = grpc_server
         self._tls = tls
         self._names = names
         self._surroundings = surroundings
         self._origins = origins
         self._metrics = metrics
-        self._server: _Server | None = None
+        self._server: Http2Server | None = None
         self._http: SharedPort | None = None
         self._unary: UnaryCalls | None = None
         self._documents: documents.DocumentService | None = None
@@ -149,9 +135,6 @@ class Gateway:
             *reflection_handlers((*services, health.SERVICE), places),
         ]
         try:
-            if self._grpc_server == "grpcio":
-                self._server, port = await grpcio_server.serve(self._host, self._port, handlers, self._limits, self._also)
-                return port
             unfinished = Unfinished()
             self._http = http = SharedPort(
                 self._backend,

@@ -6,10 +6,9 @@ import asyncio
 import contextlib
 from collections.abc import Callable
 
-from grpc import aio
-
 from cluster.errors import ClusterError, InvalidRequest
 from cluster.gateway.backend import Backend
+from cluster.gateway.calls import Context
 from cluster.gateway.codec import encode_events
 from cluster.gateway.grpc_stream import GrpcStream, nobody_reads
 from cluster.gateway.identity import Caller
@@ -17,11 +16,9 @@ from cluster.gateway.limits import Limits
 from cluster.gateway.rations import Rations
 from cluster.gateway.session import MOVING_S, Clock, Session, Surroundings, goaway
 from cluster.gateway.stream_proof import StreamProof
-from cluster.http2.untaken import Backlog
+from cluster.http2.lined_call import LinedCall
 from cluster.session.spreading import BALANCING
 from cluster.v1 import documents_pb2 as wire
-
-Context = aio.ServicerContext[wire.SessionRequest, wire.SessionResponse]
 
 
 class GrpcSession(GrpcStream):
@@ -43,7 +40,7 @@ class GrpcSession(GrpcStream):
         self._arrived = asyncio.Event()
         self._drained = asyncio.Event()
         self._session = Session(backend, limits, caller, clock_ms)
-        self._backlog: Backlog | None = getattr(context, "backlog", None)
+        self._backlog = context.backlog if isinstance(context, LinedCall) else None
         """If the caller has no account."""
         self._rations = None if self._backlog is None else Rations(self._session, self._backlog)
         self._reading_done = False
@@ -64,9 +61,7 @@ class GrpcSession(GrpcStream):
             await self._serve(first)
 
     async def _greet(self, opened: wire.SessionResponse) -> None:
-        """Write the first frame. Nothing else can end the stream meanwhile: grpcio could not send the status then, and the
-        client would wait for it for ever.
-        """
+        """Write the first frame, before any request can end the stream."""
         try:
             async with asyncio.timeout(self._limits.write_timeout_ms / 1000):
                 await self._context.write(opened)

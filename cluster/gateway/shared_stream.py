@@ -283,7 +283,7 @@ class SharedStream(GrpcStream):
 
     def prove(self) -> None:
         """A user has an account. Until then the server holds little of what comes."""
-        if not self._is_proven and hasattr(self._context, "prove"):  # grpcio has no such bound
+        if not self._is_proven:
             self._context.prove()
         self._is_proven = True
 

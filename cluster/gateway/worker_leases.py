@@ -16,17 +16,15 @@ from collections import OrderedDict
 from typing import Any, Final
 
 import msgspec
-from grpc import aio
 
 from cluster.errors import ClusterError, InvalidRequest, TooLarge, Unavailable
 from cluster.gateway.backend import Backend, Stream
+from cluster.gateway.calls import Context
 from cluster.gateway.identity import Caller
 from cluster.gateway.stream_proof import StreamProof
 from cluster.ids import check_key, check_space
 from cluster.session.operations import Delta, Kind, Operation, Reply
 from cluster.v1 import documents_pb2 as wire
-
-Context = aio.ServicerContext[wire.WorkRequest, wire.WorkResponse]
 
 TAKE_MAX: Final = 1_000
 LEASE_MS_DEFAULT: Final = 60_000

@@ -477,7 +477,6 @@ class Node:
                 also=config.plain_client_hosts[1:],
                 limits=limits,
                 clock_ms=self._cluster_ms,
-                grpc_server=config.grpc_server,
                 surroundings=self._surroundings,
                 origins=config.http_origins,
             )
@@ -487,7 +486,6 @@ class Node:
             config.client_port,
             limits=limits,
             clock_ms=self._cluster_ms,
-            grpc_server=config.grpc_server,
             identity=security.identity,
             tls=security.tls,
             access=lambda: self.pump.directory.decisions.access,

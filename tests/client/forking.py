@@ -10,7 +10,6 @@ import warnings
 from collections.abc import Callable
 
 from cluster.client import connect
-from cluster.client.channel import TRANSPORT_VARIABLE
 from tests.client.cluster_of_gateways import gateways
 
 ALICE = "alice@acme"
@@ -56,12 +55,9 @@ async def with_an_open_client() -> None:
             ("next change", lambda: watch.__anext__().send(None)),
             ("answer", lambda: next(pending.__await__())),
             ("add", lambda: client.document("text", "a").add("votes")),
+            ("new client", lambda: asyncio.run(use_new_client())),
+            ("send after a new client", lambda: (asyncio.run(use_new_client()), client.send_nowait("text", "a", "echo"))),
         ]
-        if os.environ.get(TRANSPORT_VARIABLE) != "grpcio":  # which may end the new process if an event loop runs there
-            in_child += [
-                ("new client", lambda: asyncio.run(use_new_client())),
-                ("send after a new client", lambda: (asyncio.run(use_new_client()), client.send_nowait("text", "a", "echo"))),
-            ]
         for what, action in in_child:
             in_a_fork(f"open, {what}", action)
         works = (await pending).position == (await anext(watch)).position

@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 
 from cluster.client import connect
-from cluster.client.channel import TRANSPORT_VARIABLE, open_channel
+from cluster.client.channel import open_channel
 from cluster.client.credentials import Credentials
 from cluster.client.proxies import proxy_for
-from cluster.errors import ConfigurationInvalid, Unavailable
+from cluster.errors import Unavailable
 from cluster.http2.dialling import Proxy
 from tests.client import forking
 from tests.client.cluster_of_gateways import HOST, gateways
@@ -23,7 +23,6 @@ ALICE = "alice@acme"
 PROXY = Proxy("proxy", 3128)
 
 
-@pytest.mark.usefixtures("transport")
 async def test_a_proxy_for_web_pages_is_not_asked(monkeypatch: pytest.MonkeyPatch) -> None:
     asked = []
 
@@ -74,7 +73,6 @@ async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, host
     await asyncio.gather(copy(reader, back), copy(there, writer))
 
 
-@pytest.mark.usefixtures("transport")
 async def test_a_gateway_may_be_reached_by_a_socket_of_this_machine(tmp_path: Path) -> None:
     """For example at the end of a tunnel of SSH."""
     async with gateways() as cluster:
@@ -87,7 +85,6 @@ async def test_a_gateway_may_be_reached_by_a_socket_of_this_machine(tmp_path: Pa
             await relays.ended()
 
 
-@pytest.mark.usefixtures("transport")
 async def test_a_session_goes_through_a_proxy_for_grpc(monkeypatch: pytest.MonkeyPatch) -> None:
     async with gateways() as cluster:
         host, _, port = cluster.addresses[0].partition(":")
@@ -145,17 +142,8 @@ def test_an_address_that_cannot_be_one_is_refused(address: str, told: str) -> No
         open_channel(address, Credentials(principal=ALICE))
 
 
-async def test_an_unknown_transport_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv(TRANSPORT_VARIABLE, "quic")
-    with pytest.raises(ConfigurationInvalid, match="MOOT_TRANSPORT is one of http2, grpcio, not 'quic'"):
-        async with connect(f"{HOST}:1", principal=ALICE):
-            pass
-
-
-def test_a_forked_process_opens_clients_of_its_own_and_those_of_its_parent_are_refused(transport: str) -> None:
-    """In a process of its own, because grpcio decides what it does at forks when it is imported."""
+def test_a_forked_process_opens_clients_of_its_own_and_those_of_its_parent_are_refused() -> None:
     done = subprocess.run([sys.executable, forking.__file__], capture_output=True, text=True, timeout=50)
-    works = ["open, new client: well", "open, send after a new client: ForkedProcess"]
     assert done.stdout.splitlines() == [
         "open, without a call: well",
         "open, send: ForkedProcess",
@@ -163,7 +151,8 @@ def test_a_forked_process_opens_clients_of_its_own_and_those_of_its_parent_are_r
         "open, next change: ForkedProcess",
         "open, answer: ForkedProcess",
         "open, add: ForkedProcess",
-        *(works if transport == "http2" else ()),
+        "open, new client: well",
+        "open, send after a new client: ForkedProcess",
         "the old process: well",
-        "closed, new client: well" if transport == "http2" else "closed, new client: ForkedProcess",
+        "closed, new client: well",
     ], done.stderr

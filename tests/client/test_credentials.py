@@ -24,7 +24,6 @@ from tests.client.cluster_of_gateways import Relay, gateways
 from tests.client.secure_gateway import secure_gateway
 from tests.gateway.serving import eventually
 
-pytestmark = pytest.mark.usefixtures("transport")
 ALICE = "alice@acme"
 QUICK = Settings(backoff_min_ms=1, backoff_max_ms=20)
 

@@ -31,9 +31,7 @@ def test_both_sides_notice_within_fifteen_seconds() -> None:
     assert limits.keepalive_ms + limits.keepalive_timeout_ms + 2 * server.TICK_S * 1000 < NOTICED_MS
 
 
-@pytest.mark.usefixtures("transport")
 async def test_who_only_watches_notices_that_the_gateway_hangs(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The time limit of grpcio for the answer to a ping is a minute, and it would stop after two pings without data."""
     pings = 0
     answer = Connection._on_ping
 

@@ -16,7 +16,6 @@ from tests.client.cluster_of_gateways import Gateways, Relay, gateways
 from tests.gateway.echo_backend import EchoStream
 from tests.gateway.serving import eventually
 
-pytestmark = pytest.mark.usefixtures("transport")
 ALICE = "alice@acme"
 PATIENT = Settings(backoff_min_ms=1, backoff_max_ms=20, reply_timeout_ms=300)
 

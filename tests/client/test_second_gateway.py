@@ -23,7 +23,6 @@ def _stay(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(client_liveness, "LEFT", 1e9)
 
 
-@pytest.mark.usefixtures("transport")
 async def test_a_client_goes_on_at_another_gateway_when_its_own_hangs() -> None:
     async with gateways(2, "c1") as cluster, Relay(cluster.addresses[0]) as hanging:
         cluster.told = [cluster.addresses[1]]

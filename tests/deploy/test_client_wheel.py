@@ -90,20 +90,6 @@ async def test_it_sends_and_reads(installed: Path) -> None:
     assert told == "2\n1\n"
 
 
-async def test_it_names_the_package_of_another_transport(installed: Path) -> None:
-    program = """
-        import os
-        os.environ["MOOT_TRANSPORT"] = "grpcio"
-        from moot.errors import ConfigurationInvalid
-        from moot.sync import connect
-        try:
-            connect("127.0.0.1:1", principal="ann@acme")
-        except ConfigurationInvalid as error:
-            print(error)
-    """
-    assert await run(installed, program) == "MOOT_TRANSPORT=grpcio needs that package: pip install grpcio\n"
-
-
 async def test_it_says_where_documents_are(installed: Path) -> None:
     told = await run(installed, "try:\n    from moot import Document\nexcept ImportError as error:\n    print(error)")
     assert told == "Document is for documents: install `moot` in place of `moot-client`\n"

@@ -10,7 +10,6 @@ import grpc
 import pytest
 from grpc import aio
 
-from cluster.gateway.server import GRPC_SERVERS
 from cluster.v1 import admin_pb2
 from cluster.v1 import documents_pb2 as wire
 from tests.gateway.serving import ALICE, EOF, SESSION, Caller, ask, ending_of, eventually, info_of, operation, serving
@@ -47,13 +46,6 @@ FRAME = wire.SessionRequest(
 )
 
 
-@pytest.fixture(params=GRPC_SERVERS)
-def grpc_server(request: pytest.FixtureRequest) -> str:
-    """Both servers must take the same abuse."""
-    server: str = request.param
-    return server
-
-
 def mutated(data: bytes, randomness: random.Random) -> bytes:
     """The bytes with a few of them changed, removed, repeated or cut off."""
     changed = bytearray(data)
@@ -82,10 +74,10 @@ def no_fault_of_ours(log: pytest.LogCaptureFixture) -> None:
 
 
 @pytest.mark.parametrize("method", CAPTURES)
-async def test_a_mutated_call_is_answered_and_typed(grpc_server: str, method: str, caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_mutated_call_is_answered_and_typed(method: str, caplog: pytest.LogCaptureFixture) -> None:
     randomness = random.Random(method)
     data = CAPTURES[method].SerializeToString()
-    async with serving(grpc_server=grpc_server) as caller:
+    async with serving() as caller:
 
         async def attempt(case: bytes) -> tuple[grpc.StatusCode, str]:
             try:
@@ -123,12 +115,10 @@ async def one_stream(caller: Caller, case: bytes) -> str:
         return "refused"
 
 
-async def test_mutated_frames_of_a_session_are_answered_and_the_next_stream_works(
-    grpc_server: str, caplog: pytest.LogCaptureFixture
-) -> None:
+async def test_mutated_frames_of_a_session_are_answered_and_the_next_stream_works(caplog: pytest.LogCaptureFixture) -> None:
     randomness = random.Random(7)
     data = FRAME.SerializeToString()
-    async with serving(grpc_server=grpc_server) as caller:
+    async with serving() as caller:
         ends = [await one_stream(caller, mutated(data, randomness)) for _ in range(CASES)]
         assert {"ended", "refused"} <= set(ends)
         call = await caller.session()
@@ -136,9 +126,9 @@ async def test_mutated_frames_of_a_session_are_answered_and_the_next_stream_work
         no_fault_of_ours(caplog)
 
 
-async def test_random_bytes_open_nothing(grpc_server: str, caplog: pytest.LogCaptureFixture) -> None:
+async def test_random_bytes_open_nothing(caplog: pytest.LogCaptureFixture) -> None:
     randomness = random.Random(11)
-    async with serving(grpc_server=grpc_server) as caller:
+    async with serving() as caller:
         for _ in range(100):
             call = caller.stream()
             await call.write(randomness.randbytes(randomness.randint(0, 64)))
@@ -149,13 +139,13 @@ async def test_random_bytes_open_nothing(grpc_server: str, caplog: pytest.LogCap
         no_fault_of_ours(caplog)
 
 
-async def test_deep_nesting_in_unknown_fields_ends_no_gateway(grpc_server: str) -> None:
+async def test_deep_nesting_in_unknown_fields_ends_no_gateway() -> None:
     """CVE-2025-4565: unbounded recursion of a parser. Nesting is cut off by the compiled one."""
     nested = b""
     for _ in range(5000):
         length = len(nested)
         nested = b"\x0a" + _varint(length) + nested
-    async with serving(grpc_server=grpc_server) as caller:
+    async with serving() as caller:
         for service, method in (("DocumentService", "Create"), ("AdminService", "Where")):
             with pytest.raises(aio.AioRpcError) as raised:
                 await caller.unary(method, nested, wire.Reply, service=f"cluster.v1.{service}")
@@ -163,23 +153,23 @@ async def test_deep_nesting_in_unknown_fields_ends_no_gateway(grpc_server: str) 
         await caller.unary("GetStatus", b"", admin_pb2.GetStatusResponse, service="cluster.v1.AdminService")
 
 
-async def test_a_method_that_does_not_exist_is_unimplemented(grpc_server: str) -> None:
-    async with serving(grpc_server=grpc_server) as caller:
+async def test_a_method_that_does_not_exist_is_unimplemented() -> None:
+    async with serving() as caller:
         with pytest.raises(aio.AioRpcError) as raised:
             await caller.unary("Destroy", b"", wire.Reply)
     assert raised.value.code() is grpc.StatusCode.UNIMPLEMENTED
 
 
-async def test_metadata_beyond_its_bound_is_refused(grpc_server: str) -> None:
-    async with serving(grpc_server=grpc_server) as caller:
+async def test_metadata_beyond_its_bound_is_refused() -> None:
+    async with serving() as caller:
         with pytest.raises(aio.AioRpcError) as raised:
             await caller.unary("Read", wire.ReadRequest(document=A), wire.Reply, metadata=(*ALICE, ("padding", "x" * 200_000)))
     assert raised.value.code() in (grpc.StatusCode.RESOURCE_EXHAUSTED, grpc.StatusCode.UNAVAILABLE)
 
 
-async def test_streams_that_come_and_go_leave_nothing_behind(grpc_server: str) -> None:
+async def test_streams_that_come_and_go_leave_nothing_behind() -> None:
     """Rapid reset (CVE-2023-44487): a stream that is cancelled at once must cost nothing afterwards."""
-    async with serving(grpc_server=grpc_server) as caller:
+    async with serving() as caller:
         for _ in range(300):
             call = caller.stream()
             await call.write(wire.SessionRequest(open=wire.Open(session=SESSION)))

@@ -16,6 +16,7 @@ from cluster.gateway.server import Gateway
 from cluster.gateway.session import Surroundings
 from cluster.v1 import documents_pb2 as wire
 from tests.gateway.http_serving import NOW_MS, TIMEOUT_S, Browser, MemoryBackend
+from tests.gateway.serving import SESSION, serving
 from tests.gateway.test_http_watch import watching
 
 SOURCE = '''"""A page."""
@@ -151,12 +152,16 @@ async def test_those_who_came_first_are_told_when_the_gateway_stops() -> None:
         await stopping
 
 
-@pytest.mark.parametrize(("grpc_server", "reason"), [("http2", "address already in use"), ("grpcio", "Failed to bind")])
-async def test_a_port_that_is_taken_is_an_error_with_its_address_and_the_reason(
-    browser: Browser, grpc_server: str, reason: str
-) -> None:
-    with pytest.raises(Unavailable, match=f"127.0.0.1:{browser.port}: .*{reason}"):
-        await Gateway(browser.backend, port=browser.port, grpc_server=grpc_server).start()
+async def test_a_port_that_is_taken_is_an_error_with_its_address_and_the_reason(browser: Browser) -> None:
+    with pytest.raises(Unavailable, match=f"127.0.0.1:{browser.port}: .*address already in use"):
+        await Gateway(browser.backend, port=browser.port).start()
+
+
+async def test_a_program_that_asks_for_the_server_of_grpcio_is_served() -> None:
+    async with serving(grpc_server="grpcio") as caller:
+        call = caller.stream()
+        await call.write(wire.SessionRequest(open=wire.Open(session=SESSION)))
+        assert (await call.read()).HasField("opened")
 
 
 async def test_a_gateway_is_where_clients_are_sent_and_where_they_always_came(caplog: pytest.LogCaptureFixture) -> None:

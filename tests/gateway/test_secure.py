@@ -15,10 +15,9 @@ from grpc import aio
 from msgspec.structs import replace
 
 from cluster.access import Revocation
-from cluster.errors import ConfigurationInvalid, Unauthenticated, Unavailable
+from cluster.errors import Unauthenticated, Unavailable
 from cluster.gateway import Gateway, Limits, audit
 from cluster.gateway.calls import while_proven
-from cluster.gateway.server import GRPC_SERVERS
 from cluster.gateway.session import Surroundings
 from cluster.gateway.session_grpc import GrpcSession
 from cluster.gateway.stream_proof import StreamProof
@@ -97,11 +96,9 @@ ATTACKS: dict[str, tuple[Any, str]] = {
 }
 
 
-@pytest.mark.parametrize("grpc_server", GRPC_SERVERS)
-async def test_what_proves_nothing_is_refused_by_every_way(grpc_server: str) -> None:
-    """From loopback too: proxies and sidecars call from there. grpcio has no TLS here, and the same rules."""
-    entered = serving_securely() if grpc_server == "http2" else serving(identity=identity(), grpc_server=grpc_server)
-    async with entered as caller:
+async def test_what_proves_nothing_is_refused_by_every_way() -> None:
+    """From loopback too: proxies and sidecars call from there."""
+    async with serving_securely() as caller:
         for name, (metadata, cause) in ATTACKS.items():
             assert await refusal(caller, metadata()) == cause, name
             assert await refusal(caller, metadata(), "GetStatus", service=ADMIN) == cause, name
@@ -375,12 +372,6 @@ def test_the_same_on_the_event_loop_of_nodes() -> None:
 
 
 # -- starting ------------------------------------------------------------------------------------------------------------
-
-
-async def test_a_server_without_tls_is_refused_before_it_listens() -> None:
-    tls = gateway_context(AUTHORITY.sign_gateway(CLUSTER, "n1", NAMES))
-    with pytest.raises(ConfigurationInvalid, match="grpc_server"):
-        Gateway(EchoBackend(), grpc_server="grpcio", tls=tls)
 
 
 async def test_a_taken_address_is_said_so() -> None:

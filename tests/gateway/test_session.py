@@ -185,7 +185,7 @@ async def test_a_first_frame_that_is_no_message_is_refused_as_that() -> None:
 
 
 async def test_a_stream_ends_with_its_reason_also_while_its_first_frame_is_on_its_way() -> None:
-    async with serving(grpc_server="grpcio") as caller:
+    async with serving() as caller:
         for _ in range(20):
             call = caller.stream()
             await call.write(wire.SessionRequest(open=wire.Open(session=SESSION)))

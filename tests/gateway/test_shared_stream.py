@@ -13,19 +13,12 @@ import grpc
 import pytest
 
 from cluster.gateway import Limits, shared_stream
-from cluster.gateway.server import GRPC_SERVERS
 from cluster.v1 import documents_pb2 as wire
 from tests.gateway.serving import DOCUMENTS, EOF, SESSION, Caller, ending_of, eventually, operation, serving
 from tests.gateway.test_hostile_input import mutated, no_fault_of_ours
 
 CREATE = wire.Create()
 READ = wire.Read()
-
-
-@pytest.fixture(params=GRPC_SERVERS)
-def grpc_server(request: pytest.FixtureRequest) -> str:
-    server: str = request.param
-    return server
 
 
 def shared(caller: Caller) -> Any:
@@ -82,11 +75,9 @@ async def hear(call: Any, count: int) -> dict[int, list[wire.Event | str]]:
     return heard
 
 
-async def test_each_user_is_who_they_are_and_all_answers_leave_in_one_frame(
-    grpc_server: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_each_user_is_who_they_are_and_all_answers_leave_in_one_frame(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(shared_stream, "TURN_S", 60)
-    async with serving(grpc_server=grpc_server) as caller:
+    async with serving() as caller:
         call = shared(caller)
         await call.write(frame(opens(1, "ann@acme", operation(1, "a", 1, create=CREATE)), opens(2, "bob@acme"), opens(9)))
         opened = [part for part in await read(call) if part.response.HasField("opened")]
@@ -118,9 +109,9 @@ WRONG = {
 
 
 @pytest.mark.parametrize("wrong", WRONG)
-async def test_a_mistake_ends_one_user_with_a_typed_error(grpc_server: str, wrong: str) -> None:
+async def test_a_mistake_ends_one_user_with_a_typed_error(wrong: str) -> None:
     part, number, reason = WRONG[wrong]
-    async with serving(grpc_server=grpc_server) as caller:
+    async with serving() as caller:
         call = shared(caller)
         await call.write(frame(opens(1), opens(2), opens(3, "", operation(1, "a", 1, create=CREATE))))
         await hear(call, 1)
@@ -301,15 +292,13 @@ async def how_it_went(call: Any, case: bytes) -> str:
         return "refused"
 
 
-async def test_mutated_frames_are_answered_and_never_reach_another_user(
-    grpc_server: str, caplog: pytest.LogCaptureFixture
-) -> None:
+async def test_mutated_frames_are_answered_and_never_reach_another_user(caplog: pytest.LogCaptureFixture) -> None:
     """Whatever a client sends, the gateway lives on, and everybody's answers are their own."""
     randomness = random.Random(13)
     data = frame(
         sends(1, echo(2, 2, OWN[1])), sends(2, echo(1, 1, OWN[2])), opens(3, "", echo(1, 1, OWN[3])), leaves(1)
     ).SerializeToString()
-    async with serving(grpc_server=grpc_server) as caller:
+    async with serving() as caller:
         ends = set()
         for _ in range(200):
             call = shared(caller)
@@ -322,8 +311,8 @@ async def test_mutated_frames_are_answered_and_never_reach_another_user(
         no_fault_of_ours(caplog)
 
 
-async def test_bytes_that_are_no_frame_end_the_stream_with_a_typed_error(grpc_server: str) -> None:
-    async with serving(grpc_server=grpc_server) as caller:
+async def test_bytes_that_are_no_frame_end_the_stream_with_a_typed_error() -> None:
+    async with serving() as caller:
         call = shared(caller)
         await call.write(frame(opens(1)))
         await arrived(call, 1)

@@ -94,7 +94,7 @@ def test_a_client_that_needs_more_packages_is_found(skeleton: Path) -> None:
     (skeleton / "cluster" / "client" / "connection.py").write_text("import cluster.session.client\n")
     run = lint_imports(skeleton)
     assert run.returncode != 0
-    assert "grpcio only if it is selected BROKEN" in run.stdout
+    assert "The client needs few packages BROKEN" in run.stdout
 
 
 def test_every_pure_layer_that_reaches_for_the_world_is_found(skeleton: Path) -> None:
