@@ -25,6 +25,7 @@ from cluster.wasm.binary import (
     EXPORTS,
     IMPORTS,
     MODULE_IN_COMPONENT,
+    TYPES,
     core_module,
     number,
     sections,
@@ -113,7 +114,8 @@ def _run(*command: str) -> None:
 
 def _linked(role: str, parts: dict[str, bytes], stubs: dict[str, str]) -> bytes:
     """A module whose imports name the part that has them. stubs: gets a function for each that none has."""
-    types = {(each.module, each.name): each.type for each in wasmtime.Module(wasmtime.Engine(), parts[role]).imports}
+    heads = core_module(each for each in sections(parts[role]) if each[0] in (TYPES, IMPORTS))  # code takes seconds to compile
+    types = {(each.module, each.name): each.type for each in wasmtime.Module(wasmtime.Engine(), heads).imports}
     bases = [name.partition(":")[0] for name in _exports(parts["memory"]) if name.endswith(":memory_base")]
     own = next(name for name in bases if name.startswith("wit-dylib") is (role == "world"))
     functions = _exports(parts["runtime"]) if role == "world" else {}

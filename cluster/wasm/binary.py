@@ -11,7 +11,7 @@ from typing import Final
 CORE_MODULE: Final = b"\0asm\x01\0\0\0"
 COMPONENT: Final = b"\0asm\x0d\0\x01\0"
 """How files begin."""
-CUSTOM, IMPORTS, GLOBALS, EXPORTS, CODE = 0, 2, 6, 7, 10
+CUSTOM, TYPES, IMPORTS, GLOBALS, EXPORTS, CODE = 0, 1, 2, 6, 7, 10
 """Kinds of sections in a core module."""
 MODULE_IN_COMPONENT, COMPONENT_IN_COMPONENT = 1, 4
 """Kinds of sections in a component."""

@@ -15,6 +15,7 @@ from cluster.cli import compilers, wasm
 from cluster.cli.module_builder import ModuleBuilder
 from cluster.cli.new import GUESTS, TEMPLATES, Language
 from cluster.cli.output import WrongUsage
+from cluster.wasm.binary import COMPONENT
 from cluster.web.development_node import DevelopmentNode
 from tests.cli.terminal import called, finished
 from tests.documents.wasm import example
@@ -62,6 +63,7 @@ def test_a_document_is_built_and_checked(tmp_path: Path, lang: Language) -> None
     assert built.code == 0, built.err
     assert built.out.splitlines()[0].endswith("tally.wasm"), "the command is told"
     assert "Tally, version 1: can be deployed" in built.out
+    assert (tally / "tally.wasm").read_bytes().startswith(COMPONENT) is (lang is Language.PYTHON_WASM), "JavaScript is joined"
     if GUESTS[lang].install:  # others come with a module, and test_new.py runs their tests
         assert "2 passed" in finished(tally, "-m", "pytest", "-p", "cluster.pytest_plugin")
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
-from functools import partial
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import Any
 
@@ -13,7 +13,7 @@ import pytest
 import cluster.examples
 from cluster.documents.deploy import bundle
 from cluster.documents.deploy.loader import BundleLoader
-from cluster.documents.runtime import Code, Invocation, Outcome, Settings
+from cluster.documents.runtime import Code, Invocation, Outcome, Program, Settings
 from cluster.documents.state import apply_patch
 from cluster.ids import DocumentId, Principal
 from cluster.pytest_plugin import RunChaos
@@ -33,6 +33,12 @@ def _path_of(name: str | Path) -> Path:
     return EXAMPLES / f"{name}.py" if isinstance(name, str) else name
 
 
+@lru_cache(maxsize=1)
+def _loaded(code: bytes, settings: Settings | None) -> Program:
+    """Tests of the same code follow each other, and an interpreter in WebAssembly takes seconds to compile."""
+    return BundleLoader(settings).load(code)
+
+
 class Deployed:
     """One document of an example. name: `tictactoe`, or the path of a document.
 
@@ -41,7 +47,7 @@ class Deployed:
     """
 
     def __init__(self, name: str | Path, creator: str, settings: Settings | None, arguments: dict[str, Any]) -> None:
-        self.program = BundleLoader(settings).load(bundle.from_path(_path_of(name)).encode())
+        self.program = _loaded(bundle.from_path(_path_of(name)).encode(), settings)
         self.document = DocumentId("example", "one")
         self.instance = self.program.new(self.document)
         self.index = 0

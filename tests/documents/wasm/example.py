@@ -83,7 +83,7 @@ def write_tictactoe(folder: Path, suffix: str) -> None:
     """Write the game of cluster/examples/tictactoe.py in another language."""
     source = TICTACTOE / f"tictactoe{suffix}"
     (folder / "document.json").write_bytes((TICTACTOE / "document.json").read_bytes())
-    (folder / "tictactoe.wasm").write_bytes(module(source.name) if suffix in KEPT else built(folder, source))
+    (folder / "tictactoe.wasm").write_bytes(module(source.name) if suffix in KEPT else built(folder, source, joined=False))
 
 
 def build(name: str) -> None:
@@ -103,20 +103,28 @@ def made(folder: Path, source: str, suffix: str) -> bytes:
     return module.read_bytes()
 
 
-def built(folder: Path, source: Path) -> bytes:
+def built(folder: Path, source: Path, *, joined: bool = True) -> bytes:
     """A module that is too large to be kept. Skips the test where its compiler is not installed."""
-    install_compiler(folder, source.suffix)
+    install_compiler(folder, source.suffix, joined=joined)
     try:
         return made(folder, source.read_text(), source.suffix)
     except WrongUsage as missing:
         pytest.skip(f"{missing.what}: {missing.next_step}")
 
 
-def install_compiler(folder: Path, suffix: str) -> None:
-    """Let a build in this folder find the compiler of JavaScript, if npm can bring it."""
+def install_compiler(folder: Path, suffix: str, *, joined: bool = True) -> None:
+    """Let a build in this folder find the compiler of JavaScript, if npm can bring it. joined: also binaryen. Without it the
+    module stays a component, and is built in half the time.
+    """
     if suffix == ".js" and shutil.which("npm"):
         packages.install(JAVASCRIPT, timeout_s=500)  # binaryen has 100 MB
-        (folder / "node_modules").symlink_to(JAVASCRIPT / "node_modules")
+        programs = folder / "node_modules" / ".bin"
+        programs.mkdir(parents=True)
+        for name in ("componentize-qjs", *(("wasm-merge", "wasm-opt") if joined else ())):
+            # Node.js takes longer to optimise the code of binaryen than that takes to run.
+            node = "node --liftoff-only" if name.startswith("wasm-") else ""
+            (programs / name).write_text(f'#!/bin/sh\nexec {node} "{JAVASCRIPT}/node_modules/.bin/{name}" "$@"\n')
+            (programs / name).chmod(0o755)
 
 
 if __name__ == "__main__":
