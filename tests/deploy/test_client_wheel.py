@@ -10,6 +10,7 @@ import subprocess
 import sys
 import textwrap
 import zipfile
+from collections.abc import Iterator
 from email import message_from_bytes
 from importlib import import_module
 from pathlib import Path
@@ -26,13 +27,13 @@ ONLY_ON_UNIX = {"fcntl", "grp", "pty", "pwd", "resource", "syslog", "termios", "
 
 
 @pytest.fixture(scope="module")
-def wheels(tmp_path_factory: pytest.TempPathFactory) -> tuple[zipfile.ZipFile, zipfile.ZipFile]:
-    """The wheels of the client and of the whole package."""
+def alone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[zipfile.ZipFile]:
+    """The wheel of the client."""
     dist = tmp_path_factory.mktemp("dist")
-    for folder in (ROOT / "deploy" / "moot-client", ROOT):
-        command = [sys.executable, "-m", "hatchling", "build", "-t", "wheel", "--directory", str(dist)]
-        subprocess.run(command, cwd=folder, check=True, capture_output=True, timeout=120)
-    return zipfile.ZipFile(*dist.glob("moot_client-*")), zipfile.ZipFile(*dist.glob("moot-*"))
+    command = [sys.executable, "-m", "hatchling", "build", "-t", "wheel", "--directory", str(dist)]
+    subprocess.run(command, cwd=ROOT / "deploy" / "moot-client", check=True, capture_output=True, timeout=120)
+    with zipfile.ZipFile(*dist.glob("moot_client-*")) as opened:
+        yield opened
 
 
 def metadata(wheel: zipfile.ZipFile) -> tuple[str, set[str]]:
@@ -43,11 +44,11 @@ def metadata(wheel: zipfile.ZipFile) -> tuple[str, set[str]]:
 
 
 @pytest.fixture(scope="module")
-def installed(wheels: tuple[zipfile.ZipFile, zipfile.ZipFile], tmp_path_factory: pytest.TempPathFactory) -> Path:
+def installed(alone: zipfile.ZipFile, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A folder with the wheel of the client and what it depends on, and nothing else."""
     folder = tmp_path_factory.mktemp("installed")
-    wheels[0].extractall(folder)
-    packages = {re.split(r"[<>=]", name)[0] for name in metadata(wheels[0])[1]}
+    alone.extractall(folder)
+    packages = {re.split(r"[<>=]", name)[0] for name in metadata(alone)[1]}
     for name in {MODULES.get(package, package) for package in packages}:
         (folder / name).symlink_to(next(iter(import_module(name).__path__)))
     return folder
@@ -64,12 +65,12 @@ async def run(installed: Path, program: str) -> str:
     return told.decode()
 
 
-def test_it_has_the_files_and_the_version_of_the_whole_package(wheels: tuple[zipfile.ZipFile, zipfile.ZipFile]) -> None:
-    alone, whole = wheels
+def test_it_has_the_files_and_the_version_of_the_whole_package(alone: zipfile.ZipFile, wheel: Path) -> None:
     files = [name for name in alone.namelist() if ".dist-info/" not in name]
     assert len(files) > 50
-    assert [name for name in files if alone.read(name) != whole.read(name)] == []
-    (version, needs), (same, more) = metadata(alone), metadata(whole)
+    with zipfile.ZipFile(wheel) as whole:
+        assert [name for name in files if alone.read(name) != whole.read(name)] == []
+        (version, needs), (same, more) = metadata(alone), metadata(whole)
     assert version == same
     assert needs < more
 

@@ -1,10 +1,9 @@
-"""What is built from the checkout holds the packages, whole and alone, and the image is built from what it copies."""
+"""The wheel, which is built from what the image copies, holds the packages, whole and alone."""
 
 from __future__ import annotations
 
 import os
 import re
-import shutil
 import subprocess
 import sys
 import tarfile
@@ -44,23 +43,13 @@ RUNTIME_MODULES = {
 }
 
 
-@pytest.fixture(scope="module")
-def built(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A directory with the wheel and the source distribution, built without a network."""
-    folder = tmp_path_factory.mktemp("dist")
-    command = [sys.executable, "-m", "hatchling", "build", "--directory", str(folder)]
-    subprocess.run(command, cwd=ROOT, check=True, capture_output=True, timeout=120)
-    return folder
-
-
-def wheel_names(built: Path) -> list[str]:
-    (wheel,) = built.glob("*.whl")
+def wheel_names(wheel: Path) -> list[str]:
     with zipfile.ZipFile(wheel) as archive:
         return archive.namelist()
 
 
-def test_wheel_holds_every_module_and_file_of_the_packages(built: Path) -> None:
-    names = set(wheel_names(built))
+def test_wheel_holds_every_module_and_file_of_the_packages(wheel: Path) -> None:
+    names = set(wheel_names(wheel))
     wanted = {
         f"{name}/{path.relative_to(ROOT / package).as_posix()}"
         for package, name in PACKAGES.items()
@@ -71,17 +60,16 @@ def test_wheel_holds_every_module_and_file_of_the_packages(built: Path) -> None:
     assert "moot/py.typed" in names
 
 
-def test_wheel_holds_nothing_but_the_package_and_its_other_name(built: Path) -> None:
-    roots = sorted({name.partition("/")[0] for name in wheel_names(built)})
+def test_wheel_holds_nothing_but_the_package_and_its_other_name(wheel: Path) -> None:
+    roots = sorted({name.partition("/")[0] for name in wheel_names(wheel)})
     assert [root for root in roots if not root.endswith(".dist-info")] == ["cluster.py", "moot"]
     assert len(roots) == 3
 
 
 @pytest.fixture(scope="module")
-def installed(built: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+def installed(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A folder with the installed wheel."""
     folder = tmp_path_factory.mktemp("installed")
-    (wheel,) = built.glob("*.whl")
     with zipfile.ZipFile(wheel) as archive:
         archive.extractall(folder)
     return folder
@@ -149,22 +137,7 @@ def test_packages_import_only_what_the_wheel_depends_on() -> None:
     assert strangers - traces == {"cluster/pytest_plugin.py: pytest", f"{store}.exceptions", f"{store}.store"}
 
 
-def test_image_builds_the_same_wheel_from_what_it_copies(built: Path, tmp_path: Path) -> None:
-    for line in re.findall(r"^COPY (?!--from)(.*)$", (ROOT / "deploy" / "Dockerfile").read_text(), flags=re.MULTILINE):
-        *sources, _ = line.split()
-        for source in sources:
-            if (ROOT / source).is_dir():
-                shutil.copytree(ROOT / source, tmp_path / source, ignore=shutil.ignore_patterns("__pycache__", ".*"))
-            else:
-                (tmp_path / source).parent.mkdir(exist_ok=True)
-                shutil.copy(ROOT / source, tmp_path / source)
-    command = [sys.executable, "-m", "hatchling", "build", "-t", "wheel", "--directory", str(tmp_path / "dist")]
-    subprocess.run(command, cwd=tmp_path, check=True, capture_output=True, timeout=120)
-    assert wheel_names(tmp_path / "dist") == wheel_names(built)
-
-
-def test_wheel_names_its_command_license_and_oldest_python(built: Path) -> None:
-    (wheel,) = built.glob("*.whl")
+def test_wheel_names_its_command_license_and_oldest_python(wheel: Path) -> None:
     with zipfile.ZipFile(wheel) as archive:
         read = {Path(name).name: archive.read(name) for name in archive.namelist() if ".dist-info/" in name}
     metadata = message_from_bytes(read["METADATA"])
@@ -174,8 +147,10 @@ def test_wheel_names_its_command_license_and_oldest_python(built: Path) -> None:
     assert read["LICENSE"] == (ROOT / "LICENSE").read_bytes()
 
 
-def test_source_distribution_can_be_worked_on(built: Path) -> None:
-    (sdist,) = built.glob("*.tar.gz")
+def test_source_distribution_can_be_worked_on(tmp_path: Path) -> None:
+    command = [sys.executable, "-m", "hatchling", "build", "-t", "sdist", "--directory", str(tmp_path)]
+    subprocess.run(command, cwd=ROOT, check=True, capture_output=True, timeout=120)
+    (sdist,) = tmp_path.glob("*.tar.gz")
     with tarfile.open(sdist) as archive:
         names = {name.partition("/")[2] for name in archive.getnames()}
     for needed in (

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -53,19 +54,35 @@ class Duel(Document):
 """
 
 
+def write_project(folder: Path) -> Path:
+    (folder / "pyproject.toml").write_text(PROJECT)
+    (folder / "duel.py").write_text(DUEL)
+    (folder / "tests").mkdir()
+    return folder
+
+
 @pytest.fixture(name="project")
 def made_project(tmp_path: Path) -> Path:
-    (tmp_path / "pyproject.toml").write_text(PROJECT)
-    (tmp_path / "duel.py").write_text(DUEL)
-    (tmp_path / "tests").mkdir()
-    return tmp_path
+    return write_project(tmp_path)
+
+
+@pytest.fixture(scope="module", name="failures")
+def reports_of_one_run(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
+    """What pytest shows of the tests below that fail, by their names. Two more pass."""
+    project = write_project(tmp_path_factory.mktemp("failing"))
+    code, told = run_pytest(project, FAILING + WRONG + TOGETHER + AGAIN, "--moot-seed", "7")
+    assert (code, "8 failed, 2 passed" in told) == (1, True), told
+    assert "test_that_passes" not in told, "what passes shows nothing"
+    _, *parts = re.split(r"^_+ test_(\w+) _+$", told.partition("= short test summary")[0], flags=re.MULTILINE)
+    return dict(zip(parts[::2], parts[1::2], strict=True))
 
 
 def run_pytest(
     project: Path, source: str, *options: str, plugin: str = "cluster.pytest_plugin", **variables: str
 ) -> tuple[int, str]:
-    """Exit code and output of pytest on a project with this test file."""
+    """Exit code and output of pytest on a project with this test file. plugin: named in both places where authors may."""
     (project / "tests" / "test_duel.py").write_text(source)
+    (project / "conftest.py").write_text(f"pytest_plugins = [{plugin!r}]\n")
     command = [sys.executable, "-m", "pytest", "-p", plugin, "-p", "no:cacheprovider", *options]
     done = subprocess.run(
         command, cwd=project, env=environment(**variables), capture_output=True, text=True, timeout=90, check=False
@@ -167,9 +184,8 @@ def test_that_passes(simulate):
 """
 
 
-def test_a_failing_test_shows_the_seed_the_end_of_the_log_and_the_authors_lines(project: Path) -> None:
-    code, told = run_pytest(project, FAILING, "--moot-seed", "7")
-    assert code == 1
+def test_a_failing_test_shows_the_seed_the_end_of_the_log_and_the_authors_lines(failures: dict[str, str]) -> None:
+    told = "".join(failures[name] for name in ("it_fails", "a_plain_simulation_fails_too", "a_parameter_without_its_name"))
     assert "moot: duel/document" in told
     assert "seed 7" in told
     assert "seed 4" in told
@@ -177,7 +193,7 @@ def test_a_failing_test_shows_the_seed_the_end_of_the_log_and_the_authors_lines(
     assert "... 7 earlier" in told
     assert "ann@acme" in told
     assert '{"amount":6}' in told
-    assert told.count("moot: duel/document") == 3, "what passes shows nothing"
+    assert told.count("moot: duel/document") == 3
     assert "nothing = [1][self.total + 5]" in told, "the author's frames are shown"
     assert "parameters of messages have names: add(amount=...)" in told
     assert "cluster/simulate" not in told, "and none of the runtime"
@@ -201,14 +217,13 @@ def test_a_history_that_cannot_be_read(simulate):
 def test_a_parameter_that_the_constructor_does_not_have(simulate):
     simulate(Duel, parameters={"title": "tea"})
 
-def test_that_passes(simulate):
+def test_that_passes_after_them(simulate):
     simulate(Duel)
 """
 
 
-def test_a_simulation_that_cannot_be_made_fails_only_its_own_test(project: Path) -> None:
-    code, told = run_pytest(project, WRONG)
-    assert (code, "3 failed, 1 passed" in told) == (1, True), told
+def test_a_simulation_that_cannot_be_made_fails_only_its_own_test(failures: dict[str, str]) -> None:
+    assert [name in failures for name in re.findall(r"def test_(\w+)", WRONG)] == [True, True, True, False]
 
 
 TOGETHER = """
@@ -225,9 +240,9 @@ def test_two_documents(simulate):
 """
 
 
-def test_an_error_is_shown_under_the_document_that_had_it(project: Path) -> None:
-    _, told = run_pytest(project, TOGETHER)
-    _, one, other = told.partition("= short test summary")[0].split("- moot: duel/")
+def test_an_error_is_shown_under_the_document_that_had_it(failures: dict[str, str]) -> None:
+    told = failures["two_documents"]
+    _, one, other = told.split("- moot: duel/")
     assert ("IndexError" in one, "IndexError" in other) == (False, True), told
 
 
@@ -242,9 +257,9 @@ def test_one_document_by_several_simulations(simulate):
 """
 
 
-def test_a_document_is_shown_once_with_its_errors_however_often_it_was_simulated(project: Path) -> None:
-    _, told = run_pytest(project, AGAIN)
-    _, one, other = told.partition("= short test summary")[0].split("- moot: duel/")
+def test_a_document_is_shown_once_with_its_errors_however_often_it_was_simulated(failures: dict[str, str]) -> None:
+    told = failures["one_document_by_several_simulations"]
+    _, one, other = told.split("- moot: duel/")
     assert ("one" in one.splitlines()[0], "IndexError" in one, "IndexError" in other) == (True, True, False), told
 
 
@@ -292,13 +307,11 @@ def test_runs_without_simulations_load_only_one_module(tmp_path: Path) -> None:
     assert code == 0, told
 
 
-@pytest.mark.parametrize("name", ["moot.pytest_plugin", "cluster.pytest_plugin"])
 @pytest.mark.parametrize("found_by_pytest", [True, False])
-def test_the_plugin_can_be_named_by_both_names(project: Path, name: str, found_by_pytest: bool) -> None:
-    """pytest loads what it finds and what is named, and refuses one plugin with two names."""
-    (project / "conftest.py").write_text(f"pytest_plugins = [{name!r}]\n")
+def test_the_plugin_can_be_named_by_both_names(project: Path, found_by_pytest: bool) -> None:
+    """pytest loads what it finds and what is named, and refuses one plugin with two names. Other tests name it as `cluster`."""
     settings = ALL_PLUGINS if found_by_pytest else {}
-    code, told = run_pytest(project, "import sys\n" + UNCHANGED, plugin=name, **settings)
+    code, told = run_pytest(project, "import sys\n" + UNCHANGED, plugin="moot.pytest_plugin", **settings)
     assert (code, "passed" in told) == (0, True), told
 
 
