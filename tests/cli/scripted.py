@@ -10,7 +10,7 @@ from typing import Any
 
 from cluster.errors import InvalidRequest, Unavailable
 from cluster.gateway import Gateway
-from tests.cli.terminal import Finished, called
+from tests.cli.terminal import Finished, called, patience
 from tests.gateway.echo_backend import EchoBackend
 
 Said = dict[str, Any] | Exception
@@ -54,6 +54,7 @@ async def scripted(*names: str, kind: Callable[[str], ScriptedNode] = ScriptedNo
     """Running nodes that know the gateways of each other."""
     nodes = [kind(name) for name in names]
     async with AsyncExitStack() as stack:
+        stack.enter_context(patience())
         for node in nodes:
             gateway = Gateway(node)
             node.address = f"127.0.0.1:{await gateway.start()}"

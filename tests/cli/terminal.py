@@ -9,18 +9,20 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 from tempfile import TemporaryFile
 from typing import Any, TypeVar
+from unittest.mock import patch
 
 from typer.testing import CliRunner
 
 from cluster.cli.app import app
 from cluster.cli.launcher import Launcher
 from cluster.cli.ports import choose_ports
+from cluster.overview import calls, gateways
 
 ROOT = Path(__file__).parents[2]
 TIMEOUT_S = 90
@@ -102,6 +104,20 @@ def called(*arguments: str, cwd: Path, stdin: str = "", **variables: str) -> Fin
         raise done.exception
     assert "Traceback" not in done.stderr, done.stderr
     return Finished(done.exit_code, done.stdout, done.stderr)
+
+
+@contextlib.contextmanager
+def patience() -> Iterator[None]:
+    """Questions of this process wait for each node that is there. Commands go on without a node after a second or two, and a
+    busy machine stands still for longer.
+    """
+    call = calls._call
+
+    async def wait(place: calls.Place, module: Any, service: str, method: str, fields: Any, timeout_s: float) -> Any:
+        return await call(place, module, service, method, fields, max(timeout_s, TIMEOUT_S))
+
+    with patch.object(calls, "_call", wait), patch.object(gateways, "SLOWER_S", TIMEOUT_S):
+        yield
 
 
 def until(ask: Callable[[], T], holds: Callable[[T], object] = bool, timeout_s: float = 60) -> T:

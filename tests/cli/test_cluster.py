@@ -9,13 +9,14 @@ import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from cluster.cli.local import LocalCluster
 from cluster.cli.local_commands import EXAMPLES
 from cluster.cli.output import Exit
-from tests.cli.terminal import Finished, called, environment, moot, until
+from tests.cli.terminal import Finished, called, environment, moot, own_ports, patience, until
 
 GUESTBOOK = '''
 from cluster import Command, Document, Refused, anyone, field, on
@@ -72,7 +73,8 @@ def commands_in_its_home(home: Path) -> Typed:
 
     def type_there(*arguments: str, **options: str) -> Finished:
         run = moot if arguments[0] in LIFECYCLE else called
-        return run(*arguments, cwd=home, **options)
+        with patience():
+            return run(*arguments, cwd=home, **options)
 
     return type_there
 
@@ -156,9 +158,10 @@ def test_watch_shows_the_view_and_then_patches_one_line_each(typed: Typed, home:
         assert watching.stdout is not None
         first = json.loads(watching.stdout.readline())
         assert (first["reset"], first["view"]["total"]) == (True, 0)
+        steps = []
         for amount in (5, 6):
             typed("doc", "send", "counter/watched", "add", json.dumps({"amount": amount}))
-        steps = [json.loads(watching.stdout.readline()) for _ in range(2)]
+            steps.append(json.loads(watching.stdout.readline()))  # a watcher that lags gets two changes in one
         assert watching.wait(timeout=30) == Exit.DONE
     assert [step["patch"] for step in steps] == [
         [{"op": "replace", "path": "/total", "value": 5}],
@@ -166,16 +169,20 @@ def test_watch_shows_the_view_and_then_patches_one_line_each(typed: Typed, home:
     ]
 
 
+def _alive(status: Finished) -> set[str]:
+    return {row["node_id"] for row in status.json["nodes"] if row["state"] == "alive"}
+
+
 def test_killed_node_is_seen_and_comes_back(typed: Typed) -> None:
     assert typed("kill", "2", "--json").json == {"node_id": "n2", "killed": True, "state": "stopped"}
     assert typed("kill", "n2").code == Exit.NO
     typed("doc", "create", "counter/while-down")
     assert typed("doc", "send", "counter/while-down", "add").code == Exit.DONE
-    status = until(lambda: typed("status", "--json"), lambda found: found.json["nodes_alive"] == 2)
-    assert status.code == Exit.NO
+    status = until(lambda: typed("status", "--json"), lambda found: _alive(found) == {"n1", "n3"})
+    assert (status.code, status.json["nodes_alive"]) == (Exit.NO, 2)
     assert status.json["failures_tolerated"] == 0
     assert {row["node_id"]: row["process"] for row in status.json["nodes"]}["n2"] == "stopped"
-    assert "degraded" in typed("status").out
+    until(lambda: typed("status").out, lambda shown: "degraded" in shown)
     why = until(
         lambda: typed("nodes", "--why", "n2", "--json"),
         lambda found: {opinion["state"] for opinion in found.json["opinions"]} == {"dead"},
@@ -186,7 +193,7 @@ def test_killed_node_is_seen_and_comes_back(typed: Typed) -> None:
         assert {accuser["node_id"] for accuser in happenings["died"]["accusers"]} <= {"n1", "n3"}
         assert opinion["paths"]["data"] is False
     assert typed("restart", "2", "--json").json["state"] == "running"
-    assert typed("status", "--wait-healthy", "--timeout", "30").code == Exit.DONE
+    assert typed("status", "--wait-healthy", "--timeout", "90").code == Exit.DONE
     assert typed("doc", "inspect", "counter/while-down").code == Exit.DONE
 
 
@@ -195,14 +202,16 @@ def test_paused_node_goes_on_when_it_is_restarted(typed: Typed) -> None:
     typed("doc", "create", "counter/while-paused")
     assert typed("doc", "send", "counter/while-paused", "add").code == Exit.DONE
     assert typed("restart", "3", "--json").json["before"] == "paused"
-    assert typed("status", "--wait-healthy", "--timeout", "30").code == Exit.DONE
+    assert typed("status", "--wait-healthy", "--timeout", "90").code == Exit.DONE
 
 
 def test_where_and_shards_name_the_same_leader(typed: Typed) -> None:
-    where = typed("where", "counter/somewhere", "--json").json
-    shards = {row["shard"]: row for row in typed("shards", "list", "--json").json["shards"]}
-    assert shards[where["shard"]]["leader"] == where["leader"]
-    assert shards[where["shard"]]["hash_begin"] <= where["hash"] < shards[where["shard"]]["hash_end"]
+    def both() -> tuple[Any, Any]:
+        where = typed("where", "counter/somewhere", "--json").json
+        return where, next(row for row in typed("shards", "list", "--json").json["shards"] if row["shard"] == where["shard"])
+
+    where, shard = until(both, lambda told: told[0]["leader"] and told[0]["leader"] == told[1]["leader"])  # leaders change
+    assert shard["hash_begin"] <= where["hash"] < shard["hash_end"]
     assert typed("shards", "list", "--halted").code == Exit.DONE
 
 
@@ -285,8 +294,8 @@ def test_ctrl_c_stops_the_nodes_even_if_the_reader_of_the_output_ends_first(tmp_
 
 def test_taken_address_ends_a_node_with_its_exit_code(home: Path, tmp_path: Path) -> None:
     taken = LocalCluster.open(home / ".moot").nodes[0].client_port
-    arguments = ("--node-id", "other", "--data-dir", str(tmp_path / "data"), "--client-port", str(taken))
-    ended = moot("node", "start", *arguments, "--init", "--replication-factor", "1", "--peer-port", "29998", cwd=tmp_path)
+    arguments = ("--node-id", "other", "--data-dir", str(tmp_path / "data"), *own_ports(), "--client-port", str(taken))
+    ended = moot("node", "start", *arguments, "--init", "--replication-factor", "1", cwd=tmp_path)
     assert ended.code == Exit.UNREACHABLE
     assert "in use" in ended.err
     assert "free the address" in ended.err

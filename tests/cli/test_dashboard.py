@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import signal
@@ -27,7 +28,11 @@ def page(url: str) -> str:
 
 def dashboards_of(pid: int) -> list[psutil.Process]:
     """The processes of the dashboard below a process."""
-    return [each for each in psutil.Process(pid).children(recursive=True) if "dashboard" in each.cmdline()]
+    found = []
+    for each in psutil.Process(pid).children(recursive=True):
+        with contextlib.suppress(psutil.NoSuchProcess):  # it has just ended
+            found += [each] if "dashboard" in each.cmdline() else []
+    return found
 
 
 def test_moot_up_starts_the_dashboard_when_somebody_opens_it(tmp_path: Path) -> None:

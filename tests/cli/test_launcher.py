@@ -65,7 +65,9 @@ def test_a_folder_that_does_not_exist_is_an_error(one: Launcher, tmp_path: Path)
 
 def test_what_was_started_survives_the_launcher_process(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     one = Launcher()
-    node = started(one, tmp_path, "node", "start", "--node-id", "n1", "--data-dir", "data", "--join", "127.0.0.1:9")
+    node = started(
+        one, tmp_path, "node", "start", "--node-id", "n1", "--data-dir", "data", "--join", "127.0.0.1:9", *own_ports()
+    )
     process = psutil.Process(node.pid)
     parent = process.parent()
     assert parent is not None

@@ -185,6 +185,7 @@ def test_nothing_starts_while_another_program_holds_a_port_of_the_cluster(tmp_pa
     second = local.nodes[1]
     for port, kind in second.ports:
         with socket.socket(type=kind) as taken:
+            taken.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, kind == socket.SOCK_STREAM)  # old connections linger
             taken.bind(("127.0.0.1", port))
             if kind == socket.SOCK_STREAM:
                 taken.listen()

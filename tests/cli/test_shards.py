@@ -5,11 +5,14 @@ from __future__ import annotations
 import asyncio
 import signal
 import sys
+import time
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
+from cluster.cli import shards_move
 from cluster.cli.output import Exit
 from cluster.errors import ChangePending, InvalidRequest, InvalidSplit, NotLeader, OutcomeUnknown, Unavailable
 from cluster.shardmap.hashing import key_hash
@@ -127,7 +130,7 @@ async def test_a_move_that_takes_too_long_reports_its_state_and_the_next_step(tm
         assert "moot shards show 3" in error["next"]
 
 
-async def test_an_unreachable_leader_is_named(tmp_path: Path) -> None:
+async def test_an_unreachable_leader_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A gateway may listen only on its own machine."""
     async with scripted("n1", "n2") as nodes:
         nowhere = "127.0.0.1:9"
@@ -135,7 +138,10 @@ async def test_an_unreachable_leader_is_named(tmp_path: Path) -> None:
         for node in nodes:
             node.answers["ListNodes"] = [{"nodes": [listed]}]
             node.answers["MoveReplica"] = [NotLeader("not me", leader="n3", leader_gateway_address=nowhere)]
-        late = await typed(nodes[0], tmp_path, *MOVE, "--timeout", "1")
+        began_s = time.monotonic()
+        clock = SimpleNamespace(monotonic=lambda: began_s + 400 * sum(len(node.asked("MoveReplica")) for node in nodes))
+        monkeypatch.setattr(shards_move, "time", clock)  # the time is over when it has come back from the leader's address
+        late = await typed(nodes[0], tmp_path, *MOVE, "--timeout", "500")
         assert late.code == Exit.NO
         assert f"n3 is said to lead shard 3 and cannot be reached at {nowhere}" in late.json["error"]["message"]
 

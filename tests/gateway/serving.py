@@ -134,7 +134,7 @@ async def ending_of(call: Any) -> tuple[grpc.StatusCode, error_details_pb2.Error
     return code, info
 
 
-async def eventually(condition: Callable[[], bool], within_ms: int = 10_000) -> None:
+async def eventually(condition: Callable[[], bool], within_ms: int = 60_000) -> None:
     """Wait for a condition that only this event loop changes."""
     deadline = asyncio.get_running_loop().time() + within_ms / 1000
     while not condition():

@@ -279,6 +279,7 @@ async def test_an_address_that_is_taken_leaves_nothing_running(kind: socket.Sock
     n0, n1, _ = trio()
     other = socket.SOCK_DGRAM if kind is socket.SOCK_STREAM else socket.SOCK_STREAM
     with socket.socket(socket.AF_INET, kind) as taken:
+        taken.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, kind == socket.SOCK_STREAM)  # old connections linger
         taken.bind((HOST, n1.port))
         if kind is socket.SOCK_STREAM:
             taken.listen()

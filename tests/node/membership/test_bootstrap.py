@@ -155,6 +155,7 @@ async def test_a_first_start_on_a_taken_port_does_not_decide_the_id_of_the_clust
         return configured(tmp_path / "d", ports=ports, initial_nodes=nodes, replication_factor=1)
 
     with socket.socket(socket.AF_INET, kind) as taken:
+        taken.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, kind == socket.SOCK_STREAM)  # old connections linger
         taken.bind(("127.0.0.1", ports[place]))
         if kind is socket.SOCK_STREAM:
             taken.listen()
