@@ -10,6 +10,7 @@ from typing import Any
 
 from cluster.security.certificates import CertificateAuthority
 from cluster.security.tls import gateway_context
+from tests.listening import listening
 
 AUTHORITY = CertificateAuthority.create()
 
@@ -24,23 +25,18 @@ class LocalIssuer:
         self.asked: list[str] = []
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        try:
-            request = await reader.readuntil(b"\r\n\r\n")
-            path = request.split()[1].decode()
-            self.asked.append(path)
-            page = self.pages.get(path, b"404 Not Found\r\ncontent-length: 0\r\n\r\n")
-            if page is None:
-                await reader.read()
-            elif isinstance(page, bytes):
-                writer.write(b"HTTP/1.1 " + page)
-            else:
-                body = json.dumps(page).encode()
-                writer.write(b"HTTP/1.1 200 OK\r\ncontent-length: %d\r\n\r\n%b" % (len(body), body))
-            await writer.drain()
-        except (asyncio.IncompleteReadError, ConnectionError):
-            pass  # the node has left
-        finally:
-            writer.close()
+        request = await reader.readuntil(b"\r\n\r\n")
+        path = request.split()[1].decode()
+        self.asked.append(path)
+        page = self.pages.get(path, b"404 Not Found\r\ncontent-length: 0\r\n\r\n")
+        if page is None:
+            await reader.read()
+        elif isinstance(page, bytes):
+            writer.write(b"HTTP/1.1 " + page)
+        else:
+            body = json.dumps(page).encode()
+            writer.write(b"HTTP/1.1 200 OK\r\ncontent-length: %d\r\n\r\n%b" % (len(body), body))
+        await writer.drain()
 
 
 @asynccontextmanager
@@ -48,9 +44,6 @@ async def local_issuer() -> AsyncIterator[LocalIssuer]:
     """It has a certificate for 127.0.0.1, which only those trust who know `ca`."""
     issuer = LocalIssuer()
     tls = gateway_context(AUTHORITY.sign_gateway("c1", "issuer", ("127.0.0.1",)))
-    server = await asyncio.start_server(issuer.serve, "127.0.0.1", 0, ssl=tls)
-    issuer.base = f"https://127.0.0.1:{server.sockets[0].getsockname()[1]}"
-    try:
+    async with listening(issuer.serve, tls) as port:
+        issuer.base = f"https://127.0.0.1:{port}"
         yield issuer
-    finally:
-        server.close()

@@ -18,8 +18,15 @@ from urllib.parse import quote
 from websockets.asyncio.client import ClientConnection, connect
 
 CHROMIUM = shutil.which("chromium") or shutil.which("chromium-browser") or shutil.which("google-chrome")
-TIMEOUT_S = 40.0
+TIMEOUT_S = 60.0
 TWO_VIEWERS = "document.querySelectorAll('.viewer').length > 1"
+_FRUGAL = (
+    "--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup,InitialWebUI,SpareRendererForSitePerProcess",
+    "--disable-software-rasterizer",
+    "--disable-extensions",
+    "--disable-component-update",
+)
+"""Pages of the browser's own window, a process in reserve and the like take longer than many tests."""
 _LISTENING = re.compile(rb"DevTools listening on ws://127\.0\.0\.1:(\d+)/")
 _HELPERS = """
 window.viewer = (number) => document.querySelectorAll(".viewer")[number];
@@ -33,6 +40,22 @@ window.type = (number, label, values) => {
 };
 window.press = (number, label, values) => { type(number, label, values); formOf(number, label).requestSubmit(); };
 """
+_CLOCK = """{
+  const [later, never, now] = [setTimeout, clearTimeout, performance.now.bind(performance)];
+  const waiting = new Map();
+  let ahead = 0, last = 0;
+  performance.now = () => now() + ahead;
+  window.setTimeout = (run, wait = 0) => {
+    if (wait < %d) return later(run, wait);
+    waiting.set(--last, { run, due: performance.now() + wait });
+    return last;
+  };
+  window.clearTimeout = (id) => waiting.delete(id) || never(id);
+  window.pass = (wait) => {
+    ahead += wait;
+    for (const [id, { run, due }] of waiting) if (due <= performance.now()) waiting.delete(id) && run();
+  };
+}"""
 
 
 class Refused(Exception):
@@ -92,6 +115,12 @@ class Tab:
                 except Refused:  # the page is on its way to another address
                     await asyncio.sleep(0.05)
 
+    async def hold_time(self, from_ms: int = 1000) -> None:
+        """In the next pages of this tab, whatever waits for so long goes on only when the test calls `pass(ms)` there. So a
+        page takes no process for dead that only stands still.
+        """
+        await self.call("Page.addScriptToEvaluateOnNewDocument", source=_CLOCK % from_ms)
+
     async def press(self, viewer: int, label: str, **values: str) -> None:
         """Type into the form of this name, and submit it, as the principal on the left (0) or on the right (1)."""
         await self.until(f"formOf({viewer}, {json.dumps(label)}) !== null")
@@ -117,6 +146,7 @@ async def browsing(url: str, folder: Path, ready: str = TWO_VIEWERS, *, trusted_
     process = await asyncio.create_subprocess_exec(
         CHROMIUM,
         *options,
+        *_FRUGAL,
         "--remote-debugging-port=0",
         f"--user-data-dir={folder / 'profile'}",
         "about:blank",

@@ -13,6 +13,7 @@ from hashlib import sha256
 from typing import Any
 from urllib.parse import parse_qsl, urlencode, urlsplit
 
+from tests.listening import listening
 from tests.security.providers import Provider, auth0
 
 CLIENT = "kanban-web"
@@ -23,7 +24,8 @@ class LoginProvider:
     whether its tokens come with what renews them.
 
     codes: those that were given and not used yet, each with the challenge of its verifier. tokens: how often it gave some.
-    prompts: what pages have told it to ask, one for each visit. gives_up: whether they come back without a login.
+    prompts: what pages have told it to ask, one for each visit. gives_up: whether they come back without a login. now_s: if it
+    is set, its clock stands there.
     """
 
     def __init__(self) -> None:
@@ -35,6 +37,7 @@ class LoginProvider:
         self.tokens: list[str] = []
         self.prompts: list[str | None] = []
         self.gives_up = False
+        self.now_s = 0
 
     def start(self, base: str) -> None:
         self.made = auth0(base)
@@ -42,24 +45,19 @@ class LoginProvider:
         self.made.pages["/.well-known/openid-configuration"].update(place)
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        try:
-            head = (await reader.readuntil(b"\r\n\r\n")).decode()
-            first, *lines = head.split("\r\n")
-            headers = dict(line.lower().split(": ", 1) for line in lines if line)
-            body = (await reader.readexactly(int(headers.get("content-length", "0")))).decode()
-            method, target, _ = first.split()
-            status, more, answer = self.answer(method, urlsplit(target).path, dict(parse_qsl(urlsplit(target).query or body)))
-            origin = headers.get("origin", "")
-            if origin in {"://".join(urlsplit(each)[:2]) for each in self.callbacks}:
-                more["access-control-allow-origin"] = origin
-            more |= {"content-length": str(len(answer)), "content-type": "application/json", "connection": "close"}
-            named = "".join(f"{name}: {value}\r\n" for name, value in more.items())
-            writer.write(f"HTTP/1.1 {status} \r\n{named}\r\n".encode() + answer)
-            await writer.drain()
-        except (asyncio.IncompleteReadError, ConnectionError):
-            pass  # the browser has opened more connections than it needs
-        finally:
-            writer.close()
+        head = (await reader.readuntil(b"\r\n\r\n")).decode()
+        first, *lines = head.split("\r\n")
+        headers = dict(line.lower().split(": ", 1) for line in lines if line)
+        body = (await reader.readexactly(int(headers.get("content-length", "0")))).decode()
+        method, target, _ = first.split()
+        status, more, answer = self.answer(method, urlsplit(target).path, dict(parse_qsl(urlsplit(target).query or body)))
+        origin = headers.get("origin", "")
+        if origin in {"://".join(urlsplit(each)[:2]) for each in self.callbacks}:
+            more["access-control-allow-origin"] = origin
+        more |= {"content-length": str(len(answer)), "content-type": "application/json", "connection": "close"}
+        named = "".join(f"{name}: {value}\r\n" for name, value in more.items())
+        writer.write(f"HTTP/1.1 {status} \r\n{named}\r\n".encode() + answer)
+        await writer.drain()
 
     def answer(self, method: str, path: str, given: dict[str, str]) -> tuple[int, dict[str, str], bytes]:
         if method == "GET" and path in self.made.pages:
@@ -98,7 +96,7 @@ class LoginProvider:
         if not good:
             return 403, {}, json.dumps({"error": "invalid_grant", "error_description": "Invalid authorization code"}).encode()
         self.tokens.append(f"renewal-{len(self.tokens)}")
-        now_s = int(time.time())
+        now_s = self.now_s or int(time.time())
         token: dict[str, Any] = {
             "access_token": self.made.token(now_s, exp=now_s + self.life_s),
             "refresh_token": self.tokens[-1],
@@ -115,7 +113,6 @@ async def login_provider(tls: ssl.SSLContext, callbacks: Iterable[str] = ()) -> 
     """The provider, and its port."""
     provider = LoginProvider()
     provider.callbacks += callbacks
-    async with await asyncio.start_server(provider.serve, "127.0.0.1", 0, ssl=tls) as server:
-        port = server.sockets[0].getsockname()[1]
+    async with listening(provider.serve, tls) as port:
         provider.start(f"https://127.0.0.1:{port}")
         yield provider, port

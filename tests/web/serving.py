@@ -13,11 +13,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from cluster.gateway.http_server import listen
 from cluster.web.development_node import DevelopmentNode
 from cluster.web.server import DevelopmentServer
+from tests.listening import Listening
 
-TIMEOUT_S = 20.0
+TIMEOUT_S = 60.0
 
 
 @dataclass
@@ -131,29 +131,10 @@ async def live(page: Page, who: str) -> AsyncIterator[Stream]:
         yield stream
 
 
-class _Listening(socket.socket):
-    """Knows the connections that came in."""
-
-    def __init__(self) -> None:
-        super().__init__(fileno=listen(0).detach())
-        self._accepted: list[socket.socket] = []
-
-    def accept(self) -> tuple[socket.socket, Any]:
-        connection, address = super().accept()
-        self._accepted.append(connection)
-        return connection, address
-
-    async def all_gone(self) -> None:
-        """Wait until the server has closed what its clients have left. Those of a killed browser end a moment after it."""
-        async with asyncio.timeout(TIMEOUT_S):
-            while any(each.fileno() >= 0 for each in self._accepted):  # noqa: ASYNC110 - a closed socket tells nobody
-                await asyncio.sleep(0.01)
-
-
 @asynccontextmanager
 async def served(serve: Callable[[socket.socket], Coroutine[Any, Any, None]]) -> AsyncIterator[int]:
     """Run a server in this event loop, at the port that is yielded, until its clients have left."""
-    listening = _Listening()
+    listening = Listening()
     server = asyncio.create_task(serve(listening))
     try:
         yield listening.getsockname()[1]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 from urllib.parse import unquote
@@ -16,6 +17,7 @@ from cluster.overview.status import overview_data
 from cluster.web.dashboard import readings
 from cluster.web.dashboard.actions import Actions
 from tests.cli.scripted import scripted
+from tests.cli.terminal import patience
 from tests.cli.test_status import well
 from tests.web.browser import CHROMIUM, Tab, browsing
 from tests.web.dashboard_serving import dashboard
@@ -24,6 +26,9 @@ from tests.web.test_dashboard import places_of
 pytestmark = pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed; these tests are about a page in a browser")
 
 CONTROLS = {"button", "link", "textbox", "searchbox", "combobox", "slider", "checkbox", "img", "table", "DisclosureTriangle"}
+NOTE = "document.querySelector('#found-note').innerText"
+SEARCH_AGAIN = "document.querySelector('#finder').requestSubmit()"
+"""As an operator does who is told that a shard has no leader at the moment."""
 WIDE = "document.documentElement.scrollWidth - document.documentElement.clientWidth"
 
 
@@ -43,6 +48,12 @@ TYPE = """window.type_into = (selector, value) => {
 window.fill = (form, fields) => {
   for (const [name, value] of Object.entries(fields)) type_into(`${form} [name=${name}]`, value);
 };"""
+
+
+@pytest.fixture
+def patient() -> Iterator[None]:
+    with patience():
+        yield
 
 
 async def text(tab: Tab, selector: str) -> str:
@@ -85,13 +96,10 @@ async def test_a_page_says_that_it_is_late_until_the_next_status_comes(tmp_path:
             assert "too old" in await text(tab, "#busy")
 
 
+@pytest.mark.usefixtures("patient")
 async def test_an_operator_sees_what_is_wrong_and_how_a_document_came_to_be(tmp_path: Path) -> None:
     async with LiveCluster(tmp_path / "cluster", 3, shards=2) as live:
         await live.deploy("chat", example("chat"))
-        async with live.client(principal="ann@acme") as client:
-            await client.create("chat", "lobby", {"title": "Lobby"})
-            for word in ("one", "two", "three"):
-                await client.send("chat", "lobby", "say", {"text": word})
         way = way_of_local(live.local)
         async with (
             dashboard(lambda: way.places, live.local, actions=Actions(["--data", str(live.local.folder)])) as page,
@@ -99,21 +107,27 @@ async def test_an_operator_sees_what_is_wrong_and_how_a_document_came_to_be(tmp_
         ):
             await tab.run(TYPE)
 
-            # a healthy cluster
-            await tab.until("document.querySelector('h1').innerText.includes('healthy')")
+            # a healthy cluster, with the work of the last seconds
+            async with live.client(principal="ann@acme") as client:
+                await client.create("chat", "lobby", {"title": "Lobby"})
+                for word in ("one", "two", "three"):
+                    await client.send("chat", "lobby", "say", {"text": word})
             await tab.until("document.querySelector('#busy .of-handlers')?.innerText.includes('chat say')")
+            await tab.until("document.querySelector('h1').innerText.includes('healthy')")
             assert await nameless(tab) == []
 
             # one that lost a node: the first thing on the page is what is wrong, with the command that mends it
             lost = live.nodes[2]
             await live.kill(lost)
-            await tab.until(f"document.querySelector('.finding')?.innerText.includes('{lost.node_id}')")
-            assert await text(tab, ".finding code") == f"moot restart {lost.node_id}"
+            await tab.until(f"document.querySelector('.finding code').innerText === 'moot restart {lost.node_id}'")
+            assert lost.node_id in await text(tab, ".finding")
             places = "[...document.querySelectorAll('main section')].filter((one) => one.checkVisibility())"
             assert await tab.run(f"{places}[0].contains(document.querySelector('.finding'))")
             assert await nameless(tab) == []
 
-            # a document is found by the beginning of its key
+            # a document is found by the beginning of its key, when the shards have leaders again
+            async with live.client(principal="ann@acme") as client:
+                await client.read("chat", "lobby")
             await tab.run("location.hash = '#/documents/chat'")
             await tab.until("document.querySelector('#found a')")
             await tab.run("type_into('#finder-key', 'lob')")
@@ -122,7 +136,7 @@ async def test_an_operator_sees_what_is_wrong_and_how_a_document_came_to_be(tmp_
             # and by what it holds
             for wanted, told in (("four", "Found in 0 of 1 document."), ("THREE", "Found in 1 of 1 document.")):
                 await tab.run(f"type_into('#finder-text', '{wanted}'); document.querySelector('#finder').requestSubmit()")
-                await tab.until(f"document.querySelector('#found-note').innerText === '{told}'")
+                await tab.until(f"{NOTE} === '{told}' || ({NOTE}.match(/^(Reading|Found)/) ? false : {SEARCH_AGAIN})")
             assert (await text(tab, "#found small")).endswith("/text: three")
             await tab.run("document.querySelector('#found a').click()")
             await tab.until("document.querySelector('#document .value')?.innerText.includes('three')")

@@ -15,28 +15,10 @@ from cluster.gateway.session import Surroundings
 from cluster.web.development_node import DevelopmentNode
 from cluster.web.live_backend import DevelopmentBackend
 from tests.gateway.serving import eventually
-from tests.web.browser import CHROMIUM, browsing
+from tests.web.browser import CHROMIUM, Tab, browsing
 from tests.web.test_live_page import COUNT, clicks
 
 pytestmark = pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed; these tests are about a page in a browser")
-
-CLOCK = """{
-  const [later, never, now] = [setTimeout, clearTimeout, performance.now.bind(performance)];
-  const waiting = new Map();
-  let ahead = 0, last = 0;
-  performance.now = () => now() + ahead;
-  window.setTimeout = (run, wait = 0) => {
-    if (wait < 1000) return later(run, wait);
-    waiting.set(--last, { run, due: performance.now() + wait });
-    return last;
-  };
-  window.clearTimeout = (id) => waiting.delete(id) || never(id);
-  window.pass = (wait) => {
-    ahead += wait;
-    for (const [id, { run, due }] of waiting) if (due <= performance.now()) waiting.delete(id) && run();
-  };
-}"""
-"""Whatever waits for a second or longer in a page goes on only when the test lets time pass."""
 
 
 def _of(gateway: Gateway) -> Any:
@@ -66,31 +48,45 @@ async def three_gateways(folder: Path, dead: set[str]) -> AsyncIterator[tuple[li
             await gateway.stop(grace_ms=0)
 
 
+@asynccontextmanager
+async def opened(address: str, folder: Path) -> AsyncIterator[Tab]:
+    """The page at a gateway. Its time passes when the test says so."""
+    async with browsing("about:blank", folder, "true") as page:
+        await page.hold_time()
+        await page.call("Page.navigate", url=f"http://{address}/dev/main/?as=ann@acme")
+        await page.until(f"{COUNT} === '0'")
+        yield page
+
+
+async def with_the_page(gateways: list[Gateway]) -> Gateway:
+    """The one that has the page, once that is not on its way from one to another."""
+    await eventually(lambda: sum(_of(each) is not None for each in gateways) == 1)
+    return next(filter(_of, gateways))
+
+
 async def test_a_page_outlives_its_node(tmp_path: Path) -> None:
     dead: set[str] = set()
-    async with (
-        three_gateways(tmp_path, dead) as (gateways, addresses),
-        browsing(f"http://{addresses[0]}/dev/main/?as=ann@acme", tmp_path, ready=f"{COUNT} === '0'") as page,
-    ):
+    async with three_gateways(tmp_path, dead) as (gateways, addresses), opened(addresses[0], tmp_path) as page:
         # The phone has another network: its socket is dead, and only the page is told. What it has open is at its gateway.
         _of(gateways[0])._transport.pause_reading()
         await page.run("document.querySelector('button').click()")
-        await page.run("dispatchEvent(new Event('online'))")
+        await page.run("dispatchEvent(new Event('online')); pass(2000)")
         await page.until(f"{COUNT} === '1'")
         assert [_of(each) for each in gateways[1:]] == [None, None]
 
+        await page.run("setInterval(() => pass(100), 50)")
         dead.add(addresses[0])
         await gateways[0].stop()  # it says goodbye
         await page.run("document.querySelector('button').click()")
         await page.until(f"{COUNT} === '2'")
 
-        serving = next(each for each in gateways[1:] if _of(each) is not None)
+        serving = await with_the_page(gateways[1:])
         await serving._server.stop(0)  # type: ignore[union-attr]  # it dies without a word
         await page.run("document.querySelector('button').click()")
         await page.until(f"{COUNT} === '3'")
 
         # The last one hangs: it hears nothing on this connection any more. A page asks when somebody returns to it.
-        (last,) = (each for each in gateways[1:] if _of(each) is not None)
+        last = await with_the_page([each for each in gateways[1:] if each is not serving])
         _of(last)._transport.pause_reading()
         await page.run("document.querySelector('button').click()")
         await page.run("document.dispatchEvent(new Event('visibilitychange', { bubbles: true }))")
@@ -99,10 +95,7 @@ async def test_a_page_outlives_its_node(tmp_path: Path) -> None:
 
 
 async def test_a_page_that_is_asked_to_go_elsewhere_shows_nothing_of_it(tmp_path: Path) -> None:
-    async with (
-        three_gateways(tmp_path, set()) as (gateways, addresses),
-        browsing(f"http://{addresses[0]}/dev/main/?as=ann@acme", tmp_path, ready=f"{COUNT} === '0'") as page,
-    ):
+    async with three_gateways(tmp_path, set()) as (gateways, addresses), opened(addresses[0], tmp_path) as page:
         _of(gateways[0]).send_on(addresses[2])
         await eventually(lambda: _of(gateways[2]) is not None and _of(gateways[0]) is None)
         await page.run("document.querySelector('button').click()")
@@ -113,10 +106,7 @@ async def test_a_page_that_is_asked_to_go_elsewhere_shows_nothing_of_it(tmp_path
 @pytest.mark.parametrize("returns", [False, True], ids=["a page that is seen", "a page to which somebody returns"])
 async def test_a_gateway_that_hangs_is_left_in_time(tmp_path: Path, returns: bool) -> None:
     """Within 15 seconds, although the page has nothing to send, and within 2 if somebody comes back to the page."""
-    async with three_gateways(tmp_path, set()) as (gateways, addresses), browsing("about:blank", tmp_path, "true") as page:
-        await page.call("Page.addScriptToEvaluateOnNewDocument", source=CLOCK)
-        await page.call("Page.navigate", url=f"http://{addresses[0]}/dev/main/?as=ann@acme")
-        await page.until(f"{COUNT} === '0'")
+    async with three_gateways(tmp_path, set()) as (gateways, addresses), opened(addresses[0], tmp_path) as page:
         _of(gateways[0])._transport.pause_reading()
         if returns:
             await page.run("document.dispatchEvent(new Event('visibilitychange', { bubbles: true })); pass(2000)")

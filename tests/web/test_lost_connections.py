@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from cluster.gateway.identity import Caller
+from cluster.gateway.limits import Limits
 from cluster.gateway.websocket_sessions import WebSocketConnection
 from tests.web.browser import CHROMIUM, browsing
 from tests.web.serving import serving
@@ -16,6 +17,7 @@ pytestmark = pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not instal
 
 COUNT_MISSING = """
 window.shown = window.missing = 0;
+notes.subscribe((view) => (window.drawn = view.stars));
 notes.subscribe((view) => Object.keys(view.cursors).includes(%r) ? window.shown++ : window.missing++);
 """
 
@@ -31,6 +33,7 @@ async def test_others_see_the_cursor_of_a_page_that_lost_its_connection_until_so
         opened.append(connection)
 
     monkeypatch.setattr(WebSocketConnection, "_open", note)
+    monkeypatch.setattr("cluster.web.server.Limits", lambda: Limits(grace_ms=600_000))  # longer than the test waits
     ready = "window.area?.readOnly === false"
     async with serving(NOTES) as server, browsing(address(server, "ann"), tmp_path, ready=ready) as ann:
         ben = await ann.another(address(server, "ben"))
@@ -39,17 +42,15 @@ async def test_others_see_the_cursor_of_a_page_that_lost_its_connection_until_so
         name = await ann.run("notes.connection")
         await ben.until("Object.keys(notes.view.cursors).length === 1")
         await ben.run(COUNT_MISSING % name)
-        (anns,) = [connection for connection in opened if connection.is_of(Caller("ann@local"))]
         for stars in (1, 2, 3):
-            anns._transport.abort()
+            [each for each in opened if each.is_of(Caller("ann@local"))][-1]._transport.abort()
             await ben.run("notes.send('star', { by: 1 })")
             await ann.until(f"notes.view.stars === {stars}")
-            anns = opened[-1]
-        assert anns.is_of(Caller("ann@local"))
+            await ben.until(f"drawn === {stars}")
         assert await ann.run("notes.connection") == name
         await ann.run("notes.present({ at: 4 })")
-        await ben.until("Object.values(notes.view.cursors)[0].at === 4")
-        assert await ben.run("[missing, shown > 3]") == [0, True]
+        await ben.until("Object.values(notes.view.cursors)[0].at === 4 && shown > 3")
+        assert await ben.run("missing") == 0
 
         await ann.call("Page.navigate", url="about:blank")
         await ben.until("Object.keys(notes.view.cursors).length === 0")

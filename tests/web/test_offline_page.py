@@ -55,6 +55,8 @@ import("/-/moot.js").then(({ connect }) => {
 })()"""
 ASKS = "!dispatchEvent(new Event('beforeunload', { cancelable: true }))"
 """Whether the browser asks before the page is left."""
+LATE_MS = 3000
+"""After so long a page goes on without its database. That of a busy machine may take longer."""
 OUTBOX = "client.outbox.map(({ parameters }) => parameters)"
 
 
@@ -86,7 +88,9 @@ class Browser:
         return page
 
     async def another(self) -> Tab:
-        return await self.tab.another("about:blank")
+        tab = await self.tab.another("about:blank")
+        await tab.hold_time(LATE_MS)
+        return tab
 
 
 @asynccontextmanager
@@ -94,6 +98,7 @@ async def site(folder: Path) -> AsyncIterator[Browser]:
     async with serving(NOTES) as server:
         url = f"http://127.0.0.1:{server.port}/-/moot.d.ts"
         async with browsing(url, folder, ready="true") as tab:
+            await tab.hold_time(LATE_MS)
             yield Browser(tab, url)
 
 
@@ -101,6 +106,13 @@ async def saved(page: Tab) -> None:
     """Wait until a view is on the disk."""
     await page.until("seen.at(-1) && queries.every(({ rows }) => rows)")
     await page.run("client.kept.views.save()")
+
+
+async def looked_up(page: Tab) -> None:
+    """Wait until a page without a network shows what the disk has for it."""
+    await page.until("client.kept.isAlone")
+    await page.run("client.kept.who && client.kept.views.show(client.kept.owner, () => false)")  # it asks after the page did
+    await page.run("new Promise(requestAnimationFrame)")
 
 
 async def test_nobody_sees_or_sends_what_somebody_else_has_left(tmp_path: Path) -> None:
@@ -112,11 +124,11 @@ async def test_nobody_sees_or_sends_what_somebody_else_has_left(tmp_path: Path) 
         await saved(page)
 
         page = await browser.open(None)
-        await page.until("seen.at(-1) === 'secret' && queries.every(({ rows }) => rows)")
+        await page.until("seen.at(-1) === 'secret' && queries.every(({ rows }) => rows) && client.outbox.length")
         assert await page.run(f"[{OUTBOX}, queries.map(({{ rows }}) => rows)]") == [["one"], ["Boards", "Cards"]]
 
         page = await browser.open(None, isDown=True)  # anybody may have come
-        await page.until("client.failures > 2")
+        await page.until("client.failures > 2 && seen.length")
         assert await page.run(f"[seen, {OUTBOX}]") == [[None], []]
 
         page = await browser.open("ben@acme", "ben's")
@@ -170,7 +182,7 @@ async def test_a_log_out_deletes_everything_and_other_tabs_keep_nothing(tmp_path
 
         assert await first.run(ASKS)
         page = await browser.open(None, tab=second)
-        await page.run("new Promise((done) => setTimeout(done, 200))")
+        await looked_up(page)
         assert await page.run(f"[seen, {OUTBOX}]") == [[None], []]
 
 
@@ -222,7 +234,7 @@ async def test_views_are_kept_for_their_arguments(tmp_path: Path) -> None:
             await saved(await browser.open("ann@acme", word, arguments={"found": {"word": word}}))
         for word, seen in (("tea", "tea"), ("cup", "cup"), ("pot", None)):
             page = await browser.open(None, arguments={"found": {"word": word}})
-            await page.run("new Promise((done) => setTimeout(done, 200))")
+            await looked_up(page)
             assert await page.run("seen.at(-1)") == seen
 
 
@@ -230,8 +242,9 @@ async def test_a_page_works_when_nothing_can_be_kept(tmp_path: Path) -> None:
     """In a private window, with a database that hangs, and when a newer client has another format."""
     private = "Object.defineProperty(window, 'indexedDB', { get() { throw new Error('private'); } })"
     newer = "await new Promise((done) => (indexedDB.open('moot', 99).onsuccess = ({ target }) => done(target.result.close())))"
+    hangs = f"indexedDB.open = () => (setTimeout(() => pass({LATE_MS})), {{}})"
     async with site(tmp_path) as browser:
-        for broken in (private, "indexedDB.open = () => ({})", newer):
+        for broken in (private, hangs, newer):
             page = await browser.open("ann@acme", "tea", before=broken, answers=True)
             await page.run("notes.send('say', 'one')")
             await page.until("sent.length === 1 && client.unsent === 0 && seen.at(-1) === 'tea'")

@@ -131,7 +131,7 @@ async def secure_and_open() -> AsyncIterator[Place]:
 @asynccontextmanager
 async def secure_behind_a_proxy() -> AsyncIterator[Place]:
     """The proxy knows people. The space is open too, and the page is theirs all the same."""
-    own = {"authorization": f"Bearer {token_of('ann@staff')}"}
+    own = {"authorization": f"Bearer {token_of('ann@staff', ttl_s=3_600)}"}
     async with (
         secure(knowing(EVERYBODY)) as node,
         proxy(node, own, tls=http1(), trusting=TRUSTING) as port,
@@ -141,6 +141,11 @@ async def secure_behind_a_proxy() -> AsyncIterator[Place]:
 
 async def logs_in(page: Tab) -> None:
     await page.run("document.querySelector('#login').click()")
+
+
+async def later(page: Tab, seconds: float) -> None:
+    """Let time pass in a page that holds it, and only there."""
+    await page.run(f"{{ const now = Date.now; Date.now = () => now() + {1000 * seconds}; pass({1000 * seconds}) }}")
 
 
 @asynccontextmanager
@@ -203,13 +208,14 @@ async def test_people_log_in_at_a_page_of_another_site_and_stay(tmp_path: Path) 
                 "connect(window.options)", f"connect({{ url: '{cluster}' }})"
             ).encode()
             provider.callbacks.append(f"{here}/dev/main/")
-            provider.life_s = 4
             async with browsing(f"{here}/dev/main/?tab=2#top", tmp_path, "window.client", trusted_key=keys) as page:
+                await page.hold_time()
                 await page.until("client.status === 'login'")
                 await logs_in(page)
                 await page.until("client.status === 'connected'")
                 assert await page.run("[location.href, openedAt]") == [f"{here}/dev/main/?tab=2#top"] * 2
-                await eventually(lambda: len(provider.tokens) > 1)
+                await later(page, 0.8 * provider.life_s)
+                await page.until("sessionStorage['moot-login'].includes('renewal-1')")
                 await page.run("document.querySelector('#click').click()")
                 await page.until("document.querySelector('output').textContent === '1'")
                 assert await page.run("client.principal") == f"{provider.made.agent}@acme"
@@ -264,30 +270,33 @@ async def test_what_was_written_before_the_login_runs_once(tmp_path: Path, offli
 async def test_whoever_was_revoked_can_log_in_again_at_once(tmp_path: Path) -> None:
     revoked: list[Revocation] = []
     async with logging_in(revoked=revoked) as (provider, port, keys):
+        provider.now_s = int(time.time()) - 60
         provider.callbacks.append(f"https://127.0.0.1:{port}/-/login")
         async with browsing(f"https://127.0.0.1:{port}/dev/main/", tmp_path, "window.client", trusted_key=keys) as page:
             await page.until("client.status === 'login'")
             await logs_in(page)
             await page.until("client.status === 'connected'")
-            issued_s = int(time.time())  # that of the token, or later
-            revoked.append(Revocation(f"{provider.made.agent}@acme", issued_s + REVOKED_AHEAD_S))
+            revoked.append(Revocation(f"{provider.made.agent}@acme", provider.now_s + REVOKED_AHEAD_S))
             await page.run("location.reload()")
             await page.until("client.status === 'login'")
-            await eventually(lambda: time.time() >= issued_s + 1)  # a token of the same second could be the old one
+            provider.now_s += 1  # a token of the same second could be the old one
             await logs_in(page)
+            await eventually(lambda: len(provider.tokens) > 2)  # the first new one may have been made before, and is refused
+            provider.now_s += REVOKED_AHEAD_S
             await page.until("client.status === 'connected'")
-            assert len(provider.tokens) > 2, "the first one may have been made before"
 
 
 async def test_whose_login_is_over_is_not_taken_for_anybody_else(tmp_path: Path) -> None:
     """The space is open to everybody, so the page could go on as `anyone`, with what somebody has written."""
     async with logging_in(EVERYBODY) as (provider, port, keys):
         provider.callbacks.append(f"https://127.0.0.1:{port}/-/login")
-        provider.life_s, provider.renews = 3, False
+        provider.renews = False
         async with browsing(f"https://127.0.0.1:{port}/dev/main/", tmp_path, "window.client", trusted_key=keys) as page:
             await page.until("client.principal === 'anyone@public'")
+            await page.hold_time()
             await logs_in(page)
             await page.until(f"client.principal === '{provider.made.agent}@acme'")
+            await later(page, provider.life_s)
             await page.until("client.status === 'login'")
             await page.run("document.querySelector('#click').click()")
             assert await page.run("client.unsent") == 1
@@ -297,6 +306,7 @@ async def test_whose_login_is_over_is_not_taken_for_anybody_else(tmp_path: Path)
                 await logs_in(page)
                 await page.until("client.status === 'connected' && client.unsent === 0")
                 await page.until(f"document.querySelector('output').textContent === '{count}'")
+                await later(page, provider.life_s)
                 await page.until("client.status === 'login'")
             assert page.complaints == []
 
@@ -309,6 +319,7 @@ async def sends_when_it_opens(page: Tab, address: str) -> None:
             addEventListener("beforeunload", (event) => event.defaultPrevented && (sessionStorage.asked = location.href));
         } });
     """
+    await page.hold_time()  # what has left over a connection that the page gives up may have run
     await page.call("Page.addScriptToEvaluateOnNewDocument", source=source)
     await page.call("Page.navigate", url=address)
 

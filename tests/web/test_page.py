@@ -75,8 +75,8 @@ async def test_the_forms_of_the_page_answer_asks_set_arguments_and_send_files(tm
         assert "milk" in await tab.run("viewer(1).querySelector('.asks').innerText")
         await tab.press(1, "answer settled", price="7", note="", when="1")
         await tab.until("viewer(1).querySelector('.asks').hidden")
-        assert "later" in await tab.until("viewer(1).querySelector('.outcome').innerText")
-        assert "7" in await tab.until("viewer(0).querySelector('.view').innerText")
+        await tab.until("viewer(1).querySelector('.outcome').innerText.includes('later')")
+        await tab.until("viewer(0).querySelector('.view').innerText.includes('7')")
 
         # a file: chosen, sent, and shown to both
         await tab.choose('form[aria-label="hang"] input[type=file]', picture)
@@ -172,6 +172,6 @@ async def test_a_narrow_page_shows_ids_of_rows_and_breaks_no_words(tmp_path: Pat
             return !one.innerText.includes(' ') && new Set([...range.getClientRects()].map((line) => line.top)).size > 1;
         }).map((one) => one.innerText)"""
         assert await tab.run(broken) == []
-        shown = await tab.run("viewer(0).querySelector('.view tbody td').innerText")
+        shown = await tab.until("viewer(0).querySelector('.view tbody td').innerText")
         await tab.press(0, "remove", row=shown)
         await tab.until("!viewer(1).querySelector('.view').innerText.includes('gooseberry')")

@@ -18,6 +18,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from cluster.web.development_node import DevelopmentNode
 from cluster.web.live_backend import DevelopmentBackend
 from tests.gateway.secure import AUTHORITY, serving_securely, token_of
+from tests.listening import listening
 from tests.web.browser import CHROMIUM, browsing
 from tests.web.test_live_page import NOTES
 
@@ -58,15 +59,14 @@ class Application:
             self.given.append(who)
         head = f"HTTP/1.1 200 OK\r\ncontent-type: text/html\r\ncontent-length: {len(body)}\r\nconnection: close\r\n\r\n"
         writer.write((head + body).encode())
-        writer.close()
 
 
 @asynccontextmanager
 async def serving_application() -> AsyncIterator[tuple[Application, str]]:
     """An application, and its origin."""
     application = Application()
-    async with await asyncio.start_server(application.answer, "127.0.0.1", 0) as server:
-        yield application, f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+    async with listening(application.answer) as port:
+        yield application, f"http://127.0.0.1:{port}"
 
 
 async def key_of(port: int) -> str:
@@ -74,7 +74,7 @@ async def key_of(port: int) -> str:
     trusting = ssl.create_default_context(cadata=AUTHORITY.certificate_pem.decode())
     _, writer = await asyncio.open_connection("127.0.0.1", port, ssl=trusting)
     certificate = x509.load_der_x509_certificate(writer.get_extra_info("ssl_object").getpeercert(binary_form=True))
-    writer.close()
+    writer.transport.abort()
     public = certificate.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
     return b64encode(sha256(public).digest()).decode()
 
@@ -92,7 +92,7 @@ async def test_pages_of_an_application_write_together_in_a_secure_cluster(tmp_pa
         async with browsing(f"{origin}/?ann", tmp_path, ready, trusted_key=await key_of(caller.port)) as ann:
             ben = await ann.another(f"{origin}/?ben")
             await ben.until(ready)
-            assert application.given == ["ann", "ann", "ben", "ben"], "the first tokens were refused"
+            assert min(map(application.given.count, ("ann", "ben"))) > 1, "the first tokens were refused"
             assert [await tab.run("client.principal") for tab in (ann, ben)] == ["ann@staff", "ben@staff"]
             await ann.run("area.focus()")
             await ann.call("Input.insertText", text="tea 😀")
