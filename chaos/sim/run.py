@@ -458,9 +458,10 @@ def _misplaced(world: World, leader: ShardReplica) -> list[str]:
         holds = leader.id in node.pump.replicas
         if holds != (node.name in places.values()):
             found.append(f"{node.name} {'still holds' if holds else 'does not hold'} a replica of shard {leader.id}")
-        if any(other.gone for other in world.nodes.values()):
-            continue  # its replicas are being replaced, and a map may name a lost node until that is done
         named = {place.node for place in node.pump.router.map.shard(leader.id).replicas}
+        has_left = not holds and node.name in named and all(world.nodes[name].up for name in named)
+        if any(other.gone for other in world.nodes.values()) and not has_left:
+            continue  # its replicas are being replaced, and a map may name a lost node until that is done
         if named != voters:
             found.append(f"{node.name} looks for shard {leader.id} at {sorted(named)}, it is at {sorted(voters)}")
     return found

@@ -84,6 +84,11 @@ def test_http_requests_reach_the_document() -> None:
     assert marks[f"{ENDED}GET /feed done"]
 
 
+def test_a_run_ends_only_when_a_node_knows_that_its_replica_has_moved_to_a_lost_one() -> None:
+    place = f"{HERE.parents[1] / 'examples' / 'test_counter.py'}::Adders"
+    assert run_seed(load_test(place), 234199172928) is None
+
+
 def test_messages_may_have_members_of_any_enum() -> None:
     class Wearers(Chaos[planted_documents.Shirt]):
         @rule
