@@ -45,6 +45,7 @@ async def test_a_page_opens_without_a_network_and_each_message_runs_once(folder:
             await page.call("Page.navigate", url="about:blank")
             await page.run("history.back()")
             await page.until(f"!window.isOld && {READY} && notes.view.said.length === 1")
+            await page.until("client.status === 'connected' && client.unsent === 0")  # the view may be the kept one
 
             await page.run(DEAF)
             await page.run("void notes.send('say', { text: 'two' })")

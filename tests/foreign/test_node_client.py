@@ -70,7 +70,7 @@ async def test_a_node_client_does_everything_that_the_proto_files_promise() -> N
 @pytest.mark.usefixtures("installed")
 async def test_a_node_client_does_the_same_at_every_node_of_a_real_cluster(tmp_path: Path) -> None:
     """Leaders are elsewhere for most of it: each gateway forwards, and nobody can tell."""
-    steady = {"placement": "off", "election_timeout_ms": 10_000}  # this client repeats nothing when a leader changes
+    steady = {"placement": "off", "election_timeout_ms": 6_000}  # this client repeats nothing when a leader changes
     async with LiveCluster(tmp_path / "cluster", shards=4, settings=steady) as live:
         await live.deploy("counter", example("counter"))
         for address in live.addresses:
