@@ -132,7 +132,6 @@ VARIABLES: Final[dict[str, dict[str, str]]] = {
         "COLUMNS": "the width of tables, where the output is no terminal",
         "DISPLAY, WAYLAND_DISPLAY": "whether `moot play` opens a browser on Linux",
         "GRPC_VERBOSITY": "messages of gRPC itself; `moot` sets it to `ERROR`, if it is not set",
-        "GRPC_ENABLE_FORK_SUPPORT": "the Python client sets it to 0 then, if it is not set: a client does not survive a fork",
         "PYTHONHASHSEED": "`moot chaos sim` sets it to 0, if it is not set, so that a run can be repeated",
         "PYTHONOPTIMIZE": "`moot` runs without it, because replicas must have the same assertions and docstrings",
     },
