@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
 from typing import Any
 
 import msgspec
@@ -41,6 +42,23 @@ class Actor:
 
     def step(self) -> None:
         """Check what came, and send the next request if it is time."""
+
+
+def go_on(world: World, actors: Sequence[Actor], steps: int) -> None:
+    """Let the actors work for some steps."""
+    for _ in range(steps):
+        for actor in actors:
+            actor.step()
+        world.run(2)
+
+
+def settle(world: World, actors: Sequence[Actor], done: Callable[[], bool], steps: int = 30_000) -> None:
+    """Let the actors work until something is done."""
+    for _ in range(steps):
+        if done():
+            return
+        go_on(world, actors, 1)
+    raise AssertionError("with everything healed, something still does not get through")
 
 
 class Writer(Actor):
@@ -84,6 +102,15 @@ class Writer(Actor):
         assert self.client is not None
         more: dict[str, Any] = {"session": self.session, "sequence": sequence, "acked_through": self.acked}
         return self.client.submit(Kind.SEND, self.key, "add", {"amount": self.base + sequence}, **more)
+
+
+def written_once(world: World, writers: Sequence[Writer], key: str) -> list[int]:
+    """The numbers of a document. Those of each of its writers must be there once and in order."""
+    numbers: list[int] = world.client("n1").result(Kind.READ, key)["numbers"]
+    for writer in (writer for writer in writers if writer.key == key):
+        own = [number - writer.base for number in numbers if writer.base < number < writer.base + 1000]
+        assert own == list(range(1, writer.messages + 1)), "once and in order"
+    return numbers
 
 
 class Watcher(Actor):

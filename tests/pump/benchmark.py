@@ -16,7 +16,7 @@ from unittest.mock import patch
 from cluster.ids import LogIndex
 from cluster.session.operations import Kind
 from cluster.shard.model.digest import AppliedDigest
-from tests.pump.world import Client, World
+from tests.pump.world import Client, World, tallies
 
 DOCUMENTS = 64
 BATCH = 512
@@ -50,8 +50,7 @@ def without(world: World, client: Client) -> float:
 
 def main() -> None:
     rounds = int(sys.argv[1]) if len(sys.argv) > 1 else 15
-    world = World(shards=1)
-    world.start()
+    world, _ = tallies(shards=1)
     client = world.client(next(iter(world.names)))
     for number in range(DOCUMENTS):
         client.insist(Kind.CREATE, f"d{number}")

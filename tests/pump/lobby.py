@@ -2,21 +2,17 @@
 
 from __future__ import annotations
 
-import base64
 import textwrap
 from collections import Counter
 from typing import Any
 
 import msgspec
 
-from cluster.documents.deploy import bundle
 from cluster.ids import Principal
-from cluster.session.operations import Delta, Kind, Reply
+from cluster.session.operations import Delta, Kind
 from cluster.shard.reads.presence import connection_name
-from cluster.shard.system.program import OPERATOR
-from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
 from tests.pump.test_real_documents import Viewer
-from tests.pump.waiting import AnyLoader
+from tests.pump.waiting import authored
 from tests.pump.world import Client, SimulatedNode, World
 
 SOURCE = textwrap.dedent(
@@ -77,34 +73,24 @@ DEAF = SOURCE.replace("    @on.connect\n", "").replace("    @on.disconnect\n", "
 """The same without the two handlers."""
 
 
-def deploy(world: World, client: Client, source: str) -> None:
-    """Give the space `lobby` this code, and wait until every node knows it."""
-    request = {"space": "lobby", "bundle": base64.b64encode(bundle.from_source(source).encode()).decode()}
-    system = {"space": SYSTEM_SPACE, "principal": str(OPERATOR)}
-    deployed = client.insist(Kind.SEND, SYSTEM_KEY, "deploy", request, **system)
-    assert deployed.failure is None, deployed.failure
-    version = max(node.directory.decisions.version for node in world.nodes.values() if node.up)
-    world.run_until(lambda: all(node.directory.decisions.version >= version for node in world.nodes.values() if node.up))
-
-
 def lobbies(source: str = SOURCE, **options: Any) -> tuple[World, Client]:
     """A cluster with the space `lobby`."""
-    world = World(loader=lambda node: AnyLoader(), **options)
-    client = world.start()
-    deploy(world, client, source)
+    return authored("lobby", source, **options)
+
+
+def with_lobby(**options: Any) -> tuple[World, Client]:
+    """A cluster with the document lobby/one, which a read has created."""
+    world, client = lobbies(**options)
+    view(client)
     return world, client
 
 
 def view(client: Client, key: str = "one") -> dict[str, Any]:
-    reply = client.insist(Kind.READ, key, space="lobby")
-    assert reply.failure is None, reply.failure
-    shown: dict[str, Any] = msgspec.json.decode(reply.payload)
-    return shown
+    return client.result(Kind.READ, key, space="lobby")
 
 
 def send(client: Client, channel: str, key: str = "one", **parameters: object) -> None:
-    reply = client.insist(Kind.SEND, key, channel, parameters, space="lobby")
-    assert reply.failure is None, reply.failure
+    client.result(Kind.SEND, key, channel, parameters, space="lobby")
 
 
 def watch(client: Client, who: str, key: str = "one", **more: object) -> int:
@@ -114,17 +100,13 @@ def watch(client: Client, who: str, key: str = "one", **more: object) -> int:
     return number
 
 
-def reply_to(client: Client, number: int) -> Reply:
-    return client.replies[number][0]
-
-
 def unwatch(client: Client, number: int, key: str = "one") -> None:
     operation = client.operation(Kind.UNWATCH, key, "", None, space="lobby")
     client.submit_all(msgspec.structs.replace(operation, id=number))
 
 
 def leader_of(world: World, key: str = "one") -> SimulatedNode:
-    return world.leader_of(next(iter(world.nodes.values())).pump.router.shard_of("lobby", key))
+    return world.leader(key, "lobby")
 
 
 def name_of(client: Client, number: int, who: str) -> str:

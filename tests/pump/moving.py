@@ -5,15 +5,12 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable
 
-import msgspec
-
 from cluster.errors import RetryableError
 from cluster.ids import NodeId, ReplicaId, ShardId
 from cluster.placement.move import Action, ConfigurationStatus, Step
-from cluster.session.operations import Kind
 from cluster.shard.replica import ShardReplica
-from tests.pump.actors import Actor, Writer
-from tests.pump.world import SimulatedNode, World
+from tests.pump.actors import Actor, Writer, settle, written_once
+from tests.pump.world import SimulatedNode, World, tallies
 
 SHARD = ShardId(1)
 KEY = "a"
@@ -22,9 +19,7 @@ KEY = "a"
 
 def started(nodes: int = 4, **more: object) -> World:
     """Four nodes and one shard, on the first three of them."""
-    world = World(nodes=nodes, shards=1, **more)  # type: ignore[arg-type]
-    client = world.start()
-    assert client.insist(Kind.CREATE, KEY).failure is None
+    world, _ = tallies(KEY, nodes=nodes, shards=1, **more)
     return world
 
 
@@ -91,21 +86,11 @@ def move(
 
 def finish(world: World, writers: list[Writer], members: int = 3) -> None:
     """Repair all faults. Then everything is written once and in order, replicas agree, and only members hold the shard."""
-    for node in world.nodes.values():
-        if not node.up:
-            node.boot()
+    world.boot_all()
     world.mend()
-    for _ in range(20_000):
-        if all(writer.done for writer in writers):
-            break
-        for writer in writers:
-            writer.step()
-        world.run(2)
+    settle(world, writers, lambda: all(writer.done for writer in writers), 20_000)
     world.run_until(lambda: settled(world, members))
-    numbers = msgspec.json.decode(world.client("n1").insist(Kind.READ, KEY).payload)["numbers"]
-    for writer in writers:
-        own = [number - writer.base for number in numbers if writer.base < number < writer.base + 1000]
-        assert own == list(range(1, writer.messages + 1)), "once and in order"
+    written_once(world, writers, KEY)
     world.run_until(lambda: len(set(world.records(KEY))) == 1)
 
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import base64
 from collections.abc import Callable
+from typing import Any
 
 import msgspec
 
@@ -16,10 +16,8 @@ from cluster.raft.events import Transfer
 from cluster.session.operations import Kind, Reply
 from cluster.shard.messages.divergence import Divergence, Remedy
 from cluster.shard.replica import ShardReplica
-from cluster.shard.system.program import OPERATOR
-from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
 from tests.pump.tally import TallyLoader
-from tests.pump.world import Client, SimulatedNode, World
+from tests.pump.world import Client, SimulatedNode, World, tallies
 
 MARKER = "the-host"
 BOARD = b'''
@@ -63,15 +61,35 @@ class Loader:
 
 def planted(leaks: Callable[[NodeId], str], seed: int = 1, shards: int = 1, **more: object) -> World:
     """A cluster with the board deployed and one document `a`. leaks: what handlers of a node see instead of the marker."""
-    world = World(shards=shards, seed=seed, loader=lambda node: Loader(leaks(node.name)), **more)  # type: ignore[arg-type]
-    client = world.start()
-    bundle = Bundle("board", (("board.py", BOARD),)).encode()
-    request = {"space": "board", "bundle": base64.b64encode(bundle).decode()}
-    system = {"space": SYSTEM_SPACE, "principal": str(OPERATOR)}
-    assert client.insist(Kind.SEND, SYSTEM_KEY, "deploy", request, **system).failure is None
-    world.run_until(lambda: all(node.directory.decisions.version == 3 for node in world.nodes.values()))
+    world, client = tallies(shards=shards, seed=seed, loader=lambda node: Loader(leaks(node.name)), **more)
+    client.deploy("board", Bundle("board", (("board.py", BOARD),)).encode())
     assert client.insist(Kind.CREATE, "a", space="board").failure is None
     return world
+
+
+def leaky(**more: Any) -> tuple[World, set[NodeId]]:
+    """A planted cluster, and the nodes whose handlers see something else from their next start on. There are none yet."""
+    leaking: set[NodeId] = set()
+    return planted(lambda name: "its-own-host" if name in leaking else "", **more), leaking
+
+
+def with_one_that_differs(place: int = 0, **more: Any) -> tuple[World, SimulatedNode, set[NodeId]]:
+    """A cluster, a follower whose handlers see something else than those of the others, and who leaks."""
+    world, leaking = leaky(**more)
+    victim = followers_of(world)[place]
+    leaking.add(victim.name)
+    restarted(world, victim)
+    return world, victim, leaking
+
+
+def led_by_one_that_differs() -> tuple[World, SimulatedNode]:
+    """A cluster, and its leader, whose handlers see something else than those of the others."""
+    world, leaking = leaky()
+    wrong = leader_of(world)
+    leaking.add(wrong.name)
+    restarted(world, wrong)
+    lead(world, wrong)
+    return world, wrong
 
 
 def replica_of(node: SimulatedNode, key: str = "a") -> ShardReplica:

@@ -13,7 +13,7 @@ from cluster.pump.clocks import CLOCK_OFF_MS_MAX, RESIGN_OFF_MS, RESIGN_PAUSE_MS
 from cluster.session.operations import Kind
 from cluster.shard.replica import ShardReplica
 from tests.pump.waiting import clocks, leader_of, make, send, view
-from tests.pump.world import SimulatedNode, World
+from tests.pump.world import SimulatedNode, World, tallies
 
 SHARD = ShardId(1)
 TOLERANCE_MS = 100
@@ -33,10 +33,10 @@ def sent(world: World) -> None:
     assert world.client(world.leader("a").name).insist(Kind.SEND, "a", "add", {"amount": 1}).failure is None
 
 
-def started() -> World:
-    world = World(shards=1)
-    world.start().insist(Kind.CREATE, "a")
-    return world
+def started() -> tuple[World, SimulatedNode]:
+    """A cluster with a document, and its leader."""
+    world, _ = tallies("a", shards=1)
+    return world, world.leader("a")
 
 
 @cache
@@ -46,8 +46,7 @@ def some_replica() -> ShardReplica:
 
 
 def test_clocks_that_agree_change_nothing() -> None:
-    world = started()
-    leader = world.leader("a")
+    world, leader = started()
     leader.clock_ahead_ms = 300
     world.run(400)
     sent(world)
@@ -56,8 +55,7 @@ def test_clocks_that_agree_change_nothing() -> None:
 
 
 def test_timestamps_stay_near_the_median_of_the_voters_clocks() -> None:
-    world = started()
-    leader = world.leader("a")
+    world, leader = started()
     leader.clock_ahead_ms = int(RESIGN_OFF_MS) - 100
     world.run(400)
     sent(world)
@@ -66,8 +64,8 @@ def test_timestamps_stay_near_the_median_of_the_voters_clocks() -> None:
 
 
 def test_a_leader_with_a_slow_clock_follows_the_median() -> None:
-    world = started()
-    world.leader("a").clock_ahead_ms = -(int(RESIGN_OFF_MS) - 100)
+    world, leader = started()
+    leader.clock_ahead_ms = -(int(RESIGN_OFF_MS) - 100)
     world.run(400)
     sent(world)
     world.run(6_000)
@@ -76,8 +74,7 @@ def test_a_leader_with_a_slow_clock_follows_the_median() -> None:
 
 
 def test_a_leader_whose_clock_is_far_off_hands_over_and_the_time_goes_on() -> None:
-    world = started()
-    leader = world.leader("a")
+    world, leader = started()
     before = world.leader("a").pump.replicas[SHARD].time_ms
     leader.clock_ahead_ms = 3_600_000
     world.run_until(lambda: any(replica_of(node).serves for node in world.nodes.values() if node is not leader))
@@ -92,8 +89,7 @@ def test_a_leader_whose_clock_is_far_off_hands_over_and_the_time_goes_on() -> No
 
 def test_leadership_stays_when_no_voters_clock_is_close_to_the_median() -> None:
     """Three clocks are far apart. The one in the middle is the median, and no other voter would be a better leader."""
-    world = started()
-    leader = world.leader("a")
+    world, leader = started()
     others = [node for node in world.nodes.values() if node is not leader]
     leader.clock_ahead_ms, others[0].clock_ahead_ms, others[1].clock_ahead_ms = 0, -60_000, 60_000
     world.run(2 * RESIGN_PAUSE_MS)
@@ -101,16 +97,11 @@ def test_leadership_stays_when_no_voters_clock_is_close_to_the_median() -> None:
 
 
 def test_the_time_never_falls_when_a_wrong_clock_is_set_right() -> None:
-    world = started()
-    leader = world.leader("a")
-    for node in world.nodes.values():
-        node.clock_ahead_ms = 60_000
-    world.run(400)
+    world, leader = started()
+    world.set_clocks(60_000)
     sent(world)
     before = replica_of(world.leader("a")).time_ms
-    for node in world.nodes.values():
-        node.clock_ahead_ms = 0
-    world.run(400)
+    world.set_clocks(0)
     sent(world)
     assert replica_of(world.leader("a")).time_ms >= before
     assert world.leader("a") is leader
@@ -118,11 +109,9 @@ def test_the_time_never_falls_when_a_wrong_clock_is_set_right() -> None:
 
 def test_a_leader_without_a_majority_of_clocks_uses_its_own() -> None:
     """There is no median without a majority of clocks."""
-    world = started()
-    leader = world.leader("a")
-    for node in world.nodes.values():
-        if node is not leader:
-            leader.pump.clocks.forget(node.name)
+    world, leader = started()
+    for node in world.others(leader):
+        leader.pump.clocks.forget(node.name)
     assert leader.pump.clocks.median_ms(replica_of(leader)) is None
     assert leader.pump.clocks.stamp(replica_of(leader), 42) == 42
 
@@ -152,18 +141,12 @@ AHEAD_MS = 7_200_000
 """All clocks are two hours ahead, and then they are set right."""
 
 
-def set_clocks(world: World, ahead_ms: int) -> None:
-    for node in world.nodes.values():
-        node.clock_ahead_ms = ahead_ms
-    world.run(400)
-
-
 def test_alarms_ring_in_their_time_after_all_clocks_were_ahead() -> None:
     world, client = clocks(shards=1)
-    set_clocks(world, AHEAD_MS)
+    world.set_clocks(AHEAD_MS)
     make(client, "a")
     send(client, "a", "arm", name="before", after_ms=2_000)
-    set_clocks(world, 0)
+    world.set_clocks(0)
     send(client, "a", "arm", name="after", after_ms=5_000)
     send(client, "a", "repeat", name="beat", every_ms=1_000)
     world.run(2_300)
@@ -174,10 +157,10 @@ def test_alarms_ring_in_their_time_after_all_clocks_were_ahead() -> None:
 
 def test_alarms_go_on_under_a_new_leader_after_all_clocks_were_ahead() -> None:
     world, client = clocks(shards=1)
-    set_clocks(world, AHEAD_MS)
+    world.set_clocks(AHEAD_MS)
     make(client, "a")
     send(client, "a", "arm", name="x", after_ms=20_000)
-    set_clocks(world, 0)
+    world.set_clocks(0)
     world.run(15_000)
     leader = leader_of(world, "a")
     leader.crash()

@@ -13,7 +13,7 @@ from cluster.pump.cluster_time import ClusterTime
 from cluster.session.identity import AHEAD_MS_MAX, new_identity
 from cluster.session.operations import Kind, Reply
 from cluster.session.table import SessionTable
-from tests.pump.world import SimulatedNode, World
+from tests.pump.world import SimulatedNode, World, failure_of, tallies
 
 AHEAD_MS = 7_200_000
 
@@ -40,18 +40,12 @@ def write(node: SimulatedNode, made_ms: int) -> Reply:
 
 def busy_while_ahead() -> World:
     """A document that has forgotten sessions from when all clocks were ahead. Now they are right."""
-    world = World(shards=1)
-    world.start().insist(Kind.CREATE, "a")
-    for node in world.nodes.values():
-        node.clock_ahead_ms = AHEAD_MS
-    world.run(400)
+    world, _ = tallies("a", shards=1)
+    world.set_clocks(AHEAD_MS)
     for node in [*world.nodes.values(), *world.nodes.values()]:
         assert write(node, told_ms(node)).failure is None
-    for node in world.nodes.values():
-        node.clock_ahead_ms = 0
-    world.run(400)
-    failure = write(world.leader("a"), world.wall_ms).failure
-    assert failure is not None
+    world.set_clocks(0)
+    failure = failure_of(write(world.leader("a"), world.wall_ms))
     assert failure.reason == OutcomeUnknown.reason, "by the clock alone, the session looks too old"
     return world
 
@@ -69,10 +63,7 @@ def test_new_clients_can_write_after_all_nodes_were_restarted() -> None:
     assert write(world.leader("a"), told_ms(world.leader("a"))).failure is None
     assert write(world.leader("a"), told_ms(world.leader("a"))).failure is None
     world.run(1_000)
-    for node in world.nodes.values():
-        node.crash(lose_unsynced=False)
-    for node in world.nodes.values():
-        node.boot()
+    world.restart_all(lose_unsynced=False)
     world.run(1_000)
     for node in world.nodes.values():
         assert write(node, told_ms(node)).failure is None
@@ -80,8 +71,7 @@ def test_new_clients_can_write_after_all_nodes_were_restarted() -> None:
 
 def test_a_refused_session_tells_a_time_that_all_nodes_have_lost() -> None:
     """Sessions were made while it was ahead, and the commands themselves came later."""
-    world = World(shards=1)
-    world.start().insist(Kind.CREATE, "a")
+    world, _ = tallies("a", shards=1)
     for node in [*world.nodes.values(), *world.nodes.values()]:
         assert write(node, world.wall_ms + AHEAD_MS).failure is None
     assert write(world.leader("a"), told_ms(world.leader("a"))).failure is not None
@@ -100,8 +90,7 @@ def test_clients_cannot_put_the_time_forward() -> None:
 
 
 def test_a_node_that_saw_no_entry_from_then_hears_of_it() -> None:
-    world = World(nodes=4, shards=1)
-    world.start()
+    world, _ = tallies(nodes=4, shards=1)
     first, last = world.nodes[NodeId("n1")], world.nodes[NodeId("n4")]
     first.pump.cluster_time.raise_to(world.wall_ms + AHEAD_MS, world.now_ms)
     world.run(400)
@@ -129,8 +118,7 @@ def test_a_time_between_two_clocks_is_told_because_others_may_not_know_both() ->
 
 
 def test_one_gateway_with_a_wrong_clock_tells_the_time_of_the_others() -> None:
-    world = World(shards=1)
-    world.start()
+    world, _ = tallies(shards=1)
     wrong = world.nodes[NodeId("n1")]
     wrong.clock_ahead_ms = AHEAD_MS
     world.run(400)

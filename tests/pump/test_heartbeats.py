@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 from cluster.ids import NodeId
-from cluster.session.operations import Kind
 from tests.pump.replicas.test_quiescence import sleeping_world
-from tests.pump.world import World
+from tests.pump.world import tallies
 
 
 def test_a_wiped_node_under_an_old_name_is_fenced() -> None:
     """Trap 11: it would vote and acknowledge as if it knew what it had promised."""
-    world = World()
-    client = world.start()
-    client.insist(Kind.CREATE, "a")
+    world, _ = tallies("a")
     victim = world.nodes[NodeId("n3")]
     victim.crash()
     victim.engine = type(victim.engine)()

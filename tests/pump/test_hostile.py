@@ -38,22 +38,16 @@ from cluster.shardmap.hashing import HASH_SPACE
 from cluster.storage.bundles import bundle_hash
 from cluster.storage.engine import Family
 from tests.pump.tally import BUNDLE, session_id
-from tests.pump.world import SimulatedNode, World
+from tests.pump.world import SimulatedNode, World, failure_of, tallies
 
 SHARD = ShardId(1)
 
 
-def started(shards: int = 1) -> World:
-    world = World(shards=shards)
-    world.start().insist(Kind.CREATE, "a")
-    return world
-
-
-def peers_of_leader(world: World) -> tuple[SimulatedNode, SimulatedNode]:
-    """The node that leads the document's shard, and one of its followers."""
+def started(shards: int = 1) -> tuple[World, SimulatedNode, SimulatedNode]:
+    """A cluster with a document, the node that leads its shard, and one of its followers."""
+    world, _ = tallies("a", shards=shards)
     leader = world.leader("a")
-    follower = next(node for node in world.nodes.values() if node is not leader)
-    return leader, follower
+    return world, leader, world.others(leader)[0]
 
 
 def raft_item(sender: SimulatedNode, receiver: SimulatedNode, message: Message) -> bytes:
@@ -101,13 +95,12 @@ def answers_to(node: SimulatedNode, monkeypatch: pytest.MonkeyPatch) -> list[Rep
 def test_a_forwarded_operation_that_no_gateway_lets_through_is_refused_and_nothing_ends(
     monkeypatch: pytest.MonkeyPatch, more: dict[str, object]
 ) -> None:
-    world = started()
-    leader, follower = peers_of_leader(world)
+    world, leader, follower = started()
     before = world.records("a")[0]
     fields = {"kind": Kind.SEND, "space": "tally", "key": "a", "principal": "alice@acme", "channel": "add", **more}
     operation = Operation(5, payload=fields.pop("payload", b'{"amount":1}'), **fields)  # type: ignore[arg-type]
     answers = answers_to(follower, monkeypatch)
-    leader.pump.on_frame(follower.name, Lane.RAFT, frames.pack_raft([ForwardItem(SHARD, 9, [operation])])[0], world.now_ms)
+    leader.receive(follower.name, Lane.RAFT, ForwardItem(SHARD, 9, [operation]))
     world.run(300)
     assert [(reply.id, reply.failure is not None and reply.failure.applied) for reply in answers] == [(5, "no")]
     assert set(world.records("a")) == {before}
@@ -115,13 +108,12 @@ def test_a_forwarded_operation_that_no_gateway_lets_through_is_refused_and_nothi
 
 
 def test_an_operation_for_another_shards_document_is_refused_as_a_stale_route(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = started(shards=2)
+    world, leader, follower = started(shards=2)
     router = world.nodes[NodeId("n1")].pump.router
     elsewhere = next(key for key in "bcdefgh" if router.shard_of("tally", key) != router.shard_of("tally", "a"))
-    leader, follower = peers_of_leader(world)
     answers = answers_to(follower, monkeypatch)
     item = ForwardItem(router.shard_of("tally", "a"), 9, [Operation(5, Kind.CREATE, "tally", elsewhere, "a@b", payload=b"{}")])
-    leader.pump.on_frame(follower.name, Lane.RAFT, frames.pack_raft([item])[0], world.now_ms)
+    leader.receive(follower.name, Lane.RAFT, item)
     world.run(100)
     assert [reply.failure.reason for reply in answers if reply.failure] == ["STALE_ROUTE"]
 
@@ -140,8 +132,7 @@ def test_an_operation_for_another_shards_document_is_refused_as_a_stale_route(mo
     ],
 )
 def test_a_malformed_raft_message_costs_nothing_but_itself(message: Message) -> None:
-    world = started()
-    leader, follower = peers_of_leader(world)
+    world, leader, follower = started()
     for sender, receiver in ((leader, follower), (follower, leader)):
         receiver.pump.on_frame(sender.name, Lane.RAFT, raft_item(sender, receiver, message), world.now_ms)
     world.run(50)
@@ -151,8 +142,7 @@ def test_a_malformed_raft_message_costs_nothing_but_itself(message: Message) -> 
 
 def test_a_message_that_contradicts_raft_stops_that_replica_and_not_the_node() -> None:
     """Only the leader of a term appends entries in it. If two do, an operator has to decide which one is right."""
-    world = started(shards=2)
-    leader = world.leader("a")
+    world, leader, _ = started(shards=2)
     shard = leader.pump.router.shard_of("tally", "a")
     replica = leader.pump.replicas[shard]
     liar = next(place for place in replica.shard.replicas if place.node != leader.name)
@@ -160,7 +150,7 @@ def test_a_message_that_contradicts_raft_stops_that_replica_and_not_the_node() -
     item = RaftItem(shard, liar.replica, replica.replica, message)
     waiting = world.client(leader.name)
     number = waiting.submit(Kind.SEND, "a", "add", {"amount": 1})
-    leader.pump.on_frame(liar.node, Lane.RAFT, frames.pack_raft([item])[0], world.now_ms)
+    leader.receive(liar.node, Lane.RAFT, item)
     world.run_until(lambda: bool(replica.health.halted))
     world.run_until(lambda: number in waiting.replies)
     assert world.client("n1").insist(Kind.SEND, "a", "add", {"amount": 2}).failure is None, "the others elect a leader"
@@ -180,8 +170,7 @@ def test_a_message_that_contradicts_raft_stops_that_replica_and_not_the_node() -
 )
 @pytest.mark.parametrize("records", [[], [(b"no document's name", b"x")]])
 def test_a_garbage_snapshot_chunk_is_refused(end: bytes, records: list[tuple[bytes, bytes]]) -> None:
-    world = started()
-    leader, follower = peers_of_leader(world)
+    world, leader, follower = started()
     replica = follower.pump.replicas[SHARD]
     sender = replica.shard.replica_on(leader.name)
     assert sender is not None
@@ -189,22 +178,22 @@ def test_a_garbage_snapshot_chunk_is_refused(end: bytes, records: list[tuple[byt
     point, term = LogIndex(replica.raft.commit_index + 9), replica.raft.term
     for floor in (point + 1, -1, 0):
         opening = SnapshotOpening(*head, term, 77, point, LogIndex(floor))
-        follower.pump.on_frame(leader.name, Lane.BULK, frames.pack_bulk([opening])[0], world.now_ms)
+        follower.receive(leader.name, Lane.BULK, opening)
         for after in (b"\xff", b""):
             chunk = SnapshotChunk(*head, term, 77, after, LogIndex(3), records, end)
-            follower.pump.on_frame(leader.name, Lane.BULK, frames.pack_bulk([chunk])[0], world.now_ms)
+            follower.receive(leader.name, Lane.BULK, chunk)
     rows = HistoryChunk(*head, b"", [(b"?", b"")], b"?", False, False)
-    follower.pump.on_frame(leader.name, Lane.BULK, frames.pack_bulk([rows])[0], world.now_ms)
+    follower.receive(leader.name, Lane.BULK, rows)
     back = (SHARD, replica.replica, sender)
     for item in (SnapshotClose(*back, -3, False), SnapshotClose(*back, 77, False), SnapshotRequest(SHARD, replica.replica)):
-        leader.pump.on_frame(follower.name, Lane.BULK, frames.pack_bulk([item])[0], world.now_ms)
+        leader.receive(follower.name, Lane.BULK, item)
     for pull in (
         SnapshotPull(*back, -1, LogIndex(-1), b""),
         SnapshotPull(*back, 1, LogIndex(1 << 60), b"\xff" * 9),
         HistoryPull(*back, LogIndex(-1), LogIndex(9), b""),
         HistoryPull(*back, LogIndex(0), LogIndex(1 << 60), b"\xff" * 9),
     ):
-        leader.pump.on_frame(follower.name, Lane.RAFT, frames.pack_raft([pull])[0], world.now_ms)
+        leader.receive(follower.name, Lane.RAFT, pull)
     world.run(50)
     assert replica.cache.generation == 0
     assert world.client("n3").insist(Kind.SEND, "a", "add", {"amount": 1}).failure is None
@@ -212,8 +201,7 @@ def test_a_garbage_snapshot_chunk_is_refused(end: bytes, records: list[tuple[byt
 
 def test_a_snapshot_ahead_of_what_a_damaged_replica_knows_as_committed_is_not_installed() -> None:
     """The replica keeps its log, so apply would continue with entries that may still be replaced."""
-    world = started()
-    leader, follower = peers_of_leader(world)
+    world, leader, follower = started()
     replica = follower.pump.replicas[SHARD]
     replica.health = replica.health.after(HealthEvent.STATE_UNREADABLE, "rot")
     commit = replica.raft.commit_index
@@ -224,7 +212,7 @@ def test_a_snapshot_ahead_of_what_a_damaged_replica_knows_as_committed_is_not_in
     head = (SHARD, sender, replica.replica, replica.raft.term, 77)
     opening = SnapshotOpening(*head, meta.index, LogIndex(0))
     chunk = SnapshotChunk(*head, b"", meta.index, [], end)
-    follower.pump.on_frame(leader.name, Lane.BULK, frames.pack_bulk([opening, chunk])[0], world.now_ms)
+    follower.receive(leader.name, Lane.BULK, opening, chunk)
     world.run(1)
     assert (replica.applied, replica.cache.generation, bool(replica.health.damaged)) == (commit, 0, True)
     world.run_until(lambda: not replica.health.damaged)
@@ -232,23 +220,21 @@ def test_a_snapshot_ahead_of_what_a_damaged_replica_knows_as_committed_is_not_in
 
 
 def test_a_damaged_replica_asks_again_when_its_sender_died_in_the_middle() -> None:
-    world = started()
-    leader, follower = peers_of_leader(world)
+    world, leader, follower = started()
     replica = follower.pump.replicas[SHARD]
     sender = replica.shard.replica_on(leader.name)
     assert sender is not None
     replica.health = replica.health.after(HealthEvent.STATE_UNREADABLE, "rot")
     head = (SHARD, sender, replica.replica, replica.raft.term, 77)
     opening = SnapshotOpening(*head, replica.raft.commit_index, LogIndex(0))
-    follower.pump.on_frame(leader.name, Lane.BULK, frames.pack_bulk([opening])[0], world.now_ms)
+    follower.receive(leader.name, Lane.BULK, opening)
     leader.crash()
     world.run_until(lambda: not replica.health.damaged)
 
 
 def test_a_leader_with_a_rotten_record_hands_over_and_is_reinstalled() -> None:
     """The other replicas have the document, so its clients are redirected."""
-    world = started()
-    leader = world.leader("a")
+    world, leader, _ = started()
     world.run(7_000)  # idle: the record is written
     leader.crash(lose_unsynced=False)
     leader.boot()
@@ -256,9 +242,7 @@ def test_a_leader_with_a_rotten_record_hands_over_and_is_reinstalled() -> None:
     while world.leader("a") is not leader:
         world.leader("a").crash()
         world.run_until(lambda: any(node.up and node.pump.replicas[SHARD].serves for node in world.nodes.values()))
-        for node in world.nodes.values():
-            if not node.up:
-                node.boot()
+        world.boot_all()
         world.run_until(world.settled)
         world.run(500)  # until all have what was committed: otherwise they would not vote for each other
     replica = leader.pump.replicas[SHARD]
@@ -275,17 +259,16 @@ def test_a_leader_with_a_rotten_record_hands_over_and_is_reinstalled() -> None:
 
 def test_a_peer_that_asks_for_damaged_code_hears_that_it_is_not_here() -> None:
     """It asks the next node then."""
-    world = started()
-    node, peer = peers_of_leader(world)
+    _, node, peer = started()
     code_hash = bundle_hash(BUNDLE)
     node.engine.corrupt(Family.BUNDLES, code_hash, b"rotten")
-    node.pump.on_frame(peer.name, Lane.BULK, frames.pack_bulk([BundleRequest(code_hash)])[0], world.now_ms)
+    node.receive(peer.name, Lane.BULK, BundleRequest(code_hash))
     assert node.pump._turn.bulk[peer.name] == [BundleReply(code_hash, b"")]
 
 
 def test_a_halt_within_an_entry_writes_no_record_that_claims_the_whole_of_it() -> None:
     """The record would say applied_through = the entry, and a restart would skip the commands that never ran."""
-    world = started()
+    world, _ = tallies("a", shards=1)
     world.client("n1").insist(Kind.CREATE, "b")
     leader = world.leader("a")
     client = world.client(leader.name)
@@ -302,15 +285,14 @@ def test_a_halt_within_an_entry_writes_no_record_that_claims_the_whole_of_it() -
     for node in world.nodes.values():
         node.halts = False
         node.crash(lose_unsynced=False)
-    for node in world.nodes.values():
-        node.boot()
+    world.boot_all()
     world.run_until(world.settled)
     view = msgspec.json.decode(world.client("n1").insist(Kind.READ, "a").payload)
     assert view == {"numbers": [0, 1, 2]}
 
 
 def test_a_document_deleted_and_created_in_one_entry_has_one_history_row_an_epoch() -> None:
-    world = started()
+    world, _ = tallies("a", shards=1)
     client = world.client(world.leader("a").name)
     client.submit_all(
         client.operation(Kind.SEND, "a", "add", {"amount": 1}),
@@ -331,7 +313,7 @@ def test_a_document_deleted_and_created_in_one_entry_has_one_history_row_an_epoc
 
 
 def test_an_unwatch_right_behind_its_watch_leaves_no_viewer() -> None:
-    world = started()
+    world, _ = tallies("a", shards=1)
     for name in world.names:
         client = world.client(name)
         watch = client.operation(Kind.WATCH, "a")
@@ -345,8 +327,7 @@ def test_an_unwatch_right_behind_its_watch_leaves_no_viewer() -> None:
 
 
 def test_a_watch_whose_delta_was_lost_on_the_way_goes_on_from_where_it_stands(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = started()
-    leader, follower = peers_of_leader(world)
+    world, leader, follower = started()
     watcher = world.client(follower.name)
     watcher.submit(Kind.WATCH, "a")
     world.run_until(lambda: bool(watcher.deltas))
@@ -367,8 +348,7 @@ def test_a_watch_whose_delta_was_lost_on_the_way_goes_on_from_where_it_stands(mo
 
 def test_a_refused_frame_leaves_nobody_waiting() -> None:
     """The lane of a working connection is full, so no disconnect reports the loss."""
-    world = started()
-    leader, follower = peers_of_leader(world)
+    world, leader, follower = started()
     client = world.client(follower.name)
     watch = client.submit(Kind.WATCH, "a")
     world.run_until(lambda: watch in client.replies)
@@ -384,8 +364,7 @@ def test_a_refused_frame_leaves_nobody_waiting() -> None:
 
 
 def test_an_answer_owed_to_the_process_before_is_not_taken_for_one_to_this() -> None:
-    world = started()
-    leader, follower = peers_of_leader(world)
+    world, leader, follower = started()
     old = world.client(follower.name)
     number = old.submit(Kind.SEND, "a", "add", {"amount": 7})
     stream = old.number
@@ -395,7 +374,7 @@ def test_an_answer_owed_to_the_process_before_is_not_taken_for_one_to_this() -> 
     asked = new.submit(Kind.READ, "nothing")
     assert asked == number
     late = AnswerItem(stream, [], [Reply(number, 1, 2, b"7")])
-    follower.pump.on_frame(leader.name, Lane.RAFT, frames.pack_raft([late])[0], world.now_ms)
+    follower.receive(leader.name, Lane.RAFT, late)
     world.run_until(lambda: asked in new.replies)
     assert [reply.failure is None for reply in new.replies[asked]] == [False]
 
@@ -421,7 +400,7 @@ def test_answers_larger_than_a_frame_leave_in_several(monkeypatch: pytest.Monkey
 
 
 def test_asking_for_random_names_leaves_nothing_in_memory() -> None:
-    world = started()
+    world, _ = tallies("a", shards=1)
     client = world.client(world.leader("a").name)
     numbers = [client.submit(kind, f"never-{number}", "add") for number in range(50) for kind in (Kind.SEND, Kind.READ)]
     world.run_until(lambda: all(number in client.replies for number in numbers))
@@ -429,8 +408,7 @@ def test_asking_for_random_names_leaves_nothing_in_memory() -> None:
 
 
 def test_a_replica_that_is_behind_says_so_and_not_that_the_position_is_of_another_epoch() -> None:
-    world = started()
-    client = world.client("n1")
+    _, client = tallies("a", shards=1)
     client.insist(Kind.DELETE, "a")
     client.insist(Kind.CREATE, "a")
     later = {"consistency": Consistency.AT_LEAST, "epoch": 3, "index": 1}
@@ -440,7 +418,7 @@ def test_a_replica_that_is_behind_says_so_and_not_that_the_position_is_of_anothe
 
 
 def test_every_node_knows_that_the_document_of_a_position_is_missing() -> None:
-    world = started()
+    world, _ = tallies("a", shards=1)
     world.client("n1").insist(Kind.CREATE, "burnt")
     world.client("n1").insist(Kind.DELETE, "burnt")
     for name in world.names:
@@ -452,26 +430,20 @@ def test_every_node_knows_that_the_document_of_a_position_is_missing() -> None:
 
 
 def test_a_watch_of_a_document_that_does_not_exist_ends_with_that_error() -> None:
-    world = started()
+    world, _ = tallies("a", shards=1)
     for name in world.names:
         client = world.client(name)
-        reply = client.insist(Kind.WATCH, "never")
-        assert reply.failure is not None
-        assert reply.failure.reason == "UNKNOWN_DOCUMENT"
+        assert failure_of(client.insist(Kind.WATCH, "never")).reason == "UNKNOWN_DOCUMENT"
         world.run(300)
         assert len(client.replies) == 1
 
 
 def test_a_watch_that_nobody_can_serve_is_answered_in_the_end() -> None:
-    world = started()
+    world, _ = tallies("a", shards=1)
     for node in list(world.nodes.values())[1:]:
         node.crash()
     client = world.client("n1")
-    number = client.submit(Kind.WATCH, "a")
-    world.run_until(lambda: number in client.replies)
-    failure = client.replies[number][0].failure
-    assert failure is not None
-    assert failure.retryable
+    assert failure_of(client.call(Kind.WATCH, "a")).retryable
 
 
 @pytest.mark.parametrize(
@@ -485,8 +457,7 @@ def test_a_watch_that_nobody_can_serve_is_answered_in_the_end() -> None:
 )
 def test_a_frame_that_is_nested_too_deeply_is_garbage(lane: Lane, frame: bytes) -> None:
     """Members that a newer release may have added are skipped, and that fails in another way than reading."""
-    world = started()
-    leader, follower = peers_of_leader(world)
+    world, leader, follower = started()
     one_member_more = frame[:1] + bytes([frame[1] + 1]) + frame[2:] + b"\x91" * 100_000 + b"\xc0"
     leader.pump.on_frame(follower.name, lane, one_member_more, world.now_ms)
     assert leader.pump.garbage_frames == 1
@@ -496,18 +467,15 @@ def test_cursors_and_pages_with_text_that_is_not_utf_8_are_refused() -> None:
     with pytest.raises(InvalidRequest):
         cursor_of(b'{"key":"\xff"}')
     page = Reply(1, payload=b'{"documents":[],"next_page_token":"\xff"}')
-    failure = next_page(page, Listing(SHARD, 0, HASH_SPACE, "", ())).failure
-    assert failure is not None
-    assert failure.retryable
+    assert failure_of(next_page(page, Listing(SHARD, 0, HASH_SPACE, "", ()))).retryable
 
 
 def test_garbage_frames_are_counted() -> None:
-    world = started()
-    leader, follower = peers_of_leader(world)
+    world, leader, follower = started()
     for lane in Lane:
         for frame in (b"", b"\xc1", b"\x91\x92\x01\x02", b"\xff" * 30):
             leader.pump.on_frame(follower.name, lane, frame, world.now_ms)
     assert leader.pump.garbage_frames == 12
     grant = GrantItem(SHARD, -1, -1, -(1 << 60))
-    leader.pump.on_frame(follower.name, Lane.RAFT, frames.pack_raft([grant, CloseItem(-1)])[0], world.now_ms)
+    leader.receive(follower.name, Lane.RAFT, grant, CloseItem(-1))
     world.run(5)

@@ -9,19 +9,14 @@ from cluster.pump import frames
 from cluster.pump.inbox import Row
 from cluster.pump.lanes import Lane
 from cluster.shard.messages.turn import BulkLaneItem, RaftLaneItem, RemovedItem
-from tests.pump.world import World
+from tests.pump.world import tallies
 
 SHARD = ShardId(1)
 
 
-def started() -> World:
-    world = World()
-    world.start()
-    return world
-
-
 def rows() -> typing.Mapping[type, Row]:
-    return started().nodes[NodeId("n1")].pump._inbox.rows
+    world, _ = tallies()
+    return world.nodes[NodeId("n1")].pump._inbox.rows
 
 
 def test_every_item_of_both_lanes_has_a_row() -> None:
@@ -36,7 +31,7 @@ def test_handlers_and_checks_take_the_type_that_their_row_names() -> None:
 
 
 def test_a_peer_whose_identity_was_not_checked_cannot_remove_a_replica() -> None:
-    world = started()
+    world, _ = tallies()
     node, peer = world.nodes[NodeId("n1")].pump, NodeId("n2")
     replica = node.replicas[SHARD]
     removed = RemovedItem(SHARD, replica.replica, LogIndex(replica.raft.last_index + 1), replica.raft.term, peer)

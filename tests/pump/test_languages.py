@@ -17,11 +17,11 @@ from cluster.documents.runtime import Code
 from cluster.documents.state.patch import apply_patch
 from cluster.session.operations import Kind
 from tests.documents.wasm import example
-from tests.pump.actors import Actor
+from tests.pump.actors import Actor, go_on
 from tests.pump.replays import replayed
 from tests.pump.test_real_documents import Speaker
 from tests.pump.waiting import AnyLoader
-from tests.pump.world import World
+from tests.pump.world import tallies
 
 PYTHON = """
 from datetime import timedelta
@@ -104,8 +104,7 @@ def test_a_document_changes_its_language_under_load_and_back(tmp_path: Path, lan
     if language == "js":
         (tmp_path / "auction.js").write_text(example.block("js"))
         module = example.built(tmp_path, tmp_path / "auction.js")
-    world = World(shards=1, loader=lambda node: AnyLoader())
-    client = world.start()
+    world, client = tallies(shards=1, loader=lambda node: AnyLoader())
 
     def deploy(module: bytes, version: int) -> None:
         world.tell_system("deploy", {"space": SPACE, "bundle": base64.b64encode(auction(module, version)).decode()})
@@ -124,9 +123,7 @@ def test_a_document_changes_its_language_under_load_and_back(tmp_path: Path, lan
     others = [node for node in world.nodes.values() if node is not watcher.node]
     changes = {MESSAGES // 3: (example.module("auction"), 2), 2 * MESSAGES // 3: (module, 3)}
     for _ in range(100 * MESSAGES):
-        for actor in actors:
-            actor.step()
-        world.run(2)
+        go_on(world, actors, 1)
         if world.random.random() < 0.02:
             down = next((node for node in others if not node.up), None)
             if down is None:

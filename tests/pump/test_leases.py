@@ -12,7 +12,7 @@ from cluster.ids import DocumentId, NodeId, Principal
 from cluster.raft.config import RaftConfig
 from cluster.session.operations import Kind
 from tests.pump.tally import TallyInstance, TallyLoader, TallyProgram
-from tests.pump.world import Client, SimulatedNode, World
+from tests.pump.world import Client, SimulatedNode, World, failure_of
 from tests.seeds import share
 
 LEASES = RaftConfig(lease_reads=True, lease_drift_ms=100.0, invariants_checked=True)
@@ -70,8 +70,7 @@ class Leased:
     def __init__(self, raft: RaftConfig = LEASES, seed: int = 5) -> None:
         self.loaders: dict[NodeId, WatchedLoader] = {}
         self.world = World(shards=1, seed=seed, raft=raft, loader=self.loader)
-        client = self.world.start()
-        assert client.insist(Kind.CREATE, "a").failure is None
+        client = self.world.start("a")
         assert client.insist(Kind.SEND, "a", "add", {"amount": 1}).failure is None
         self.world.run(500)
         self.leader = self.world.leader("a")
@@ -83,9 +82,7 @@ class Leased:
 
     def cut_off(self) -> None:
         """Drop everything between the leader and the other nodes."""
-        for node in self.world.nodes.values():
-            if node is not self.leader:
-                self.world.cut |= {(node.name, self.leader.name), (self.leader.name, node.name)}
+        self.world.cut_off(self.leader.name)
 
     def read(self) -> int:
         return self.reader.submit(Kind.READ, "a")
@@ -132,9 +129,7 @@ def test_a_read_by_lease_needs_no_other_node() -> None:
     assert 700 < answers < LEASES.election_timeout_ms_min - LEASES.lease_drift_ms
     last = leased.read()
     leased.world.run(3_000)
-    failure = leased.reader.replies[last][0].failure
-    assert failure is not None
-    assert failure.retryable
+    assert failure_of(leased.reader.replies[last][0]).retryable
 
 
 def test_without_leases_a_read_waits_for_a_round() -> None:
@@ -163,9 +158,8 @@ def test_a_deposed_leader_does_not_deny_what_others_created() -> None:
     leased = Leased(replace(LEASES, lease_reads=False))
     world, old = leased.world, leased.leader
     leased.cut_off()
-    for node in world.nodes.values():
-        if node is not old:
-            node.pump.on_disconnected(old.name, True, world.now_ms)
+    for node in world.others(old):
+        node.pump.on_disconnected(old.name, True, world.now_ms)
     writer = world.client(leased.other.name)
     created = writer.submit(Kind.CREATE, "b")
     while not succeeded(writer, created):
@@ -173,9 +167,7 @@ def test_a_deposed_leader_does_not_deny_what_others_created() -> None:
             created = writer.submit(Kind.CREATE, "b")
         world.run(1)
     late = leased.reader.submit(Kind.SEND, "b", "add", {"amount": 1})
-    world.run_until(lambda: late in leased.reader.replies)
-    failure = leased.reader.replies[late][0].failure
-    assert failure is not None
+    failure = failure_of(leased.reader.reply_to(late))
     assert failure.retryable, failure
 
 
@@ -203,9 +195,8 @@ def test_a_leader_that_others_take_for_dead_never_answers_stale(seed: int) -> No
     leased = Leased(seed=seed)
     world, leader = leased.world, leased.leader
     leased.cut_off()
-    for node in world.nodes.values():
-        if node is not leader:
-            node.pump.on_disconnected(leader.name, True, world.now_ms)
+    for node in world.others(leader):
+        node.pump.on_disconnected(leader.name, True, world.now_ms)
     writer = world.client(leased.other.name)
     write: int | None = None
     reads: list[tuple[int, bool]] = []
@@ -229,9 +220,8 @@ def succeeded(client: Client, number: int) -> bool:
 def test_nodes_that_differ_in_leases_read_by_rounds() -> None:
     """A leader does not count on a promise that was not given. So a mixed configuration only loses the leases."""
     leased = Leased()
-    for node in leased.world.nodes.values():
-        if node is not leased.leader:
-            node.pump.liveness.promise_ms = 0
+    for node in leased.world.others(leased.leader):
+        node.pump.liveness.promise_ms = 0
     leased.world.run(300)
     assert numbers(leased.reader.insist(Kind.READ, "a").payload) == [0, 1]
     leased.cut_off()

@@ -33,6 +33,13 @@ class Pair:
         return reply
 
 
+def leading(promise_ms: int = 0) -> Pair:
+    """A pair in which a leads the shard, and has not said so yet."""
+    pair = Pair(promise_ms)
+    pair.a.lead(SHARD, TERM)
+    return pair
+
+
 def test_a_follower_believes_only_what_the_leaders_node_lists_at_its_own_term() -> None:
     """Trap 53: a node can be alive without leading this group."""
     pair = Pair()
@@ -61,8 +68,7 @@ def test_a_node_without_a_replica_knows_the_leader_by_its_own_word_of_the_highes
 
 def test_a_delisted_group_is_no_longer_vouched_for() -> None:
     """Traps 20 and 21: a leader without a quorum, or with a hanging disk, stops listing its groups."""
-    pair = Pair()
-    pair.a.lead(SHARD, TERM)
+    pair = leading()
     pair.round(10, {})
     pair.a.delist(SHARD)
     pair.round(20, {})
@@ -71,8 +77,7 @@ def test_a_delisted_group_is_no_longer_vouched_for() -> None:
 
 def test_an_acknowledged_round_counts_from_its_send_time() -> None:
     """Trap 37."""
-    pair = Pair()
-    pair.a.lead(SHARD, TERM)
+    pair = leading()
     pair.round(10, {}, arrives_ms=500)
     assert pair.a.acked_sent_ms(B, SHARD, TERM) == 10
 
@@ -90,8 +95,7 @@ def test_a_round_sent_before_the_group_was_led_does_not_count_for_it() -> None:
 
 def test_a_node_with_a_higher_durable_term_is_an_exception() -> None:
     """Trap 53: its heartbeats show that the node is alive, but not that it accepts this leader."""
-    pair = Pair()
-    pair.a.lead(SHARD, TERM)
+    pair = leading()
     reply = pair.round(10, {SHARD: Term(4)})
     assert reply.exceptions == (SHARD,)
     assert pair.a.acked_sent_ms(B, SHARD, TERM) == NEVER
@@ -101,8 +105,7 @@ def test_a_node_whose_replica_was_removed_vouches_for_nobody_before() -> None:
     """Trap 53: the node has no replica any more, but its replica had voted for the leader that removed it. An older leader that
     has not heard of this must not count the node for a read.
     """
-    pair = Pair()
-    pair.a.lead(SHARD, TERM)
+    pair = leading()
     pair.b.floor_term(SHARD, Term(4))
     assert pair.round(10, {}).exceptions == (SHARD,)
     assert pair.a.acked_sent_ms(B, SHARD, TERM) == NEVER
@@ -111,8 +114,7 @@ def test_a_node_whose_replica_was_removed_vouches_for_nobody_before() -> None:
 
 
 def test_the_list_is_sent_once_and_again_if_it_was_lost() -> None:
-    pair = Pair()
-    pair.a.lead(SHARD, TERM)
+    pair = leading()
     assert pair.beat(10).led is not None, "this one is lost"
     second = pair.beat(20)
     assert second.led is None
@@ -142,8 +144,7 @@ def test_a_list_that_a_late_heartbeat_made_invalid_is_requested_until_it_comes()
 
 
 def test_a_newer_boot_generation_ends_what_the_older_vouched_for() -> None:
-    pair = Pair()
-    pair.a.lead(SHARD, TERM)
+    pair = leading()
     pair.round(10, {})
     reborn = NodeLiveness(A, 2, b"store a")
     _, restarted = pair.b.on_heartbeat(A, reborn.begin_round([B], 20)[0][1], 21)
@@ -154,8 +155,7 @@ def test_a_newer_boot_generation_ends_what_the_older_vouched_for() -> None:
 
 
 def test_an_old_reply_never_takes_a_newer_one_back() -> None:
-    pair = Pair()
-    pair.a.lead(SHARD, TERM)
+    pair = leading()
     first = pair.round(10, {})
     pair.round(20, {})
     assert pair.a.on_reply(B, first, 30) is None
@@ -164,8 +164,7 @@ def test_an_old_reply_never_takes_a_newer_one_back() -> None:
 
 def test_a_term_that_rose_since_the_last_round_is_an_exception_of_the_next() -> None:
     """The exceptions of the last round are reused only while neither the list nor any term has changed."""
-    pair = Pair()
-    pair.a.lead(SHARD, TERM)
+    pair = leading()
     assert pair.round(10, {SHARD: TERM}).exceptions == ()
     assert pair.round(20, {}).exceptions == ()
     assert pair.round(30, {SHARD: Term(4)}).exceptions == (SHARD,)
@@ -175,8 +174,7 @@ def test_a_term_that_rose_since_the_last_round_is_an_exception_of_the_next() -> 
 
 def test_an_answer_to_the_process_before_never_counts_for_this_one() -> None:
     """Trap 35, over a restart: two processes of one node never use the same number for a round."""
-    pair = Pair()
-    pair.a.lead(SHARD, TERM)
+    pair = leading()
     late = pair.round(10, {})
     reborn = NodeLiveness(A, 2, b"store a")
     reborn.lead(SHARD, TERM)
@@ -187,8 +185,7 @@ def test_an_answer_to_the_process_before_never_counts_for_this_one() -> None:
 
 def test_an_acknowledgement_promises_from_the_send_time_of_its_round() -> None:
     """Trap 37."""
-    pair = Pair(promise_ms=1_000)
-    pair.a.lead(SHARD, TERM)
+    pair = leading(promise_ms=1_000)
     assert pair.a.promised_until_ms(B, SHARD, TERM) == NEVER
     pair.round(10, {}, arrives_ms=500)
     assert pair.a.promised_until_ms(B, SHARD, TERM) == 1_010
@@ -217,8 +214,7 @@ def test_a_leader_counts_on_no_promise_longer_than_its_own() -> None:
 def test_a_promise_outlives_what_this_node_believes() -> None:
     """Trap 39: a changed or lost list and a refused connection make the list invalid, but do not end the promise."""
     for end in ("delist", "lose", "refuse"):
-        pair = Pair(promise_ms=1_000)
-        pair.a.lead(SHARD, TERM)
+        pair = leading(promise_ms=1_000)
         pair.round(10, {})
         if end == "delist":
             pair.a.delist(SHARD)
@@ -236,8 +232,7 @@ def test_a_promise_outlives_what_this_node_believes() -> None:
 
 def test_a_promise_ends_with_the_process_that_it_was_given_to() -> None:
     """A newer boot generation proves that the earlier process cannot answer any more."""
-    pair = Pair(promise_ms=1_000)
-    pair.a.lead(SHARD, TERM)
+    pair = leading(promise_ms=1_000)
     pair.round(10, {})
     reborn = NodeLiveness(A, 2, b"store a", 1_000)
     pair.b.on_heartbeat(A, reborn.begin_round([B], 20)[0][1], 21)
@@ -246,8 +241,7 @@ def test_a_promise_ends_with_the_process_that_it_was_given_to() -> None:
 
 def test_time_in_which_a_node_stood_still_is_no_silence_of_its_peers() -> None:
     """It read nothing meanwhile, so their answers may be waiting for it."""
-    pair = Pair()
-    pair.a.lead(SHARD, TERM)
+    pair = leading()
     pair.round(100, {})
     pair.a.stood_still(200, 3_200)
     assert pair.a.acked_from_ms(B, SHARD, TERM) == 3_100
@@ -270,8 +264,7 @@ def test_no_group_takes_a_peer_for_silent_before_its_node_does() -> None:
 
 def test_standing_still_counts_for_a_limited_time() -> None:
     """A node that does little but long steps must notice some time that its quorum is gone."""
-    pair = Pair()
-    pair.a.lead(SHARD, TERM)
+    pair = leading()
     pair.round(100, {})
     for began_ms in range(1_000, 100_000, 1_000):
         pair.a.stood_still(began_ms, began_ms + 999)
@@ -279,8 +272,7 @@ def test_standing_still_counts_for_a_limited_time() -> None:
 
 
 def test_standing_still_prolongs_no_lease_and_confirms_no_read() -> None:
-    pair = Pair(promise_ms=1_000)
-    pair.a.lead(SHARD, TERM)
+    pair = leading(promise_ms=1_000)
     pair.round(100, {})
     pair.a.stood_still(200, 3_200)
     assert pair.a.promised_until_ms(B, SHARD, TERM) == 1_100
@@ -288,8 +280,7 @@ def test_standing_still_prolongs_no_lease_and_confirms_no_read() -> None:
 
 
 def test_a_repeated_round_keeps_the_leader_believed_and_its_answer_counts_from_the_first_sending() -> None:
-    pair = Pair(promise_ms=1_000)
-    pair.a.lead(SHARD, TERM)
+    pair = leading(promise_ms=1_000)
     pair.round(100, {})
     assert pair.a.repeatable is not None
     assert pair.a.repeatable.peers == (B,)
@@ -303,8 +294,7 @@ def test_a_repeated_round_keeps_the_leader_believed_and_its_answer_counts_from_t
 
 def test_nothing_is_repeated_while_a_peer_may_lack_the_list() -> None:
     """Its answer would be that it needs the list, and it would believe in no leader until that comes."""
-    pair = Pair()
-    pair.a.lead(SHARD, TERM)
+    pair = leading()
     pair.round(100, {})
     pair.a.disconnected(B)
     assert pair.a.repeatable is None

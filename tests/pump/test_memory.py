@@ -10,7 +10,7 @@ from cluster.raft.config import RaftConfig
 from cluster.session.operations import Kind
 from cluster.shard.persistence.cache import IDLE_MS
 from cluster.storage import keys, memory
-from tests.pump.world import World
+from tests.pump.world import tallies
 
 FEW, MANY = 10, 90
 REPLICA_BYTES_MAX = 4_600
@@ -25,8 +25,7 @@ def settled_bytes(shards: int) -> int:
     gc.collect()
     tracemalloc.start()
     try:
-        world = World(shards=shards, raft=RaftConfig())
-        world.start()
+        world, _ = tallies(shards=shards, raft=RaftConfig())
         asleep = [replica.raft for node in world.nodes.values() for replica in node.pump.replicas.values()]
         world.run_until(lambda: all(raft.asleep for raft in asleep))
         assert all(raft.tail_bytes == 0 for raft in asleep), "entries of a sleeper are on disk alone"
@@ -45,8 +44,7 @@ def test_an_idle_group_needs_little_memory() -> None:
 
 
 def test_a_restart_loads_documents_in_use_and_not_all_that_the_log_names() -> None:
-    world = World(shards=1)
-    client = world.start()
+    world, client = tallies(shards=1)
     keys = [f"stored-{number}" for number in range(40)]
     for key in keys:
         assert client.insist(Kind.CREATE, key).failure is None

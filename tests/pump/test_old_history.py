@@ -20,7 +20,7 @@ from cluster.storage.keys import history_shard
 from cluster.storage.memory import MemoryEngine
 from tests.pump import moving
 from tests.pump.archiving.store import SMALL
-from tests.pump.world import Client, SimulatedNode, World
+from tests.pump.world import Client, SimulatedNode, World, tallies
 
 KEEP_MS = 2_000
 
@@ -119,8 +119,7 @@ def test_owners_decide_for_their_space(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_shard_whose_history_cannot_be_searched_keeps_it_and_others_are_cut(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = World(nodes=1, shards=2, pump=PumpConfig(history_ms=KEEP_MS))
-    client = world.start()
+    world, client = tallies(nodes=1, shards=2, pump=PumpConfig(history_ms=KEEP_MS))
     (node,) = world.nodes.values()
     keys = {replica_of(node, key).id: key for key in "abcdefgh"}
     for key in keys.values():

@@ -12,12 +12,11 @@ from cluster.shard.apply.erasures import EraseOrder
 from cluster.shard.compaction import CompactionConfig
 from cluster.storage.engine import Batch, Family
 from tests.pump.tally import session_id
-from tests.pump.world import SimulatedNode, World
+from tests.pump.world import SimulatedNode, World, failure_of, tallies
 
 
 def test_any_node_creates_and_sends_and_reads() -> None:
-    world = World()
-    world.start()
+    world, _ = tallies()
     for name in world.names:
         client = world.client(name)
         assert client.insist(Kind.CREATE, f"key-{name}").failure is None
@@ -28,9 +27,7 @@ def test_any_node_creates_and_sends_and_reads() -> None:
 
 
 def test_replicas_hold_equal_records_at_one_position() -> None:
-    world = World()
-    client = world.start()
-    client.insist(Kind.CREATE, "a")
+    world, client = tallies("a")
     for amount in range(50):
         client.submit(Kind.SEND, "a", "add", {"amount": amount})
     world.run(500)
@@ -40,9 +37,7 @@ def test_replicas_hold_equal_records_at_one_position() -> None:
 
 
 def test_a_pipelined_session_survives_its_leader_in_order_exactly_once() -> None:
-    world = World(seed=7)
-    client = world.start()
-    client.insist(Kind.CREATE, "a")
+    world, _ = tallies("a", seed=7)
     gateway = next(world.client(name) for name in world.names if world.nodes[name] is not world.leader("a"))
     session = session_id(1)
     waiting = dict.fromkeys(range(1, 201))
@@ -73,9 +68,7 @@ def test_a_pipelined_session_survives_its_leader_in_order_exactly_once() -> None
 
 
 def test_a_watcher_follows_by_patches_alone_across_a_leader_death() -> None:
-    world = World(seed=3)
-    client = world.start()
-    client.insist(Kind.CREATE, "a")
+    world, _ = tallies("a", seed=3)
     third = next(name for name in world.names if world.nodes[name] is not world.leader("a"))
     watcher = world.client(third)
     watch = watcher.submit(Kind.WATCH, "a")
@@ -99,8 +92,7 @@ def test_a_watcher_follows_by_patches_alone_across_a_leader_death() -> None:
 
 
 def test_the_delta_at_a_position_never_comes_after_the_answer_at_it() -> None:
-    world = World()
-    world.start().insist(Kind.CREATE, "a")
+    world, _ = tallies("a")
     for name in world.names:
         client = world.client(name)
         client.submit(Kind.WATCH, "a")
@@ -117,15 +109,10 @@ def test_the_delta_at_a_position_never_comes_after_the_answer_at_it() -> None:
 
 def test_everything_synced_survives_the_crash_of_all_nodes() -> None:
     """Trap 8: an entry is acknowledged only after a majority has synced it."""
-    world = World()
-    client = world.start()
-    client.insist(Kind.CREATE, "a")
+    world, client = tallies("a")
     for amount in range(30):
         assert client.insist(Kind.SEND, "a", "add", {"amount": amount}).failure is None
-    for node in world.nodes.values():
-        node.crash()
-    for node in world.nodes.values():
-        node.boot()
+    world.restart_all()
     world.run_until(world.settled)
     view = world.client("n2").insist(Kind.READ, "a")
     assert msgspec.json.decode(view.payload) == {"numbers": [0, *range(30)]}
@@ -133,10 +120,7 @@ def test_everything_synced_survives_the_crash_of_all_nodes() -> None:
 
 
 def test_a_follower_that_missed_the_cut_log_gets_a_snapshot() -> None:
-    world = World(shards=1, compaction=CompactionConfig(every_entries=20, kept_entries=5, lagging_entries=10))
-    client = world.start()
-    for key in "abc":
-        client.insist(Kind.CREATE, key)
+    world, _ = tallies(*"abc", shards=1, compaction=CompactionConfig(every_entries=20, kept_entries=5, lagging_entries=10))
     late = next(node for node in world.nodes.values() if node is not world.leader("a") and node.name != "n1")
     late.crash()
     sender = world.client("n1")
@@ -152,9 +136,7 @@ def test_a_follower_that_missed_the_cut_log_gets_a_snapshot() -> None:
 
 
 def test_a_replica_whose_record_rotted_is_reinstalled_from_its_leader_and_keeps_voting() -> None:
-    world = World(shards=1)
-    client = world.start()
-    client.insist(Kind.CREATE, "a")
+    world, client = tallies("a", shards=1)
     client.insist(Kind.SEND, "a", "add", {"amount": 1})
     sick = next(node for node in world.nodes.values() if node is not world.leader("a"))
     for node in world.nodes.values():
@@ -163,8 +145,7 @@ def test_a_replica_whose_record_rotted_is_reinstalled_from_its_leader_and_keeps_
     rotten = Batch()
     rotten.put(Family.RECORDS, key, b"rotten")
     sick.engine.write(rotten)
-    for node in world.nodes.values():
-        node.boot()
+    world.boot_all()
     world.run_until(world.settled)
     client = world.client(world.leader("a").name)
     assert client.insist(Kind.SEND, "a", "add", {"amount": 2}).failure is None
@@ -173,20 +154,16 @@ def test_a_replica_whose_record_rotted_is_reinstalled_from_its_leader_and_keeps_
 
 
 def test_a_full_disk_refuses_commands_and_goes_on_reading() -> None:
-    world = World()
-    client = world.start()
-    client.insist(Kind.CREATE, "a")
+    world, client = tallies("a")
     for node in world.nodes.values():
         node.pump.routes.storage_full = "full"
-    refused = client.call(Kind.SEND, "a", "add", {"amount": 1})
-    assert refused.failure is not None
-    assert (refused.failure.reason, refused.failure.applied) == ("STORAGE_FULL", "no")
-    assert refused.failure.retryable
-    assert refused.failure.retry_after_ms > 0
+    refused = failure_of(client.call(Kind.SEND, "a", "add", {"amount": 1}))
+    assert (refused.reason, refused.applied) == ("STORAGE_FULL", "no")
+    assert refused.retryable
+    assert refused.retry_after_ms > 0
     assert client.insist(Kind.READ, "a").failure is None
     order = msgspec.json.encode(EraseOrder("the disks are full"))
-    erased = client.call(Kind.ERASE, "a", "", order).failure
-    assert erased is not None
+    erased = failure_of(client.call(Kind.ERASE, "a", "", order))
     assert "nodes of release 0.1" in erased.message, "it makes room, so it is refused for other reasons alone"
     for node in world.nodes.values():
         node.pump.routes.storage_full = ""
@@ -194,9 +171,7 @@ def test_a_full_disk_refuses_commands_and_goes_on_reading() -> None:
 
 
 def test_a_full_follower_takes_no_entries_while_the_others_can_do_without_it_and_catches_up() -> None:
-    world = World()
-    client = world.start()
-    client.insist(Kind.CREATE, "a")
+    world, client = tallies("a")
     leader = world.leader("a")
     full, other = [node for node in world.nodes.values() if node is not leader]
     shard = ShardId(1)
@@ -206,8 +181,7 @@ def test_a_full_follower_takes_no_entries_while_the_others_can_do_without_it_and
     assert full.pump.replicas[shard].raft.last_index == has
 
     set_room(world, full, other)
-    refused = client.call(Kind.SEND, "a", "add", {"amount": 1}).failure
-    assert refused is not None
+    refused = failure_of(client.call(Kind.SEND, "a", "add", {"amount": 1}))
     assert (refused.reason, refused.applied) == ("STORAGE_FULL", "no")
     assert client.insist(Kind.READ, "a").failure is None
     world.run_until(lambda: full.pump.replicas[shard].raft.last_index > has)  # the shard needs it now
@@ -218,9 +192,7 @@ def test_a_full_follower_takes_no_entries_while_the_others_can_do_without_it_and
 
 
 def test_full_nodes_take_the_first_entry_of_a_new_leader_and_no_more_than_fits() -> None:
-    world = World()
-    client = world.start()
-    client.insist(Kind.CREATE, "a")
+    world, client = tallies("a")
     world.run_until(lambda: len(set(world.records("a"))) == 1)
     leader = world.leader("a")
     set_room(world, *world.nodes.values(), entries_bytes=0)
@@ -233,9 +205,7 @@ def test_full_nodes_take_the_first_entry_of_a_new_leader_and_no_more_than_fits()
 
 
 def test_a_follower_whose_reserve_is_half_used_up_applies_later() -> None:
-    world = World()
-    client = world.start()
-    client.insist(Kind.CREATE, "a")
+    world, client = tallies("a")
     world.run_until(lambda: len(set(world.records("a"))) == 1)
     full = next(node for node in world.nodes.values() if node is not world.leader("a"))
     replica = full.pump.replicas[ShardId(1)]
@@ -258,17 +228,12 @@ def set_room(world: World, *full: SimulatedNode, entries_bytes: int = 10_000) ->
 
 
 def test_a_gap_in_a_session_is_refused_with_the_expected_sequence() -> None:
-    world = World()
-    client = world.start()
-    client.insist(Kind.CREATE, "a")
+    _, client = tallies("a")
     send = {"session": session_id(3)}
     assert client.insist(Kind.SEND, "a", "add", {"amount": 1}, sequence=1, **send).failure is None
-    gap = client.call(Kind.SEND, "a", "add", {"amount": 3}, sequence=3, **send)
-    assert gap.failure is not None
-    assert (gap.failure.reason, gap.failure.details["expected"], gap.failure.applied) == ("SEQUENCE_GAP", "2", "no")
-    reused = client.call(Kind.SEND, "a", "add", {"amount": 9}, sequence=1, **send)
-    assert reused.failure is not None
-    assert reused.failure.reason == "KEY_REUSED"
+    gap = failure_of(client.call(Kind.SEND, "a", "add", {"amount": 3}, sequence=3, **send))
+    assert (gap.reason, gap.details["expected"], gap.applied) == ("SEQUENCE_GAP", "2", "no")
+    assert failure_of(client.call(Kind.SEND, "a", "add", {"amount": 9}, sequence=1, **send)).reason == "KEY_REUSED"
     repeated = client.call(Kind.SEND, "a", "add", {"amount": 1}, sequence=1, **send)
     assert (repeated.failure, repeated.payload, repeated.index) == (None, b"1", 2)
 
@@ -292,27 +257,20 @@ def test_a_gap_in_a_session_is_refused_with_the_expected_sequence() -> None:
 def test_bad_input_gets_a_typed_refusal_and_changes_nothing(  # type: ignore[no-untyped-def]
     kind, key, channel, payload, more, reason
 ) -> None:
-    world = World()
-    client = world.start()
-    client.insist(Kind.CREATE, "a")
+    world, client = tallies("a")
     for name in world.names:
-        reply = world.client(name).insist(kind, key, channel, payload, **more)
-        assert reply.failure is not None
-        assert (reply.failure.reason, reply.failure.applied) == (reason, "no")
+        failure = failure_of(world.client(name).insist(kind, key, channel, payload, **more))
+        assert (failure.reason, failure.applied) == (reason, "no")
     view = client.insist(Kind.READ, "a")
     assert msgspec.json.decode(view.payload) == {"numbers": [0]}
 
 
 def test_a_deleted_document_keeps_its_sessions_and_comes_back_in_a_later_epoch() -> None:
-    world = World()
-    client = world.start()
-    client.insist(Kind.CREATE, "a")
+    _, client = tallies("a")
     first = {"session": session_id(4), "sequence": 1}
     assert client.insist(Kind.SEND, "a", "add", {"amount": 1}, **first).failure is None
     assert client.insist(Kind.DELETE, "a").failure is None
-    gone = client.insist(Kind.SEND, "a", "add", {"amount": 1})
-    assert gone.failure is not None
-    assert gone.failure.reason == "DOCUMENT_DELETED"
+    assert failure_of(client.insist(Kind.SEND, "a", "add", {"amount": 1})).reason == "DOCUMENT_DELETED"
     repeated = client.insist(Kind.SEND, "a", "add", {"amount": 1}, **first)
     assert (repeated.failure, repeated.payload) == (None, b"1")
     again = client.insist(Kind.CREATE, "a")
@@ -321,10 +279,8 @@ def test_a_deleted_document_keeps_its_sessions_and_comes_back_in_a_later_epoch()
 
 def test_listing_pages_through_all_shards() -> None:
     world = World(shards=3)
-    client = world.start()
     keys = {f"key-{number:02}" for number in range(25)}
-    for key in keys:
-        client.insist(Kind.CREATE, key)
+    client = world.start(*keys)
     client.insist(Kind.DELETE, "key-07")
     found: list[str] = []
     token = ""
@@ -340,10 +296,7 @@ def test_listing_pages_through_all_shards() -> None:
 
 
 def test_a_suspected_command_halts_only_its_shard_until_it_is_isolated() -> None:
-    world = World(shards=2)
-    client = world.start()
-    for key in ("a", "b", "c", "d", "e", "f"):
-        client.insist(Kind.CREATE, key)
+    world, client = tallies(*"abcdef", shards=2)
     router = world.nodes[NodeId("n1")].pump.router
     shard = router.shard_of("tally", "a")
     other = next(key for key in "bcdef" if router.shard_of("tally", key) != shard)
@@ -355,27 +308,21 @@ def test_a_suspected_command_halts_only_its_shard_until_it_is_isolated() -> None
     poison = client.submit(Kind.SEND, "a", "add", {"amount": 13}, session=session_id(5), sequence=1)
     world.run_until(lambda: all(node.pump.replicas[shard].health.halted for node in world.nodes.values()))
     assert client.insist(Kind.SEND, other, "add", {"amount": 1}).failure is None
-    operator = {"space": "system", "principal": "operator@moot"}
-    isolate = {"shard": shard, "index": index, "offset": 0, "reason": "test"}
-    assert client.insist(Kind.SEND, "cluster", "isolate", isolate, **operator).failure is None
+    assert client.decide("isolate", shard=shard, index=index, offset=0, reason="test").failure is None
     world.run_until(world.settled)
-    again = client.insist(Kind.SEND, "a", "add", {"amount": 13}, session=session_id(5), sequence=1)
-    assert again.failure is not None
-    assert again.failure.reason == "POISONED"
+    assert (
+        failure_of(client.insist(Kind.SEND, "a", "add", {"amount": 13}, session=session_id(5), sequence=1)).reason == "POISONED"
+    )
     if same != "a":
         assert client.insist(Kind.SEND, same, "add", {"amount": 1}).failure is None
-    frozen = client.insist(Kind.SEND, "a", "add", {"amount": 1})
-    assert frozen.failure is not None
-    assert frozen.failure.reason == "DOCUMENT_FROZEN"
+    assert failure_of(client.insist(Kind.SEND, "a", "add", {"amount": 1})).reason == "DOCUMENT_FROZEN"
     assert len(client.replies[poison]) == 1
     world.run_until(lambda: len(set(world.records("a"))) == 1)
 
 
 def test_halted_replicas_bring_one_with_a_shorter_log_to_the_place_where_they_halted() -> None:
     """The two replicas with the newest entries are halted and do not campaign. The third cannot win without those entries."""
-    world = World(shards=1)
-    client = world.start()
-    client.insist(Kind.CREATE, "a")
+    world, _ = tallies("a", shards=1)
     shard = world.nodes[NodeId("n1")].pump.router.shard_of("tally", "a")
     leader = world.leader("a")
     behind = next(node for node in world.nodes.values() if node is not leader)
@@ -395,23 +342,9 @@ def test_halted_replicas_bring_one_with_a_shorter_log_to_the_place_where_they_ha
     assert terms == {node.pump.replicas[shard].raft.term for node in world.nodes.values()}, "then all of them are still"
 
 
-def test_reads_at_a_position_never_go_back() -> None:
-    world = World()
-    client = world.start()
-    client.insist(Kind.CREATE, "a")
-    wrote = client.insist(Kind.SEND, "a", "add", {"amount": 2})
-    for name in world.names:
-        at_least = {"consistency": Consistency.AT_LEAST, "epoch": wrote.epoch, "index": wrote.index}
-        reply = world.client(name).insist(Kind.READ, "a", "", None, **at_least)
-        assert reply.failure is None
-        assert reply.index >= wrote.index
-
-
 def test_a_read_at_a_position_does_not_wait_until_a_follower_has_applied_it() -> None:
     """Commit indexes wait for entries that take them along."""
-    world = World(raft=RaftConfig(notice_after_ms=10_000.0, invariants_checked=True))
-    client = world.start()
-    client.insist(Kind.CREATE, "a")
+    world, client = tallies("a", raft=RaftConfig(notice_after_ms=10_000.0, invariants_checked=True))
     wrote = client.insist(Kind.SEND, "a", "add", {"amount": 2})
     for name in world.names:
         at_least = {"consistency": Consistency.AT_LEAST, "epoch": wrote.epoch, "index": wrote.index}
@@ -420,14 +353,10 @@ def test_a_read_at_a_position_does_not_wait_until_a_follower_has_applied_it() ->
 
 
 def test_a_leader_cut_off_from_its_quorum_answers_no_linearizable_read() -> None:
-    world = World(seed=11)
-    client = world.start()
-    client.insist(Kind.CREATE, "a")
+    world, client = tallies("a", seed=11)
     old = world.leader("a")
     inside = world.client(old.name)
-    for other in world.names:
-        if other != old.name:
-            world.cut |= {(old.name, other), (other, old.name)}
+    world.cut_off(old.name)
     number = inside.submit(Kind.READ, "a")
     world.run(3000)
     replies = inside.replies.get(number, [])
@@ -438,9 +367,7 @@ def test_a_leader_cut_off_from_its_quorum_answers_no_linearizable_read() -> None
 
 
 def test_commands_gather_into_one_entry_while_the_last_one_is_on_its_way() -> None:
-    world = World()
-    client = world.start()
-    client.insist(Kind.CREATE, "a")
+    world, _ = tallies("a")
     leader = world.leader("a")
     inside = world.client(leader.name)
     replica = leader.pump.replicas[leader.pump.router.shard_of("tally", "a")]
@@ -456,21 +383,14 @@ def test_commands_gather_into_one_entry_while_the_last_one_is_on_its_way() -> No
 
 
 def test_a_replica_that_had_passed_an_isolated_command_is_rebuilt_from_one_that_had_not() -> None:
-    world = World(shards=1)
-    client = world.start()
-    client.insist(Kind.CREATE, "a")
+    world, client = tallies("a", shards=1)
     ahead = next(node for node in world.nodes.values() if node is not world.leader("a"))
     index = world.leader("a").pump.replicas[ShardId(1)].raft.last_index + 1
-    for node in world.nodes.values():
-        if node is not ahead:
-            node.marker.suspects[(ShardId(1), index)] = 0
+    for node in world.others(ahead):
+        node.marker.suspects[(ShardId(1), index)] = 0
     client.submit(Kind.SEND, "a", "add", {"amount": 13})
     world.run_until(lambda: ahead.pump.replicas[ShardId(1)].applied == index)
-    isolate = {"shard": 1, "index": index, "offset": 0, "reason": "test"}
-    operator = {"space": "system", "principal": "operator@moot"}
-    assert client.insist(Kind.SEND, "cluster", "isolate", isolate, **operator).failure is None
+    assert client.decide("isolate", shard=1, index=index, offset=0, reason="test").failure is None
     world.run_until(lambda: ahead.pump.replicas[ShardId(1)].cache.generation == 1)
     world.run_until(lambda: len(set(world.records("a"))) == 1)
-    frozen = world.client(ahead.name).insist(Kind.SEND, "a", "add", {"amount": 1})
-    assert frozen.failure is not None
-    assert frozen.failure.reason == "DOCUMENT_FROZEN"
+    assert failure_of(world.client(ahead.name).insist(Kind.SEND, "a", "add", {"amount": 1})).reason == "DOCUMENT_FROZEN"

@@ -4,7 +4,6 @@ see.
 
 from __future__ import annotations
 
-import base64
 from pathlib import Path
 from typing import Any
 
@@ -15,13 +14,10 @@ import cluster.examples
 from cluster.documents.deploy import bundle
 from cluster.documents.state.patch import apply_patch
 from cluster.session.operations import Delta, Kind
-from cluster.shard.compaction import CompactionConfig
-from cluster.shard.system.program import OPERATOR
-from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
-from tests.pump.actors import Watcher, Writer
-from tests.pump.test_storms import Storm, settle
-from tests.pump.waiting import AnyLoader
-from tests.pump.world import World
+from tests.pump.actors import Watcher, Writer, settle
+from tests.pump.test_storms import Storm
+from tests.pump.waiting import authored
+from tests.pump.world import SHORT_LOGS, World
 from tests.seeds import share
 
 EXAMPLES = Path(cluster.examples.__file__).parent
@@ -31,16 +27,10 @@ SEEDS = 3
 
 def deployed(seed: int, name: str, **arguments: object) -> World:
     """A cluster with one document `one` of an example."""
-    small = CompactionConfig(every_entries=12, kept_entries=4, lagging_entries=8)
     cache_bytes_max = 1 << 24 if seed % 2 else 16_000
-    world = World(shards=2, seed=seed, compaction=small, cache_bytes_max=cache_bytes_max, loader=lambda node: AnyLoader())
-    client = world.start()
     code = bundle.from_path(EXAMPLES / f"{name}.py").encode()
-    request = {"space": name, "bundle": base64.b64encode(code).decode()}
-    system = {"space": SYSTEM_SPACE, "principal": str(OPERATOR)}
-    assert client.insist(Kind.SEND, SYSTEM_KEY, "deploy", request, **system).failure is None
-    created = client.insist(Kind.CREATE, "one", "", arguments, space=name, principal="owner@acme")
-    assert created.failure is None, created.failure
+    world, client = authored(name, code, seed=seed, compaction=SHORT_LOGS, cache_bytes_max=cache_bytes_max)
+    client.result(Kind.CREATE, "one", "", arguments, space=name, principal="owner@acme")
     return world
 
 
@@ -92,14 +82,8 @@ class Speaker(Writer):
 
 
 def through_a_storm(world: World, speakers: list[Speaker], viewers: list[Viewer]) -> None:
-    storm = Storm(world)
     actors = [*speakers, *viewers]
-    for _ in range(STORM_STEPS):
-        storm.step()
-        for actor in actors:
-            actor.step()
-        world.run(2)
-    storm.heal()
+    Storm(world).passes(actors, STORM_STEPS)
     settle(world, actors, lambda: all(speaker.done for speaker in speakers))
     last = max(speaker.at for speaker in speakers)
     settle(world, actors, lambda: all(viewer.at == last for viewer in viewers))

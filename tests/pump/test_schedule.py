@@ -22,7 +22,7 @@ from cluster.shard.model.document import LiveDocument
 from cluster.shard.persistence import cache
 from cluster.shardmap.map import SYSTEM_KEY
 from cluster.storage.engine import Batch
-from tests.pump.world import World
+from tests.pump.world import World, tallies
 
 
 @dataclass(frozen=True)
@@ -138,9 +138,7 @@ def test_candidates_without_a_majority_leave_room_for_other_elections() -> None:
 
 def test_a_node_without_a_replica_learns_from_refusals_who_leads() -> None:
     """Otherwise it would ask the replicas in turn for every operation, and two of three would be refused."""
-    world = World(nodes=5, shards=5)
-    client = world.start()
-    client.insist(Kind.CREATE, "a")
+    world, _ = tallies("a", nodes=5, shards=5)
     router = world.nodes[NodeId("n1")].pump.router
     shard = router.map.shard(router.shard_of("tally", "a"))
     outside = next(name for name in world.names if shard.replica_on(name) is None)
@@ -152,9 +150,7 @@ def test_a_node_without_a_replica_learns_from_refusals_who_leads() -> None:
 
 def test_an_idle_cluster_leaves_its_shards_alone() -> None:
     """The cost of housekeeping depends on the shards that did something, not on the number of shards."""
-    world = World(shards=4)
-    client = world.start()
-    client.insist(Kind.CREATE, "a")
+    world, client = tallies("a", shards=4)
     client.insist(Kind.SEND, "a", "add", {"amount": 1})
     world.run(8_000)
     assert all(not node.pump._schedule.moved for node in world.nodes.values())
@@ -164,10 +160,8 @@ def test_an_idle_cluster_leaves_its_shards_alone() -> None:
 def test_documents_that_fall_idle_together_are_written_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
     """There can be thousands each second, which would hold up the node if they were all written in one step."""
     world = World(shards=2, pump=PumpConfig(apply_slice_ms=0.0))
-    client = world.start()
     keys = [f"d{number}" for number in range(15)]
-    for key in keys:
-        client.insist(Kind.CREATE, key)
+    client = world.start(*keys)
     for key in keys:
         client.insist(Kind.SEND, key, "add", {"amount": 1})
     written: list[int] = []
@@ -188,10 +182,8 @@ def test_documents_that_fall_idle_together_are_written_in_slices(monkeypatch: py
 def test_records_of_documents_in_use_are_written_in_slices_too_before_the_log_is_cut(monkeypatch: pytest.MonkeyPatch) -> None:
     """They are never idle, and the log can only be cut where all records have what stood there."""
     world = World(shards=1, compaction=CompactionConfig(every_entries=60, kept_entries=30))
-    client = world.start()
     keys = [f"d{number}" for number in range(15)]
-    for key in keys:
-        client.insist(Kind.CREATE, key)
+    client = world.start(*keys)
     late: list[int] = []
     cut = cache.DocumentCache.save_older_than
 
@@ -213,8 +205,7 @@ def _counted(written: list[int], step: Callable[[float, int], Output], now_ms: f
 
 
 def test_a_stream_that_ends_concerns_only_the_shards_that_it_watched(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = World(shards=16)
-    client = world.start()
+    world, client = tallies(shards=16)
     for number in range(32):
         client.insist(Kind.CREATE, f"d{number}")
     told: list[ShardId] = []
@@ -241,8 +232,7 @@ def test_groups_that_cannot_stand_leave_their_room_to_others() -> None:
     world = World(shards=STANDING_MAX + 6)
     world.cut.update(permutations(world.nodes, 2))
     world.run(3_000)
-    world.cut.clear()
-    world.mend()
+    world.reconnect()
     world.run(3_000)
     leaders = [shard for node in world.nodes.values() for shard, replica in node.pump.replicas.items() if replica.leads]
     assert sorted(leaders) == list(range(STANDING_MAX + 7))

@@ -6,14 +6,13 @@ A seed that found a fault stays in `FOUND`, with what it found.
 
 from __future__ import annotations
 
-import msgspec
+from collections.abc import Sequence
+
 import pytest
 
-from cluster.session.operations import Kind
-from cluster.shard.compaction import CompactionConfig
 from cluster.shard.reads.viewers import USUAL_CROWDS, CrowdLimits
-from tests.pump.actors import Actor, FreshReader, Racer, ReaderOf, Recreator, Watcher, Writer
-from tests.pump.world import World
+from tests.pump.actors import Actor, FreshReader, Racer, ReaderOf, Recreator, Watcher, Writer, go_on, settle, written_once
+from tests.pump.world import SHORT_LOGS, World
 from tests.seeds import share
 
 MESSAGES = 60
@@ -46,8 +45,7 @@ class Storm:
         elif chance < 0.035:
             world.cut = {(one, other) for one in world.names for other in world.names if world.random.random() < 0.3}
         elif chance < 0.055:
-            world.cut = set()
-            world.mend()
+            world.reconnect()
         elif chance < 0.060:
             world.loss = world.random.choice([0.0, 0.05, 0.3])
         elif chance < 0.065:
@@ -73,28 +71,40 @@ class Storm:
                 node.boot()
         world.mend()
 
+    def rage(self, actors: Sequence[Actor], steps: int) -> None:
+        for _ in range(steps):
+            self.step()
+            go_on(self.world, actors, 1)
 
-def settle(world: World, actors: list[Actor], done) -> None:  # type: ignore[no-untyped-def]
-    for _ in range(30_000):
-        if done():
-            return
-        for actor in actors:
-            actor.step()
-        world.run(2)
-    raise AssertionError("with everything healed, something still does not get through")
+    def passes(self, actors: Sequence[Actor], steps: int) -> None:
+        """It rages while the actors work. Then all faults are repaired."""
+        self.rage(actors, steps)
+        self.heal()
+
+
+def check_survived(world: World, actors: list[Actor], writers: list[Writer], watchers: list[Watcher]) -> None:
+    """Each watched document has the numbers of its two writers and no others, and its watcher comes to see them."""
+    for watcher in watchers:
+        numbers = written_once(world, writers, watcher.key)
+        assert len(numbers) == 1 + 2 * MESSAGES
+        settle(world, actors, lambda watcher=watcher: watcher.at == (1, 1 + 2 * MESSAGES))
+        assert watcher.numbers == numbers
+
+
+def check_healthy(world: World) -> None:
+    for node in world.nodes.values():
+        for replica in node.pump.replicas.values():
+            assert (replica.health.damaged, replica.health.halted) == ("", "")
 
 
 @pytest.mark.parametrize("seed", share([*range(SEEDS), *FOUND], 4))
 def test_what_was_acknowledged_survives_a_storm(seed: int) -> None:
-    small = CompactionConfig(every_entries=12, kept_entries=4, lagging_entries=8)
     cache_bytes_max = 1 << 24 if seed % 3 else 16_000
     crowds = CrowdLimits(1, 1, 1) if seed % 2 else USUAL_CROWDS
     world = World(
-        shards=2, seed=seed, compaction=small, cache_bytes_max=cache_bytes_max, checkpoints=seed % 5 != 4, crowds=crowds
+        shards=2, seed=seed, compaction=SHORT_LOGS, cache_bytes_max=cache_bytes_max, checkpoints=seed % 5 != 4, crowds=crowds
     )
-    client = world.start()
-    for key in "ab":
-        client.insist(Kind.CREATE, key)
+    world.start("a", "b")
     won: dict[str, int] = {}
     writers = [Writer(world, key, number, MESSAGES) for number, key in enumerate("aabb")]
     recreator = Recreator(world, "c", 0, ROUNDS)
@@ -103,25 +113,10 @@ def test_what_was_acknowledged_survives_a_storm(seed: int) -> None:
     readers = [ReaderOf(world, "a", writers[:2]), ReaderOf(world, "b", writers[2:]), FreshReader(world, "a", writers[0])]
     finite: list[Writer | Recreator | Racer] = [*writers, recreator, *racers]
     actors: list[Actor] = [*finite, *watchers, *readers]
-    storm = Storm(world)
-    for _ in range(STORM_STEPS):
-        storm.step()
-        for actor in actors:
-            actor.step()
-        world.run(2)
-    storm.heal()
+    Storm(world).passes(actors, STORM_STEPS)
     settle(world, actors, lambda: all(actor.done for actor in finite))
     assert set(won) == {f"race-{number}" for number in range(RACES)}
-    for key, pair, watcher in (("a", writers[:2], watchers[0]), ("b", writers[2:], watchers[1])):
-        view = msgspec.json.decode(world.client("n1").insist(Kind.READ, key).payload)["numbers"]
-        for writer in pair:
-            own = [number - writer.base for number in view if writer.base < number < writer.base + 1000]
-            assert own == list(range(1, MESSAGES + 1)), "once and in order"
-        assert len(view) == 1 + 2 * MESSAGES
-        settle(world, actors, lambda watcher=watcher: watcher.at == (1, 1 + 2 * MESSAGES))
-        assert watcher.numbers == view
+    check_survived(world, actors, writers, watchers[:2])
     for key in ("a", "b", "c", "race-0"):
         world.run_until(lambda key=key: len(set(world.records(key))) == 1)
-    for node in world.nodes.values():
-        for replica in node.pump.replicas.values():
-            assert (replica.health.damaged, replica.health.halted) == ("", "")
+    check_healthy(world)

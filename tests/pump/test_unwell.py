@@ -16,8 +16,8 @@ from cluster.shard.reads.totals import Totals
 from cluster.shard.replica import ShardReplica
 from cluster.storage.engine import Family
 from tests.pump.tally import session_id
-from tests.pump.waiting import clocks, leader_of, make, send, view
-from tests.pump.world import SimulatedNode, World
+from tests.pump.waiting import leader_of, send, view, with_clock
+from tests.pump.world import SimulatedNode, World, tallies
 
 SHARD = ShardId(1)
 MARK = ChainMark("tally", "a", 1, 1, b"")
@@ -25,10 +25,7 @@ ELECTION_TIMEOUT_MS = PumpConfig().election_timeout_ms
 
 
 def started(**more: object) -> World:
-    world = World(shards=1, **more)  # type: ignore[arg-type]
-    client = world.start()
-    for key in "abc":
-        assert client.insist(Kind.CREATE, key).failure is None
+    world, _ = tallies(*"abc", shards=1, **more)
     world.run_until(lambda: len({node.pump.replicas[SHARD].applied for node in world.nodes.values()}) == 1)
     return world
 
@@ -119,8 +116,7 @@ def test_damage_that_is_found_while_a_snapshot_is_sent_breaks_it_off_and_the_nex
 
 
 def test_an_alarm_rings_although_the_leader_cannot_run_its_document() -> None:
-    world, client = clocks(shards=1)
-    make(client, "a")
+    world, client = with_clock(shards=1)
     send(client, "a", "arm", name="x", after_ms=500)
     leader = leader_of(world, "a")
     replica = disable(leader)
@@ -176,12 +172,9 @@ def test_a_leader_whose_disk_hangs_gives_up_leadership_within_an_election_timeou
     world.run_until(lambda: len(set(world.records("a"))) == 1)
     numbers = msgspec.json.decode(client.insist(Kind.READ, "a").payload)["numbers"]
     assert [number for number in numbers if number > 100] == [100 + sequence for sequence in range(1, 20)]
-    for node in world.nodes.values():
-        if node is not leader:
-            node.crash()
-    for node in world.nodes.values():
-        if not node.up:
-            node.boot()
+    for node in world.others(leader):
+        node.crash()
+    world.boot_all()
     world.run_until(world.settled)
     assert world.client(leader.name).insist(Kind.SEND, "a", "add", {"amount": 1}).failure is None
 
@@ -197,9 +190,8 @@ def test_a_leader_does_not_acknowledge_what_its_hanging_disk_has_not_got() -> No
     replica = leader.pump.replicas[SHARD]
     assert replica.raft.persisted_index < replica.raft.last_index
     assert client.replies[number][0].failure is None, "two others have it durably"
-    for node in world.nodes.values():
-        if node is not leader:
-            node.syncs = False
+    for node in world.others(leader):
+        node.syncs = False
     stuck = client.submit(Kind.SEND, "a", "add", {"amount": 8})
     world.run(300)
     assert stuck not in client.replies

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 import itertools
 import textwrap
 from typing import Any
@@ -14,10 +13,8 @@ from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import Program, Settings
 from cluster.ids import ShardId
 from cluster.session.operations import Kind, Operation, Reply
-from cluster.shard.system.program import OPERATOR
-from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
 from tests.pump.tally import TallyLoader
-from tests.pump.world import Client, SimulatedNode, World
+from tests.pump.world import Client, SimulatedNode, World, tallies
 
 SOURCE = textwrap.dedent(
     '''
@@ -82,28 +79,32 @@ class AnyLoader:
         return self._tally.load(code) if code.startswith(b"tally") else self._real.load(code)
 
 
+def authored(space: str, code: bytes | str, settings: Settings | None = None, **options: Any) -> tuple[World, Client]:
+    """A cluster in which a space has an author's bundle or source, and a client at n1."""
+    world, client = tallies(loader=lambda node: AnyLoader(settings), **options)
+    client.deploy(space, bundle.from_source(code).encode() if isinstance(code, str) else code)
+    return world, client
+
+
 def clocks(source: str = SOURCE, **options: Any) -> tuple[World, Client]:
     """A cluster with the space `clock`, and other documents there if a test has some."""
-    world = World(loader=lambda node: AnyLoader(), **options)
-    client = world.start()
-    request = {"space": "clock", "bundle": base64.b64encode(bundle.from_source(source).encode()).decode()}
-    system = {"space": SYSTEM_SPACE, "principal": str(OPERATOR)}
-    assert client.insist(Kind.SEND, SYSTEM_KEY, "deploy", request, **system).failure is None
-    version = world.leader_of(ShardId(0)).directory.decisions.version
-    world.run_until(lambda: all(node.directory.decisions.version >= version for node in world.nodes.values() if node.up))
+    return authored("clock", source, **options)
+
+
+def with_clock(**options: Any) -> tuple[World, Client]:
+    """A cluster with the document clock/a."""
+    world, client = clocks(**options)
+    make(client, "a")
     return world, client
 
 
 def make(client: Client, key: str) -> None:
-    created = client.insist(Kind.CREATE, key, "", {}, space="clock")
-    assert created.failure is None, created.failure
+    client.result(Kind.CREATE, key, space="clock")
 
 
 def send(client: Client, key: str, channel: str, **parameters: object) -> Any:
     """Send a message that must succeed. Returns its result."""
-    reply = client.insist(Kind.SEND, key, channel, parameters, space="clock")
-    assert reply.failure is None, reply.failure
-    return msgspec.json.decode(reply.payload)
+    return client.result(Kind.SEND, key, channel, parameters, space="clock")
 
 
 def answer(client: Client, key: str, ask: str, value: object, who: str, **more: object) -> Reply:
@@ -112,14 +113,11 @@ def answer(client: Client, key: str, ask: str, value: object, who: str, **more: 
 
 
 def view(client: Client, key: str) -> dict[str, Any]:
-    reply = client.insist(Kind.READ, key, "", None, space="clock")
-    assert reply.failure is None, reply.failure
-    shown: dict[str, Any] = msgspec.json.decode(reply.payload)
-    return shown
+    return client.result(Kind.READ, key, "", None, space="clock")
 
 
 def leader_of(world: World, key: str) -> SimulatedNode:
-    return world.leader_of(next(iter(world.nodes.values())).pump.router.shard_of("clock", key))
+    return world.leader(key, "clock")
 
 
 class Worker:
@@ -135,8 +133,7 @@ class Worker:
         return operation.id
 
     def reply(self, number: int) -> Reply:
-        self.world.run_until(lambda: number in self.client.replies)
-        return self.client.replies[number][0]
+        return self.client.reply_to(number)
 
     def take(self, count: int, lease_ms: int = 1_000, **order: Any) -> list[tuple[str, str, int]]:
         """(key, request, attempt) of what was handed out."""

@@ -10,17 +10,18 @@ import math
 import random
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from typing import Any
 
 import msgspec
 
 from cluster.documents.runtime import Loader
 from cluster.ids import NodeId, ShardId
-from cluster.pump import node_metadata
+from cluster.pump import frames, node_metadata
 from cluster.pump.assembly import PumpSurroundings, open_pump
 from cluster.pump.lanes import Lane
 from cluster.pump.pump import PumpConfig
 from cluster.raft.config import RaftConfig
-from cluster.session.operations import Delta, Kind, Operation, Reply
+from cluster.session.operations import Delta, Failure, Kind, Operation, Reply
 from cluster.shard.apply.applier import HandlerFailure
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.model.directory import Directory
@@ -34,6 +35,14 @@ from cluster.storage.memory import MemoryEngine
 from tests.pump.tally import BUNDLE, TallyLoader
 
 STEP_MS = 1.0
+SHORT_LOGS = CompactionConfig(every_entries=12, kept_entries=4, lagging_entries=8)
+"""Logs are cut all the time, so a replica that was away needs a snapshot."""
+
+
+def failure_of(answer: Reply | Delta) -> Failure:
+    """Why an operation was refused, or a watch has ended. It must have been."""
+    assert answer.failure is not None, answer
+    return answer.failure
 
 
 class Marker:
@@ -87,11 +96,14 @@ class Client:
         principal = str(more.pop("principal", "alice@acme"))
         return Operation(number, kind, space, key, principal, channel, body, **more)  # type: ignore[arg-type]
 
-    def call(self, kind: Kind, key: str, channel: str = "", payload: object = None, **more: object) -> Reply:
-        """Send one operation and wait for its reply."""
-        number = self.submit(kind, key, channel, payload, **more)
+    def reply_to(self, number: int) -> Reply:
+        """Wait for the first reply to an operation."""
         self.world.run_until(lambda: number in self.replies)
         return self.replies[number][0]
+
+    def call(self, kind: Kind, key: str, channel: str = "", payload: object = None, **more: object) -> Reply:
+        """Send one operation and wait for its reply."""
+        return self.reply_to(self.submit(kind, key, channel, payload, **more))
 
     def insist(self, kind: Kind, key: str, channel: str = "", payload: object = None, **more: object) -> Reply:
         """Like `call`, but repeat the operation while the refusal is retryable."""
@@ -101,6 +113,29 @@ class Client:
                 return reply
             self.world.run(20)
         raise AssertionError(f"still refused: {reply.failure}")
+
+    def result(self, kind: Kind, key: str, channel: str = "", payload: object = None, **more: object) -> Any:
+        """Insist on an operation that must succeed. Returns what it answers."""
+        reply = self.insist(kind, key, channel, payload, **more)
+        assert reply.failure is None, reply.failure
+        return msgspec.json.decode(reply.payload) if reply.payload else None
+
+    def create(self, *keys: str) -> None:
+        """Create tallies."""
+        for key in keys:
+            self.result(Kind.CREATE, key)
+
+    def decide(self, channel: str, /, **request: object) -> Reply:
+        """Insist on an operator's command to the system document."""
+        return self.insist(Kind.SEND, SYSTEM_KEY, channel, request, space=SYSTEM_SPACE, principal=str(OPERATOR))
+
+    def deploy(self, space: str, bundle: bytes, **more: object) -> None:
+        """Give a space this code, and wait until every running node knows it."""
+        reply = self.decide("deploy", space=space, bundle=base64.b64encode(bundle).decode(), **more)
+        assert reply.failure is None, reply.failure
+        directories = [node.directory for node in self.world.nodes.values() if node.up]
+        version = max(directory.decisions.version for directory in directories)
+        self.world.run_until(lambda: all(directory.decisions.version >= version for directory in directories))
 
 
 class SimulatedNode:
@@ -179,6 +214,11 @@ class SimulatedNode:
         for other in self.world.nodes.values():
             if other.up:
                 other.pump.on_disconnected(self.name, refused, self.world.now_ms)
+
+    def receive(self, sender: NodeId, lane: Lane, *items: Any) -> None:
+        """Take these items at once, as if a peer had sent them."""
+        for frame in (frames.pack_bulk if lane is Lane.BULK else frames.pack_raft)(list(items)):
+            self.pump.on_frame(sender, lane, frame, self.world.now_ms)
 
     @property
     def unsynced_batches(self) -> int:
@@ -282,8 +322,7 @@ class World:
         node = SimulatedNode(self, number)
         store = self.random.randbytes(16)
         fields = {**self.listed(number), "directory": store.hex()}
-        system = {"space": SYSTEM_SPACE, "principal": str(OPERATOR)}
-        assert client.insist(Kind.SEND, SYSTEM_KEY, "node", fields, **system).failure is None
+        assert client.decide("node", **fields).failure is None
         self.run_until(lambda: registry.find(client.node.directory.decisions.nodes, name) is not None)
         node_metadata.begin_joined(node.engine, store, client.node.directory.encode())
         self.names.append(number)
@@ -318,6 +357,40 @@ class World:
                 self.broken.discard((sender, receiver))
                 self.nodes[sender].pump.on_disconnected(receiver, False, self.now_ms)
                 self.nodes[sender].pump.on_connected(receiver, self.now_ms)
+
+    def cut_off(self, name: str, *others: str) -> None:
+        """Nothing gets through between a node and these others, or all others. Their connections stand."""
+        for other in others or self.names:
+            self.cut |= {(NodeId(name), NodeId(other)), (NodeId(other), NodeId(name))}
+
+    def reconnect(self) -> None:
+        """End all cuts."""
+        self.cut = set()
+        self.mend()
+
+    def boot_all(self) -> None:
+        """Start the nodes that are down."""
+        for node in self.nodes.values():
+            if not node.up:
+                node.boot()
+
+    def restart_all(self, *, lose_unsynced: bool = True) -> None:
+        """All nodes crash, and then all start again."""
+        for node in self.nodes.values():
+            node.crash(lose_unsynced=lose_unsynced)
+        self.boot_all()
+
+    def go_on_without(self, node: SimulatedNode) -> Client:
+        """The node crashes, and the others elect leaders. Returns a client at one of them."""
+        node.crash()
+        self.run_until(lambda: self.settled_without(node))
+        return self.client(next(name for name, other in self.nodes.items() if other.up))
+
+    def set_clocks(self, ahead_ms: int) -> None:
+        """Set all wall clocks, and let the nodes notice."""
+        for node in self.nodes.values():
+            node.clock_ahead_ms = ahead_ms
+        self.run(400)
 
     def run(self, duration_ms: float, without: SimulatedNode | None = None) -> None:
         """Let time pass. `without`: a node that takes no turns meanwhile."""
@@ -365,8 +438,8 @@ class World:
                 return False
         return True
 
-    def start(self) -> Client:
-        """Elect leaders, create the system document and deploy the tally. Returns a client at n1."""
+    def start(self, *keys: str) -> Client:
+        """Elect leaders, create the system document, deploy the tally and create these. Returns a client at n1."""
         self.run_until(self.settled)
         client = self.client("n1")
         payload: dict[str, object] = {
@@ -376,9 +449,8 @@ class World:
         }
         system = {"space": SYSTEM_SPACE, "principal": str(OPERATOR)}
         assert client.insist(Kind.CREATE, SYSTEM_KEY, "", payload, **system).failure is None
-        deploy = {"space": "tally", "bundle": base64.b64encode(BUNDLE).decode()}
-        assert client.insist(Kind.SEND, SYSTEM_KEY, "deploy", deploy, **system).failure is None
-        self.run_until(lambda: all(node.directory.decisions.version == 2 for node in self.nodes.values() if node.up))
+        client.deploy("tally", BUNDLE)
+        client.create(*keys)
         return client
 
     def tell_system(self, channel: str, payload: dict[str, object]) -> None:
@@ -387,12 +459,19 @@ class World:
 
     def tell_system_at(self, name: str, channel: str, payload: dict[str, object]) -> None:
         """Like `tell_system`, at the node with this name."""
-        system = {"space": SYSTEM_SPACE, "principal": str(OPERATOR)}
-        assert self.client(name).insist(Kind.SEND, SYSTEM_KEY, channel, payload, **system).failure is None
+        assert self.client(name).decide(channel, **payload).failure is None
 
-    def leader(self, key: str) -> SimulatedNode:
-        """The leader of the shard of tally/key."""
-        return self.leader_of(next(iter(self.nodes.values())).pump.router.shard_of("tally", key))
+    def shard_of(self, key: str, space: str = "tally") -> ShardId:
+        """The shard of space/key, as the first node knows."""
+        return next(iter(self.nodes.values())).pump.router.shard_of(space, key)
+
+    def leader(self, key: str, space: str = "tally") -> SimulatedNode:
+        """The leader of the shard of space/key."""
+        return self.leader_of(self.shard_of(key, space))
+
+    def others(self, *but: SimulatedNode) -> list[SimulatedNode]:
+        """All nodes but these."""
+        return [node for node in self.nodes.values() if node not in but]
 
     def leader_of(self, shard: ShardId) -> SimulatedNode:
         """The leader of a shard."""
@@ -404,5 +483,11 @@ class World:
 
     def records(self, key: str, space: str = "tally") -> list[bytes]:
         """The record of space/key on every running node that holds its shard."""
-        shard = next(iter(self.nodes.values())).pump.router.shard_of(space, key)
+        shard = self.shard_of(key, space)
         return [node.pump.replicas[shard].cache.get(space, key).record() for node in self.holders(shard)]
+
+
+def tallies(*keys: str, **options: Any) -> tuple[World, Client]:
+    """A world that has started, with these tallies, and a client at n1."""
+    world = World(**options)
+    return world, world.start(*keys)

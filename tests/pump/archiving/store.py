@@ -15,7 +15,7 @@ from cluster.pump.archiving.config import ArchiveConfig
 from cluster.pump.config import PumpConfig
 from cluster.session.operations import Kind, Reply
 from cluster.shard.compaction import CompactionConfig
-from tests.pump.world import Client, World
+from tests.pump.world import Client, World, tallies
 
 SHARD = ShardId(1)
 SMALL = CompactionConfig(every_entries=16, kept_entries=4, lagging_entries=64)
@@ -102,9 +102,7 @@ class Store:
 
 def started(archive: ArchiveConfig | None = None, history_ms: float = math.inf, **more: object) -> tuple[World, Store, Client]:
     config = PumpConfig(archive=archive or ArchiveConfig(every_ms=100), history_ms=history_ms)
-    world = World(3, shards=2, pump=config, compaction=SMALL, **more)  # type: ignore[arg-type]
-    client = world.start()
-    assert client.insist(Kind.CREATE, "a").failure is None
+    world, client = tallies("a", nodes=3, shards=2, pump=config, compaction=SMALL, **more)
     return world, Store(world), client
 
 

@@ -18,7 +18,7 @@ from tests.pump.archiving.films import CLUSTER, EVERY_MS, archived, hung, names
 from tests.pump.archiving.store import Store, ask
 from tests.pump.files.album import ALBUM, film, has, read, uploaded
 from tests.pump.waiting import AnyLoader
-from tests.pump.world import World
+from tests.pump.world import World, failure_of
 from tests.restore.restored import restored
 
 
@@ -46,8 +46,7 @@ def test_each_file_is_shipped_once_by_the_leader() -> None:
     assert [(file.hash, file.number) for name in names(store) if (file := parse_file_name(name))] == [(hash, 0)]
     assert all(node.directory.files.store.find(hash).archived for node in world.nodes.values())
     assert not any(node.pump.archiver.files.behind for node in world.nodes.values())
-    shard = world.nodes[NodeId("n1")].pump.router.shard_of("album", "wall")
-    world.leader_of(shard).crash()
+    world.leader("wall", "album").crash()
     store.run(30_000)
     assert len(names(store)) == 1, "the next leader knows that the archive has it"
 
@@ -57,8 +56,7 @@ def test_a_new_leader_ships_what_the_last_one_has_not() -> None:
     store.refuses = lambda name: name.startswith(FILES)
     hash, _ = hung(client)
     store.run(1_000)
-    shard = world.nodes[NodeId("n1")].pump.router.shard_of("album", "wall")
-    world.leader_of(shard).crash()
+    world.leader("wall", "album").crash()
     store.refuses = lambda name: False
     store.run(30_000)
     assert len(names(store, hash)) == 1
@@ -90,9 +88,7 @@ def test_a_restored_cluster_serves_documents_first_and_what_is_read_comes_before
     shared.away = store.away = True
     shared.run(1_000)
     assert node.directory.files.away.keys() == films.keys()
-    reply = client.call(Kind.READ, "wall", f"{wanted}/1", b"", **ALBUM)
-    assert reply.failure is not None
-    assert reply.failure.retryable
+    assert failure_of(client.call(Kind.READ, "wall", f"{wanted}/1", b"", **ALBUM)).retryable
     shared.away = store.away = False
     while not has(node, wanted):
         shared.run(10)
@@ -142,8 +138,7 @@ def test_a_file_that_is_nowhere_is_gone_and_holds_up_nobody() -> None:
     shared, client = Shared(again, store), again.client()
     shared.run(15_000)
     lost: Reply = ask(shared, client, Kind.READ, "wall", f"{hash}/1", b"", **ALBUM)
-    assert lost.failure is not None
-    assert lost.failure.reason == "FILE_GONE"
+    assert failure_of(lost).reason == "FILE_GONE"
     assert read(client, "wall", other, len(more)) == more
 
 

@@ -28,7 +28,7 @@ from cluster.storage.engine import Batch
 from cluster.storage.history import StoredCommands
 from cluster.v1 import admin_pb2
 from tests.pump import moving
-from tests.pump.archiving.store import SMALL, Store
+from tests.pump.archiving.store import SMALL, Store, add
 from tests.pump.world import Client, SimulatedNode
 
 KEEP_MS = 2_000
@@ -45,12 +45,6 @@ def started(**archive: float) -> tuple[Store, Client]:
     config = PumpConfig(history_ms=KEEP_MS, archive=ArchiveConfig(every_ms=100, **archive))  # type: ignore[arg-type]
     world = moving.started(pump=config, compaction=SMALL)
     return Store(world), world.client()
-
-
-def add(client: Client, store: Store, times: int) -> None:
-    for _ in range(times):
-        assert client.insist(Kind.SEND, "a", "add", {"amount": 1}).failure is None
-        store.run(10)
 
 
 def own(node: SimulatedNode) -> StoredCommands:

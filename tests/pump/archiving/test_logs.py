@@ -34,14 +34,18 @@ FROM_DISK = RaftConfig(invariants_checked=True, tail_bytes_max=0)
 """No log entries stay in memory."""
 
 
+def check_no_gap(store: Store) -> None:
+    """The archive has every entry that the leader of tally/a has applied."""
+    shard = shard_of(store.world)
+    assert sorted(store.entries(shard)) == list(range(1, leader_of(store.world, shard).pump.replicas[shard].applied + 1))
+
+
 def test_all_entries_arrive_without_a_gap() -> None:
     world, store, client = started()
     add(client, store, 50)
     store.run(500)
-    shard = shard_of(world)
-    leader = leader_of(world, shard)
-    found = store.entries(shard)
-    assert sorted(found) == list(range(1, leader.pump.replicas[shard].applied + 1))
+    check_no_gap(store)
+    leader = world.leader("a")
     assert leader.pump.archiver.lag_ms(world.now_ms) == 0
     store.run(60_000)
     client.submit(Kind.SEND, "a", "add", {"amount": 1})
@@ -168,8 +172,7 @@ def test_a_new_leader_goes_on_where_the_last_one_stopped() -> None:
     survivor = world.client(next(name for name in world.names if world.nodes[name].up))
     add(survivor, store, 30)
     store.run(1_500)
-    found = store.entries(shard)
-    assert sorted(found) == list(range(1, leader_of(world, shard).pump.replicas[shard].applied + 1))
+    check_no_gap(store)
 
 
 def test_logs_are_cut_when_the_archive_has_them() -> None:
@@ -223,7 +226,7 @@ def test_what_a_leader_cannot_read_of_its_log_is_shipped_by_the_next_one() -> No
     assert leader.pump.replicas[shard].replica > before
     add(world.client(), store, 1)
     store.run(500)
-    assert sorted(store.entries(shard)) == list(range(1, leader_of(world, shard).pump.replicas[shard].applied + 1))
+    check_no_gap(store)
 
 
 def test_a_leader_that_cannot_read_its_log_goes_on_until_the_others_can_do_without_it() -> None:
@@ -242,7 +245,7 @@ def test_a_leader_that_cannot_read_its_log_goes_on_until_the_others_can_do_witho
     away.boot()
     store.run(5_000)
     assert leader.pump.replicas[shard].replica > before
-    assert sorted(store.entries(shard)) == list(range(1, leader_of(world, shard).pump.replicas[shard].applied + 1))
+    check_no_gap(store)
 
 
 def test_a_log_that_nobody_else_has_is_cut_where_it_cannot_be_read() -> None:
@@ -308,11 +311,10 @@ def test_a_copy_of_the_data_directory_ends_archiving() -> None:
 
 def test_full_objects_do_not_wait_for_the_next_interval() -> None:
     """Or a node could ship no more than one object an interval, however much is written."""
-    world, store, client = started(ArchiveConfig(every_ms=1_000, object_bytes=300))
+    _, store, client = started(ArchiveConfig(every_ms=1_000, object_bytes=300))
     add(client, store, 60)
     store.run(2_500)
-    shard = shard_of(world)
-    assert sorted(store.entries(shard)) == list(range(1, leader_of(world, shard).pump.replicas[shard].applied + 1))
+    check_no_gap(store)
 
 
 def test_a_slow_node_ships_too() -> None:
@@ -355,13 +357,12 @@ def test_a_node_that_may_not_ship_keeps_no_more_than_others() -> None:
 
 @pytest.mark.parametrize("object_bytes", [1, 300])
 def test_what_does_not_fit_into_one_object_comes_with_the_next(object_bytes: int) -> None:
-    world, store, client = started(ArchiveConfig(every_ms=50, object_bytes=object_bytes))
+    _, store, client = started(ArchiveConfig(every_ms=50, object_bytes=object_bytes))
     store.away = True
     add(client, store, 40)
     store.away = False
     store.run(8_000)
-    shard = shard_of(world)
-    assert sorted(store.entries(shard)) == list(range(1, leader_of(world, shard).pump.replicas[shard].applied + 1))
+    check_no_gap(store)
 
 
 def test_a_new_cluster_with_the_settings_of_an_old_one_stays_out_of_its_archive() -> None:

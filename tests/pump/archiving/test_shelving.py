@@ -23,8 +23,9 @@ from cluster.session.operations import Consistency, Kind
 from cluster.shard.model.document import STUB_FORMAT, decode_head, decode_record
 from cluster.v1 import admin_pb2
 from tests.pump.archiving.store import Store, ask, leader_of, shard_of, started
+from tests.pump.archiving.test_history import at_once
 from tests.pump.tally import session_id
-from tests.pump.world import Client, World
+from tests.pump.world import Client, World, failure_of
 
 COLD_MS = 1_000.0
 KEEP_MS = 500.0
@@ -145,9 +146,6 @@ async def read(world: World, store: Store, key: str) -> tuple[list[int], int | N
             raise Unavailable("away")
         return question(store)
 
-    async def at_once(work: Callable[[], object]) -> object:
-        return work()
-
     node = leader_of(world, shard_of(world))
     code = SimpleNamespace(run_long=at_once)
     context: Any = SimpleNamespace(
@@ -172,8 +170,7 @@ def test_operations_wait_for_a_record_in_their_order() -> None:
 def test_while_the_archive_is_away_who_waits_is_told_so_and_nothing_changes() -> None:
     world, store, client = with_cold()
     store.away = True
-    failure = ask(store, client, Kind.SEND, "a", "add", {"amount": 1}).failure
-    assert failure is not None
+    failure = failure_of(ask(store, client, Kind.SEND, "a", "add", {"amount": 1}))
     assert (failure.reason, failure.applied, failure.retryable) == ("UNAVAILABLE", "no", True)
     assert "away" in failure.message
     assert is_shelved(world, "a")
@@ -221,13 +218,9 @@ def test_nothing_is_left_to_the_archive_while_a_node_has_none_and_could_lead() -
 def test_a_node_without_an_archive_says_what_it_lacks() -> None:
     world, _, _ = with_cold()
     world.pump = PumpConfig()
-    for node in world.nodes.values():
-        node.crash()
-    for node in world.nodes.values():
-        node.boot()
+    world.restart_all()
     world.run_until(world.settled)
-    failure = world.client().call(Kind.SEND, "a", "add", {"amount": 1}).failure
-    assert failure is not None
+    failure = failure_of(world.client().call(Kind.SEND, "a", "add", {"amount": 1}))
     assert (failure.reason, failure.applied) == ("UNAVAILABLE", "no")
     assert "set the same `archive` on all nodes" in failure.message
 
@@ -243,10 +236,7 @@ def test_nodes_that_start_again_and_every_follower_know_where_a_record_is() -> N
             break
     listed = client.call(Kind.LIST, "", payload=b"").payload
     assert msgspec.json.decode(listed)["documents"] == [{"key": "a", "epoch": 1, "index": 2}]
-    for node in world.nodes.values():
-        node.crash()
-    for node in world.nodes.values():
-        node.boot()
+    world.restart_all()
     world.run_until(world.settled)
     world.run_until(lambda: is_shelved(world, "a"))
     failures = [ask(store, world.client(), Kind.CREATE, "a").failure]

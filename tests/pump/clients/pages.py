@@ -53,9 +53,7 @@ class Page:
     def found(self) -> Any:
         """The same, asked for once."""
         page = msgspec.json.encode(self.asked) if "." in self.query else b""
-        reply = self.client.insist(Kind.QUERY, "", self.query, page, **SCORE)
-        assert reply.failure is None, reply.failure
-        return msgspec.json.decode(reply.payload)
+        return self.client.result(Kind.QUERY, "", self.query, page, **SCORE)
 
     def end(self) -> None:
         """Watch no more."""

@@ -2,23 +2,18 @@
 
 from __future__ import annotations
 
-import base64
 import random
 from typing import Any
 
 import msgspec
 import pytest
 
-from cluster.documents.deploy.bundle import from_source
 from cluster.documents.runtime import Settings
 from cluster.documents.state.tally import ADDED_MAX
 from cluster.errors import InvalidPayload, PermissionDenied, UnknownChannel
-from cluster.ids import ShardId
 from cluster.session.operations import Kind, Reply
-from cluster.shard.system.program import OPERATOR
-from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
-from tests.pump.waiting import AnyLoader
-from tests.pump.world import Client, World
+from tests.pump.waiting import authored
+from tests.pump.world import Client, failure_of
 from tests.seeds import first_seed
 
 SPACE = "song"
@@ -53,14 +48,7 @@ class Songs:
     """A cluster with songs, and a client at each node."""
 
     def __init__(self, settings: Settings | None = None, **options: Any) -> None:
-        self.world = World(loader=lambda node: AnyLoader(settings), **options)
-        client = self.world.start()
-        request = {"space": SPACE, "bundle": base64.b64encode(from_source(SOURCE).encode()).decode()}
-        deployed = client.insist(Kind.SEND, SYSTEM_KEY, "deploy", request, space=SYSTEM_SPACE, principal=str(OPERATOR))
-        assert deployed.failure is None
-        version = self.world.leader_of(ShardId(0)).directory.decisions.version
-        nodes = self.world.nodes.values()
-        self.world.run_until(lambda: all(node.directory.decisions.version >= version for node in nodes))
+        self.world, _ = authored(SPACE, SOURCE, settings, **options)
         self.clients = [self.world.client(name) for name in self.world.names]
         self.shard = self.clients[0].node.pump.router.shard_of(SPACE, "a")
 
@@ -71,6 +59,12 @@ class Songs:
         self.world.run_until(lambda: all(number in client.replies for number in numbers))
         assert all(len(client.replies[number]) == 1 for number in numbers), "one answer each"
         return [client.replies[number][0] for number in numbers]
+
+    def played(self) -> Client:
+        """The first client, which has created the song by playing it."""
+        client = self.clients[0]
+        self.answers(client, [self.add(client)])
+        return client
 
     def view(self, key: str = "a") -> dict[str, Any]:
         client = next(client for client in map(self.world.client, self.world.names) if client.node.up)
@@ -144,8 +138,7 @@ def test_a_shard_without_a_leader_is_asked_again_while_others_answer(monkeypatch
 
 def test_who_may_not_add_is_told_so_and_the_others_count() -> None:
     songs = Songs()
-    (client, *_) = songs.clients
-    songs.answers(client, [songs.add(client)])
+    client = songs.played()
     asked = [songs.add(client, tally="likes", who=f"{who}@acme", by=5) for who in ("fan", "stranger", "bob", "fan")]
     liked, strange, bob, again = songs.answers(client, asked)
     assert (liked.payload, again.payload) == (b"10", b"10")
@@ -154,8 +147,7 @@ def test_who_may_not_add_is_told_so_and_the_others_count() -> None:
         assert (reply.failure.reason, reply.failure.details.get("by")) == (PermissionDenied.reason, by)
     assert songs.view()["likes"] == 10
     (alone,) = songs.answers(client, [songs.add(client, tally="likes", who="bob@acme")])
-    assert alone.failure is not None
-    assert alone.failure.reason == PermissionDenied.reason
+    assert failure_of(alone).reason == PermissionDenied.reason
 
 
 def test_nodes_whose_sessions_a_document_forgets_go_on_with_new_ones() -> None:
@@ -173,8 +165,7 @@ def test_nodes_whose_sessions_a_document_forgets_go_on_with_new_ones() -> None:
 def test_a_costly_gate_makes_smaller_sums() -> None:
     """A message has one budget, however many it asks about."""
     songs = Songs(Settings(steps_max=40))
-    (client, *_) = songs.clients
-    songs.answers(client, [songs.add(client)])
+    client = songs.played()
     before = songs.view()
     numbers = [songs.add(client, who=f"fan{number}@acme") for number in range(200)]
     assert not any(reply.failure for reply in songs.answers(client, numbers))
@@ -189,19 +180,16 @@ def test_a_bad_amount_is_refused_and_spoils_no_sum(by: Any) -> None:
     (client, *_) = songs.clients
     good, bad = songs.answers(client, [songs.add(client), songs.add(client, by=by)])
     assert good.failure is None
-    assert bad.failure is not None
-    assert bad.failure.reason == InvalidPayload.reason
+    assert failure_of(bad).reason == InvalidPayload.reason
     assert songs.view()["plays"] == 1
 
 
 @pytest.mark.parametrize("tally", ["owner", "rename", "nothing"])
 def test_only_a_tally_can_be_added_to(tally: str) -> None:
     songs = Songs()
-    (client, *_) = songs.clients
-    songs.answers(client, [songs.add(client)])
+    client = songs.played()
     (reply,) = songs.answers(client, [songs.add(client, tally=tally)])
-    assert reply.failure is not None
-    assert reply.failure.reason == UnknownChannel.reason
+    assert failure_of(reply).reason == UnknownChannel.reason
 
 
 def test_large_amounts_are_sent_in_parts() -> None:
@@ -238,11 +226,9 @@ def test_every_addition_counts_exactly_once_while_its_node_lives(seed: int) -> N
             world.run(source.uniform(0, 6))
         leader = next(node for node in world.nodes.values() if node.pump.replicas[songs.shard].leads)
         if leader is client.node:
-            others = [name for name in world.names if name != leader.name]
-            world.cut = {link for other in others for link in ((leader.name, other), (other, leader.name))}
+            world.cut_off(leader.name)
             world.run(2_000)  # the others elect a leader meanwhile
-            world.cut = set()
-            world.mend()
+            world.reconnect()
         else:
             leader.crash()
             world.run(source.uniform(100, 700))

@@ -2,35 +2,26 @@
 
 from __future__ import annotations
 
-import base64
 from typing import Any
 
 import msgspec
 import pytest
 
-from cluster.documents.deploy import bundle
 from cluster.documents.state.patch import apply_patch
 from cluster.ids import NodeId
 from cluster.session.operations import Delta, Kind, Operation
-from cluster.shard.compaction import CompactionConfig
-from cluster.shard.system.program import OPERATOR
-from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
 from tests.documents.secrets_model import SOURCE
 from tests.pump.test_real_documents import Speaker, Viewer, through_a_storm
-from tests.pump.waiting import AnyLoader
-from tests.pump.world import Client, World
+from tests.pump.waiting import authored
+from tests.pump.world import SHORT_LOGS, Client, World, failure_of
 from tests.seeds import share
 
 SPACE = "secrets"
+VIEWER: dict[str, Any] = {"space": SPACE, "principal": "b@x"}
 
 
 def started(seed: int = 1) -> World:
-    small = CompactionConfig(every_entries=12, kept_entries=4, lagging_entries=8)
-    world = World(shards=2, seed=seed, compaction=small, loader=lambda node: AnyLoader())
-    client = world.start()
-    request = {"space": SPACE, "bundle": base64.b64encode(bundle.from_source(SOURCE).encode()).decode()}
-    system = {"space": SYSTEM_SPACE, "principal": str(OPERATOR)}
-    assert client.insist(Kind.SEND, SYSTEM_KEY, "deploy", request, **system).failure is None
+    world, client = authored(SPACE, SOURCE, seed=seed, compaction=SHORT_LOGS)
     assert client.insist(Kind.CREATE, "one", "", {}, space=SPACE, principal="a@x").failure is None
     return world
 
@@ -105,13 +96,12 @@ def test_a_change_of_arguments_is_one_patch_at_the_same_position() -> None:
     world = started()
     client = world.client("n1")
     put_cards(client)
-    more: dict[str, Any] = {"space": SPACE, "principal": "b@x"}
-    watch = client.submit(Kind.WATCH, "one", "", {"newest": {"latest": 1}}, **more)
+    watch = client.submit(Kind.WATCH, "one", "", {"newest": {"latest": 1}}, **VIEWER)
     world.run_until(lambda: bool(of(client, watch)))
     (first,) = of(client, watch)
     view = msgspec.json.decode(first.body)
     assert (len(view["newest"]["rows"]), view["newest"]["total"]) == (1, 4)
-    changed = client.submit(Kind.ARGUMENTS, "one", "", {"newest": {"latest": 3}}, sequence=7, credit=watch, **more)
+    changed = client.submit(Kind.ARGUMENTS, "one", "", {"newest": {"latest": 3}}, sequence=7, credit=watch, **VIEWER)
     world.run_until(lambda: changed in client.replies)
     assert reason(client, changed) == ""
     _, second = of(client, watch)
@@ -126,7 +116,6 @@ def test_a_change_of_arguments_is_one_patch_at_the_same_position() -> None:
 def test_arguments_that_no_view_takes_are_refused_and_the_watch_goes_on() -> None:
     world = started()
     client = world.client("n1")
-    more: dict[str, Any] = {"space": SPACE, "principal": "b@x"}
     wrongs: list[dict[str, Any]] = [
         {"nothing": {}},
         {"newest": {"latest": 6}},
@@ -135,18 +124,16 @@ def test_arguments_that_no_view_takes_are_refused_and_the_watch_goes_on() -> Non
         {"mine": 3},
     ]
     for wrong in wrongs:
-        refused = client.call(Kind.READ, "one", "", wrong, **more)
-        assert refused.failure is not None
-        assert refused.failure.reason == "INVALID_ARGUMENTS"
-        watch = client.submit(Kind.WATCH, "one", "", wrong, **more)
+        assert failure_of(client.call(Kind.READ, "one", "", wrong, **VIEWER)).reason == "INVALID_ARGUMENTS"
+        watch = client.submit(Kind.WATCH, "one", "", wrong, **VIEWER)
         world.run_until(lambda watch=watch: watch in client.replies)
         assert reason(client, watch) == "INVALID_ARGUMENTS"
-    watch = client.submit(Kind.WATCH, "one", "", None, **more)
+    watch = client.submit(Kind.WATCH, "one", "", None, **VIEWER)
     world.run_until(lambda: bool(of(client, watch)))
-    changed = client.submit(Kind.ARGUMENTS, "one", "", {"mine": {"most": 1}}, sequence=1, credit=watch, **more)
+    changed = client.submit(Kind.ARGUMENTS, "one", "", {"mine": {"most": 1}}, sequence=1, credit=watch, **VIEWER)
     world.run_until(lambda: changed in client.replies)
     assert reason(client, changed) == "INVALID_ARGUMENTS"
-    nothing = client.submit(Kind.ARGUMENTS, "one", "", {}, sequence=2, credit=4711, **more)
+    nothing = client.submit(Kind.ARGUMENTS, "one", "", {}, sequence=2, credit=4711, **VIEWER)
     world.run_until(lambda: nothing in client.replies)
     assert reason(client, nothing) == "INVALID_REQUEST"
     assert client.insist(Kind.SEND, "one", "show", {"open": True}, space=SPACE, principal="a@x").failure is None
@@ -156,14 +143,13 @@ def test_arguments_that_no_view_takes_are_refused_and_the_watch_goes_on() -> Non
 
 def test_arguments_that_were_refused_twice_at_once_are_not_asked_for_at_the_next_leader() -> None:
     world = started()
-    leader = world.leader_of(world.nodes[NodeId("n1")].pump.router.shard_of(SPACE, "one"))
+    leader = world.leader("one", SPACE)
     client = world.client(next(name for name in ("n1", "n2", "n3") if name != leader.name))
-    more: dict[str, Any] = {"space": SPACE, "principal": "b@x"}
-    watch = client.submit(Kind.WATCH, "one", "", {"newest": {"latest": 1}}, **more)
+    watch = client.submit(Kind.WATCH, "one", "", {"newest": {"latest": 1}}, **VIEWER)
     world.run_until(lambda: bool(of(client, watch)))
     wanted = [{"newest": {"latest": 2}}, {"nothing": {}}, {"mine": 3}]
     asked = [
-        client.submit(Kind.ARGUMENTS, "one", "", arguments, sequence=version, credit=watch, **more)
+        client.submit(Kind.ARGUMENTS, "one", "", arguments, sequence=version, credit=watch, **VIEWER)
         for version, arguments in enumerate(wanted, 1)
     ]
     world.run_until(lambda: set(asked) <= client.replies.keys())
@@ -185,12 +171,10 @@ def put_cards(client: Client) -> None:
 def test_arguments_that_change_in_the_frame_that_opens_their_watch_are_those_of_the_view() -> None:
     world = started()
     client = world.client("n1")
-    more: dict[str, Any] = {"space": SPACE, "principal": "b@x"}
     put_cards(client)
-    opening = client.operation(Kind.WATCH, "one", "", {"newest": {"latest": 1}}, **more)
-    more["credit"] = opening.id
-    first = client.operation(Kind.ARGUMENTS, "one", "", {"newest": {"latest": 2}}, sequence=1, **more)
-    second = client.operation(Kind.ARGUMENTS, "one", "", {"newest": {"latest": 3}}, sequence=2, **more)
+    opening = client.operation(Kind.WATCH, "one", "", {"newest": {"latest": 1}}, **VIEWER)
+    first = client.operation(Kind.ARGUMENTS, "one", "", {"newest": {"latest": 2}}, sequence=1, credit=opening.id, **VIEWER)
+    second = client.operation(Kind.ARGUMENTS, "one", "", {"newest": {"latest": 3}}, sequence=2, credit=opening.id, **VIEWER)
     client.submit_all(opening, first, second)
     world.run(100)
     assert [reason(client, operation.id) for operation in (opening, first, second)] == ["", "", ""]
@@ -200,18 +184,18 @@ def test_arguments_that_change_in_the_frame_that_opens_their_watch_are_those_of_
 def test_arguments_that_change_while_nobody_leads_are_those_of_the_view_at_the_next_leader() -> None:
     world = started()
     client = world.client("n1")
-    more: dict[str, Any] = {"space": SPACE, "principal": "b@x"}
     put_cards(client)
-    before = client.submit(Kind.WATCH, "one", "", {"newest": {"latest": 1}}, **more)
+    before = client.submit(Kind.WATCH, "one", "", {"newest": {"latest": 1}}, **VIEWER)
     world.run_until(lambda: bool(of(client, before)))
     others = [world.nodes[NodeId(name)] for name in ("n2", "n3")]
     for node in others:
         node.crash()
     world.run(100)
-    opening = client.operation(Kind.WATCH, "one", "", {"newest": {"latest": 1}}, **more)
+    opening = client.operation(Kind.WATCH, "one", "", {"newest": {"latest": 1}}, **VIEWER)
     wanted = {"newest": {"latest": 3}}
     changes = [
-        client.operation(Kind.ARGUMENTS, "one", "", wanted, sequence=1, credit=watch, **more) for watch in (before, opening.id)
+        client.operation(Kind.ARGUMENTS, "one", "", wanted, sequence=1, credit=watch, **VIEWER)
+        for watch in (before, opening.id)
     ]
     client.submit_all(opening, *changes)
     world.run(100)
@@ -225,13 +209,14 @@ def test_arguments_that_change_while_nobody_leads_are_those_of_the_view_at_the_n
 
 def test_a_watch_that_is_opened_changed_and_ended_in_one_frame_is_open_nowhere() -> None:
     world = started()
-    more: dict[str, Any] = {"space": SPACE, "principal": "b@x"}
     for name in world.names:
         client = world.client(name)
-        opening = client.operation(Kind.WATCH, "one", "", None, **more)
-        changed = client.operation(Kind.ARGUMENTS, "one", "", {"newest": {"latest": 2}}, sequence=1, credit=opening.id, **more)
-        shown = client.operation(Kind.PRESENT, "one", "", None, credit=opening.id, **more)
-        ended = msgspec.structs.replace(client.operation(Kind.UNWATCH, "one", "", None, **more), id=opening.id)
+        opening = client.operation(Kind.WATCH, "one", "", None, **VIEWER)
+        changed = client.operation(
+            Kind.ARGUMENTS, "one", "", {"newest": {"latest": 2}}, sequence=1, credit=opening.id, **VIEWER
+        )
+        shown = client.operation(Kind.PRESENT, "one", "", None, credit=opening.id, **VIEWER)
+        ended = msgspec.structs.replace(client.operation(Kind.UNWATCH, "one", "", None, **VIEWER), id=opening.id)
         client.submit_all(opening, changed, shown, ended)
         world.run(100)
         answered = {number: [reply.failure for reply in replies] for number, replies in client.replies.items()}
@@ -242,11 +227,10 @@ def test_a_watch_that_is_opened_changed_and_ended_in_one_frame_is_open_nowhere()
 
 def test_a_watch_that_is_opened_again_in_the_frame_that_ended_it_is_open_once() -> None:
     world = started()
-    more: dict[str, Any] = {"space": SPACE, "principal": "b@x"}
     client = world.client("n1")
-    first = client.operation(Kind.WATCH, "one", "", {"newest": {"latest": 1}}, **more)
-    ended = msgspec.structs.replace(client.operation(Kind.UNWATCH, "one", "", None, **more), id=first.id)
-    again = msgspec.structs.replace(client.operation(Kind.WATCH, "one", "", {"newest": {"latest": 2}}, **more), id=first.id)
+    first = client.operation(Kind.WATCH, "one", "", {"newest": {"latest": 1}}, **VIEWER)
+    ended = msgspec.structs.replace(client.operation(Kind.UNWATCH, "one", "", None, **VIEWER), id=first.id)
+    again = msgspec.structs.replace(client.operation(Kind.WATCH, "one", "", {"newest": {"latest": 2}}, **VIEWER), id=first.id)
     client.submit_all(first, ended, again)
     world.run(100)
     assert [reply.failure for reply in client.replies[first.id]] == [None, None]

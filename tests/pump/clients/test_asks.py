@@ -7,8 +7,8 @@ import pytest
 from cluster.ids import ShardId
 from cluster.shard.persistence import cache
 from cluster.shard.proposals import asks
-from tests.pump.waiting import Worker, answer, clocks, leader_of, make, send, view
-from tests.pump.world import Client, World
+from tests.pump.waiting import Worker, answer, clocks, leader_of, make, send, view, with_clock
+from tests.pump.world import Client, World, failure_of
 
 
 def asked(world: World, client: Client, key: str, question: str = "why", who: str = "bob") -> str:
@@ -17,8 +17,7 @@ def asked(world: World, client: Client, key: str, question: str = "why", who: st
 
 
 def test_an_ask_is_handed_out_to_one_worker_at_a_time_and_again_when_its_lease_ends() -> None:
-    world, client = clocks(shards=1)
-    make(client, "a")
+    world, client = with_clock(shards=1)
     asked(world, client, "a")
     one, other = Worker(world, client), Worker(world, world.client("n2"))
     assert one.take(5) == [("a", "why", 1)]
@@ -32,8 +31,7 @@ def test_an_ask_is_handed_out_to_one_worker_at_a_time_and_again_when_its_lease_e
 
 
 def test_what_is_handed_back_goes_to_who_waits_at_once() -> None:
-    world, client = clocks(shards=1)
-    make(client, "a")
+    world, client = with_clock(shards=1)
     ask = asked(world, client, "a")
     one, other = Worker(world, client), Worker(world, world.client("n2"))
     one.take(1, lease_ms=60_000)
@@ -47,8 +45,7 @@ def test_what_is_handed_back_goes_to_who_waits_at_once() -> None:
 
 def test_a_postponed_ask_is_nobodys_until_its_time_and_takes_no_room() -> None:
     """Or questions that always fail keep a worker from all others."""
-    world, client = clocks(shards=1)
-    make(client, "a")
+    world, client = with_clock(shards=1)
     first = asked(world, client, "a", "first")
     asked(world, client, "a", "second")
     one, other = Worker(world, client), Worker(world, world.client("n2"))
@@ -66,8 +63,7 @@ def test_a_postponed_ask_is_nobodys_until_its_time_and_takes_no_room() -> None:
 
 
 def test_who_waits_is_told_of_a_new_ask_and_strangers_are_not() -> None:
-    world, client = clocks(shards=1)
-    make(client, "a")
+    world, client = with_clock(shards=1)
     bob, eve = Worker(world, client), Worker(world, world.client("n2"), "eve")
     waits, watches = bob.order(wait=True), eve.order(wait=True)
     world.run(50)
@@ -118,24 +114,18 @@ def test_a_worker_gets_the_asks_of_large_documents_on_disk_in_several_parts(monk
 
 
 def test_after_a_change_of_leaders_an_ask_is_handed_out_again_and_concluded_once() -> None:
-    world, client = clocks(shards=1)
-    make(client, "a")
+    world, client = with_clock(shards=1)
     ask = asked(world, client, "a")
     worker = Worker(world, world.client("n2"))
     assert worker.take(1, lease_ms=60_000) == [("a", "why", 1)]
     dying = leader_of(world, "a")
     waits = worker.order(wait=True) if dying is not worker.client.node else None
-    dying.crash()
-    world.run_until(lambda: world.settled_without(dying))
-    name = next(name for name, node in world.nodes.items() if node.up)
-    again = Worker(world, world.client(name))
+    again = Worker(world, world.go_on_without(dying))
     if waits is not None and worker.client.node.up:
         assert worker.reply(waits).failure is not None
     assert again.take(1, lease_ms=60_000) == [("a", "why", 1)]
     assert answer(again.client, "a", ask, "because", "bob").failure is None
-    late = answer(again.client, "a", ask, "too late", "bob")
-    assert late.failure is not None
-    assert late.failure.reason == "ASK_CLOSED"
+    assert failure_of(answer(again.client, "a", ask, "too late", "bob")).reason == "ASK_CLOSED"
     assert view(again.client, "a")["answers"] == ["bob:because"]
 
 
@@ -143,21 +133,17 @@ def test_what_orders_no_work_is_refused() -> None:
     world, client = clocks(shards=1)
     worker = Worker(world, client)
     for order in ({"take": -1}, {"take": 1_001}, {"take": 1, "lease_ms": 10}, {"take": "x"}, {"what": 1}):
-        reply = worker.reply(worker.order(**order))
-        assert reply.failure is not None
-        assert reply.failure.reason == "INVALID_REQUEST"
+        assert failure_of(worker.reply(worker.order(**order))).reason == "INVALID_REQUEST"
 
 
 def test_leases_are_bounded_and_those_that_ended_make_room(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(asks, "LEASES_MAX", 4)
-    world, client = clocks(shards=1)
-    make(client, "a")
+    world, client = with_clock(shards=1)
     for number in range(6):
         asked(world, client, "a", str(number))
     worker = Worker(world, client)
     assert len(worker.take(4)) == 4
-    refused = worker.reply(worker.order(take=1)).failure
-    assert refused is not None
+    refused = failure_of(worker.reply(worker.order(take=1)))
     assert (refused.reason, refused.details) == ("OVERLOADED", {"bound": "leases_max"})
     world.run(1_100)
     assert [attempt for _, _, attempt in worker.take(4)] == [1, 1, 1, 1]
@@ -172,8 +158,7 @@ def test_a_worker_for_whom_there_is_no_room_any_more_is_told_to_ask_again(
     leader = leader_of(world, "a").name
     workers = [Worker(world, world.client(leader), name) for name in names]
     waits = [worker.order(wait=True) for worker in workers]
-    failure = workers[0].reply(waits[0]).failure
-    assert failure is not None
+    failure = failure_of(workers[0].reply(waits[0]))
     assert (failure.retryable, failure.details) == (True, {"bound": "workers_waiting_max"})
     assert not any(number in worker.client.replies for worker, number in zip(workers[1:], waits[1:], strict=True))
 

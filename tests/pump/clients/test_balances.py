@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import json
 from pathlib import Path
 from typing import Any
 
@@ -27,7 +26,7 @@ from cluster.session.operations import Kind, Reply
 from cluster.shard.model.usage import MESSAGE_STEPS, Lease
 from tests.pump.tally import session_id
 from tests.pump.waiting import AnyLoader
-from tests.pump.world import SimulatedNode, World
+from tests.pump.world import SimulatedNode, World, failure_of
 
 SPACE = "shop"
 SOURCE = """
@@ -122,9 +121,7 @@ class Shops:
         raise AssertionError("it is never used up")
 
     def sold(self) -> int:
-        reply = self.client.insist(Kind.READ, "a", "", None, space=SPACE)
-        assert reply.failure is None, reply.failure
-        return int(json.loads(reply.payload)["sold"])
+        return int(self.client.result(Kind.READ, "a", "", None, space=SPACE)["sold"])
 
     @property
     def running(self) -> list[SimulatedNode]:
@@ -163,8 +160,7 @@ def test_what_ran_before_the_balance_was_used_up_gets_its_first_answer_again() -
     by_key, by_session, new = (shops.client.replies[operation.id][0] for operation in together)
     assert [by_session.failure, by_key.failure] == [None, None]
     assert [by_session.index, by_key.index] == [reply.index for reply in first]
-    assert new.failure is not None
-    assert new.failure.reason == BalanceExhausted.reason, "the message after a repeated one is new"
+    assert failure_of(new).reason == BalanceExhausted.reason, "the message after a repeated one is new"
     assert shops.sold() == sold
 
 
@@ -182,9 +178,7 @@ def test_a_handler_that_fails_is_paid_for_once(channel: str, reason: str, least:
     sold, before = shops.sold(), shops.used
     owed = {node.name: node.directory.usage.leases[SPACE].used for node in shops.running}
     for count in (1, 2, 3):
-        failure = shops.send(channel, principal="eve@acme").failure
-        assert failure is not None
-        assert failure.reason == reason
+        assert failure_of(shops.send(channel, principal="eve@acme")).reason == reason
         cost = (shops.used - before) / count
         assert MESSAGE_STEPS + least <= cost <= MESSAGE_STEPS + most
     assert shops.sold() == sold, "it has changed nothing"
@@ -203,18 +197,14 @@ def test_handlers_without_an_end_use_up_the_balance() -> None:
 def test_who_is_not_admitted_pays_for_the_gate_and_the_message() -> None:
     shops = Shops(nodes=1, shards=1)
     before = shops.used
-    failure = shops.send("sell", principal="stranger@acme").failure
-    assert failure is not None
-    assert failure.reason == PermissionDenied.reason
+    assert failure_of(shops.send("sell", principal="stranger@acme")).reason == PermissionDenied.reason
     assert MESSAGE_STEPS < shops.used - before < shops.cost
 
 
 def test_what_is_refused_before_it_is_logged_costs_nothing() -> None:
     shops = Shops(nodes=1, shards=1)
     before = shops.used
-    failure = shops.send("steal").failure
-    assert failure is not None
-    assert failure.reason == UnknownChannel.reason
+    assert failure_of(shops.send("steal")).reason == UnknownChannel.reason
     assert shops.used == before
 
 
@@ -226,8 +216,7 @@ def test_a_view_is_paid_for_by_its_space_while_that_has_a_balance() -> None:
 
     def read(seconds: int) -> None:
         asked = b'{"slow":{"seconds":%d}}' % seconds
-        reply = shops.client.insist(Kind.READ, "a", "", asked, space=SPACE, principal="rita@acme")
-        assert reply.failure is None, reply.failure
+        shops.client.result(Kind.READ, "a", "", asked, space=SPACE, principal="rita@acme")
 
     read(1)
     cost = shops.used - before
@@ -248,9 +237,7 @@ def test_a_read_that_would_create_its_document_is_refused_until_more_is_paid() -
     shops.fund(10 * shops.cost)
     shops.sell_out()
     for _ in range(2):
-        failure = shops.client.call(Kind.READ, "new", "", None, space=SPACE).failure
-        assert failure is not None
-        assert failure.reason == BalanceExhausted.reason
+        assert failure_of(shops.client.call(Kind.READ, "new", "", None, space=SPACE)).reason == BalanceExhausted.reason
     shops.fund(100 * shops.cost)
     assert shops.client.insist(Kind.READ, "new", "", None, space=SPACE).failure is None
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
+from cluster.documents.deploy.bundle import from_source
 from cluster.ids import DocumentId
 from cluster.session.operations import Kind
 from cluster.shard.compaction import CompactionConfig
@@ -15,19 +16,18 @@ from tests.pump.lobby import (
     DEAF,
     SOURCE,
     Guest,
-    deploy,
     leader_of,
     lobbies,
     name_of,
-    reply_to,
     send,
     told_in_turn,
     unwatch,
     view,
     watch,
+    with_lobby,
 )
 from tests.pump.test_storms import Storm
-from tests.pump.world import Client, World
+from tests.pump.world import SHORT_LOGS, Client, World, failure_of
 from tests.seeds import share
 
 SEEDS = 6
@@ -41,8 +41,7 @@ def elsewhere(world: World, key: str = "one") -> Client:
 
 
 def test_who_watches_is_told_to_the_document_before_the_first_view_and_when_it_ends() -> None:
-    world, client = lobbies()
-    view(client)
+    world, client = with_lobby()
     bob = elsewhere(world)
     number = watch(bob, "bob")
     name = name_of(bob, number, "bob")
@@ -55,8 +54,7 @@ def test_who_watches_is_told_to_the_document_before_the_first_view_and_when_it_e
 
 
 def test_a_stream_that_ends_takes_its_connections_along_those_too_that_are_on_their_way() -> None:
-    world, client = lobbies()
-    view(client)
+    world, client = with_lobby()
     bob = elsewhere(world)
     open_already = watch(bob, "bob")
     bob.submit(Kind.WATCH, "one", "", None, space="lobby", principal="bob@acme")
@@ -69,8 +67,7 @@ def test_a_stream_that_ends_takes_its_connections_along_those_too_that_are_on_th
 
 def test_a_watch_that_is_not_open_yet_ends_with_its_stream() -> None:
     """Opened later it would be a viewer whom nobody ends, and a connection that never goes."""
-    world, client = lobbies()
-    view(client)
+    world, client = with_lobby()
     leader = leader_of(world)
     late = world.client(leader.name)
     late.submit(Kind.WATCH, "one", "", None, space="lobby", principal="bob@acme")
@@ -91,8 +88,7 @@ def test_a_watch_is_refused_as_its_connect_is_and_leaves_nothing(who: str, reaso
     before = view(client)
     guest = elsewhere(world)
     number = watch(guest, who)
-    failure = reply_to(guest, number).failure
-    assert failure is not None
+    failure = failure_of(guest.reply_to(number))
     assert failure.reason == reason
     if who == "bob":
         assert failure.details["name"] == "Full"
@@ -115,8 +111,7 @@ def test_a_refused_watch_is_not_opened_by_its_repeat() -> None:
     guest.submit_all(msgspec.structs.replace(again, id=number))
     world.run(500)
     (reply,) = guest.replies[number]
-    assert reply.failure is not None
-    assert reply.failure.reason == "HANDLER_REFUSED"
+    assert failure_of(reply).reason == "HANDLER_REFUSED"
     assert view(client)["here"] == []
 
 
@@ -126,8 +121,7 @@ def test_a_gate_that_closes_ends_the_watch_and_so_the_connection() -> None:
     number = watch(bob, "bob")
     send(client, "ban", agent="bob")
     world.run(100)
-    assert bob.deltas[-1].failure is not None
-    assert bob.deltas[-1].failure.reason == "PERMISSION_DENIED"
+    assert failure_of(bob.deltas[-1]).reason == "PERMISSION_DENIED"
     name = name_of(bob, number, "bob")
     assert view(client)["heard"] == [f"+{name}", f"-{name}"]
 
@@ -147,8 +141,7 @@ def test_a_failing_disconnect_is_told_to_operators_and_the_connection_is_gone() 
 
 @pytest.mark.parametrize("saved", [True, False])
 def test_watches_that_go_on_at_the_next_leader_are_told_nothing_and_those_that_do_not_are_gone(saved: bool) -> None:
-    world, client = lobbies(checkpoints=saved)
-    view(client)
+    world, client = with_lobby(checkpoints=saved)
     dying = leader_of(world)
     stays, leaves = elsewhere(world), world.client(dying.name)
     staying, leaving = watch(stays, "bob"), watch(leaves, "eve")
@@ -167,8 +160,7 @@ def test_watches_that_go_on_at_the_next_leader_are_told_nothing_and_those_that_d
 
 
 def test_a_gateway_that_dies_and_one_that_is_cut_off_for_a_moment_are_told_apart() -> None:
-    world, client = lobbies()
-    view(client)
+    world, client = with_lobby()
     leader = leader_of(world)
     client = world.client(leader.name)
     others = [node for node in world.nodes.values() if node is not leader]
@@ -191,12 +183,9 @@ def test_nobody_is_left_in_documents_on_disk_alone_when_all_nodes_died() -> None
     keys = [f"d{number}" for number in range(90)]
     for key in keys:
         number = watch(client, "bob", key)
-        assert reply_to(client, number).failure is None
+        assert client.reply_to(number).failure is None
     world.run(6_000)
-    for node in world.nodes.values():
-        node.crash()
-    for node in world.nodes.values():
-        node.boot()
+    world.restart_all()
     world.run_until(world.settled)
     client = world.client("n2")
     assert [view(client, key)["here"] != [] for key in keys] == [True] * 90
@@ -211,8 +200,7 @@ def test_a_document_that_is_deleted_is_told_of_nobody_and_one_made_anew_of_whoev
     watch(bob, "bob")
     assert client.insist(Kind.DELETE, "one", space="lobby").failure is None
     world.run(100)
-    assert bob.deltas[-1].failure is not None
-    assert bob.deltas[-1].failure.reason == "DOCUMENT_DELETED"
+    assert failure_of(bob.deltas[-1]).reason == "DOCUMENT_DELETED"
     assert client.insist(Kind.CREATE, "one", "", {}, space="lobby").failure is None
     world.run(2 * GRACE_MS)
     assert view(client)["heard"] == []
@@ -225,26 +213,23 @@ def test_code_that_begins_to_listen_is_told_of_those_who_watch_already_and_can_r
     guests = [elsewhere(world), elsewhere(world)]
     numbers = [watch(guest, who) for guest, who in zip(guests, ("bob", "buggy"), strict=True)]
     assert view(client)["heard"] == []
-    deploy(world, client, SOURCE.replace('on_missing="create"', 'on_missing="create", version=2'))
+    client.deploy("lobby", from_source(SOURCE.replace('on_missing="create"', 'on_missing="create", version=2')).encode())
     send(client, "note", text="touched")
     world.run(200)
     name = name_of(guests[0], numbers[0], "bob")
     assert view(client)["here"] == [name]
-    ended = guests[1].deltas[-1].failure
-    assert ended is not None
-    assert ended.reason == "HANDLER_FAILED"
+    assert failure_of(guests[1].deltas[-1]).reason == "HANDLER_FAILED"
     unwatch(guests[0], numbers[0])
     world.run(100)
     assert view(client)["heard"] == [f"+{name}", f"-{name}"]
-    deploy(world, client, DEAF.replace('on_missing="create"', 'on_missing="create", version=3'))
+    client.deploy("lobby", from_source(DEAF.replace('on_missing="create"', 'on_missing="create", version=3')).encode())
     watch(guests[0], "bob")
     world.run(100)
     assert len(view(client)["heard"]) == 2
 
 
 def test_a_snapshot_brings_connections_and_what_is_to_be_looked_at() -> None:
-    world, client = lobbies(compaction=CompactionConfig(every_entries=8, kept_entries=2, lagging_entries=4))
-    view(client)
+    world, client = with_lobby(compaction=CompactionConfig(every_entries=8, kept_entries=2, lagging_entries=4))
     leader = leader_of(world)
     behind = next(node for node in world.nodes.values() if node is not leader)
     client = world.client(leader.name)
@@ -269,8 +254,7 @@ def test_a_snapshot_brings_connections_and_what_is_to_be_looked_at() -> None:
 
 
 def test_a_watch_of_the_same_number_is_another_connection_after_the_first_has_ended() -> None:
-    world, client = lobbies()
-    view(client)
+    world, client = with_lobby()
     bob = elsewhere(world)
     number = watch(bob, "bob")
     opening = bob.operation(Kind.WATCH, "one", "", None, space="lobby", principal="bob@acme")
@@ -285,8 +269,7 @@ def test_a_watch_of_the_same_number_is_another_connection_after_the_first_has_en
 
 def test_a_watch_that_ends_while_its_gateway_does_not_hear_the_leader_ends_there_all_the_same() -> None:
     """The leader hears the gateway all the while, and would go on for nobody."""
-    world, client = lobbies()
-    view(client)
+    world, client = with_lobby()
     leader, bob = leader_of(world), elsewhere(world)
     number = watch(bob, "bob")
     world.cut = {(leader.name, bob.node.name)}
@@ -301,17 +284,9 @@ def test_a_watch_that_ends_while_its_gateway_does_not_hear_the_leader_ends_there
 
 @pytest.mark.parametrize("seed", share(range(SEEDS), 2))
 def test_after_a_storm_the_document_knows_just_those_who_watch(seed: int) -> None:
-    small = CompactionConfig(every_entries=12, kept_entries=4, lagging_entries=8)
-    world, client = lobbies(seed=seed, compaction=small, cache_bytes_max=1 << 24 if seed % 2 else 16_000)
-    view(client)
+    world, client = with_lobby(seed=seed, compaction=SHORT_LOGS, cache_bytes_max=1 << 24 if seed % 2 else 16_000)
     guests = [Guest(world, number) for number in range(5)]
-    storm = Storm(world)
-    for _ in range(STEPS):
-        storm.step()
-        for guest in guests:
-            guest.step()
-        world.run(2)
-    storm.heal()
+    Storm(world).passes(guests, STEPS)
     guests[-1].leave()
     there = guests[:-1]
     client = world.client("n2")
@@ -330,11 +305,7 @@ def test_after_a_storm_the_document_knows_just_those_who_watch(seed: int) -> Non
     world.run(2 * GRACE_MS)
     assert view(client)["heard"] == shown["heard"], "nobody comes or goes any more"
     world.run_until(lambda: len(set(world.records("one", "lobby"))) == 1)
-    live = (
-        leader_of(world)
-        .pump.replicas[world.nodes[world.names[0]].pump.router.shard_of("lobby", "one")]
-        .cache.get("lobby", "one")
-    )
+    live = leader_of(world).pump.replicas[world.shard_of("one", "lobby")].cache.get("lobby", "one")
     assert live.id == DocumentId("lobby", "one")
     assert live.instance is not None
     assert sorted(live.instance.connections) == sorted(shown["here"])

@@ -7,7 +7,7 @@ from cluster.pump.clients.control import WAITING_MAX, ControlCalls
 from cluster.session.operations import Kind, Operation, Reply
 from cluster.shard.messages.turn import Turn
 from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
-from tests.pump.world import World
+from tests.pump.world import tallies
 
 
 def call(number: int = 1) -> Operation:
@@ -15,8 +15,7 @@ def call(number: int = 1) -> Operation:
 
 
 def test_a_call_reaches_the_leader_of_its_shard_and_comes_back_answered() -> None:
-    world = World()
-    world.start()
+    world, _ = tallies()
     leader = world.leader("a")
     asked = next(node for node in world.nodes.values() if node is not leader)
     client = world.client(asked.name)
@@ -33,8 +32,7 @@ def test_a_call_reaches_the_leader_of_its_shard_and_comes_back_answered() -> Non
 
 
 def test_a_call_reaches_the_node_that_it_names_whatever_that_leads() -> None:
-    world = World()
-    world.start()
+    world, _ = tallies()
     follower = next(node for node in world.nodes.values() if node is not world.leader_of(SYSTEM_SHARD))
     asked = next(node for node in world.nodes.values() if node is not follower)
     client = world.client(asked.name)
@@ -54,8 +52,7 @@ def test_a_call_reaches_the_node_that_it_names_whatever_that_leads() -> None:
 
 def test_a_call_to_a_named_node_does_not_mind_who_leads() -> None:
     """Its answer was dropped when another node began to lead the system shard."""
-    world = World()
-    world.start()
+    world, _ = tallies()
     leader = world.leader_of(SYSTEM_SHARD)
     asked, named = (node for node in world.nodes.values() if node is not leader)
     client = world.client(asked.name)

@@ -2,20 +2,13 @@
 
 from __future__ import annotations
 
-import base64
-
 import msgspec
 import pytest
 
-from cluster.documents.deploy import bundle
-from cluster.ids import NodeId
 from cluster.session.operations import Kind
-from cluster.shard.compaction import CompactionConfig
-from cluster.shard.system.program import OPERATOR
-from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
 from tests.pump.test_real_documents import Speaker, Viewer, through_a_storm
-from tests.pump.waiting import AnyLoader
-from tests.pump.world import World
+from tests.pump.waiting import authored
+from tests.pump.world import SHORT_LOGS, World
 from tests.seeds import share
 
 SOURCE = """
@@ -39,12 +32,7 @@ MESSAGES = 25
 
 
 def deployed(seed: int) -> World:
-    small = CompactionConfig(every_entries=12, kept_entries=4, lagging_entries=8)
-    world = World(shards=2, seed=seed, compaction=small, loader=lambda node: AnyLoader())
-    client = world.start()
-    request = {"space": "book", "bundle": base64.b64encode(bundle.from_source(SOURCE).encode()).decode()}
-    system = {"space": SYSTEM_SPACE, "principal": str(OPERATOR)}
-    assert client.insist(Kind.SEND, SYSTEM_KEY, "deploy", request, **system).failure is None
+    world, _ = authored("book", SOURCE, seed=seed, compaction=SHORT_LOGS)
     return world
 
 
@@ -73,7 +61,7 @@ def test_all_who_come_at_once_through_a_storm_come_to_one_document(seed: int) ->
 def test_a_read_that_waits_for_its_document_is_answered_although_the_leader_dies(after_ms: int) -> None:
     """Whoever waits for a creation may not wait for ever: the next leader knows nothing of him."""
     world = deployed(7)
-    leader = world.leader_of(world.nodes[NodeId("n1")].pump.router.shard_of("book", "one"))
+    leader = world.leader("one", "book")
     client = world.client(next(name for name in world.nodes if name != leader.name))
     read = client.submit(Kind.READ, "one", "", None, space="book", principal="alice@acme")
     world.run(after_ms)

@@ -10,7 +10,7 @@ from cluster.pump.clients.watches import Watch
 from cluster.session.operations import Kind
 from cluster.shard.messages.turn import AnswerItem, Turn
 from cluster.shard.reads.viewers import CrowdLimits
-from tests.pump.world import Client, World
+from tests.pump.world import Client, World, tallies
 
 VIEWERS = 12
 LIMITS = CrowdLimits(viewers_min=2, joining_bytes=1, credit_bytes=1_000)
@@ -18,8 +18,7 @@ LIMITS = CrowdLimits(viewers_min=2, joining_bytes=1, credit_bytes=1_000)
 
 def gathered(limits: CrowdLimits = LIMITS) -> tuple[World, list[Client], Client]:
     """A document, its viewers at a node that does not lead, and somebody who changes it there."""
-    world = World(shards=1, crowds=limits)
-    world.start().insist(Kind.CREATE, "a")
+    world, _ = tallies("a", shards=1, crowds=limits)
     leader = world.leader("a")
     gateway = next(node for node in world.nodes.values() if node is not leader)
     viewers = [world.client(gateway.name) for _ in range(VIEWERS)]

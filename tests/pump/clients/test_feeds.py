@@ -22,7 +22,7 @@ from cluster.shardmap.hashing import HASH_SPACE, key_hash
 from cluster.shardmap.map import Shard
 from tests.pump.recoveries import recover
 from tests.pump.waiting import AnyLoader
-from tests.pump.world import Client, World
+from tests.pump.world import Client, World, failure_of, tallies
 
 KEYS = [f"k{number}" for number in range(8)]
 CODE = bundle.from_path(Path(chaos.sim.documents.__file__).with_name("score.py")).encode()
@@ -64,8 +64,7 @@ def asked(client: Client, after: str, aggregate: str = "Scores") -> Reply:
 
 
 def started(shards: int = 2, **more: Any) -> tuple[World, Client]:
-    world = World(shards=shards, loader=lambda node: AnyLoader(), **more)
-    client = world.start()
+    world, client = tallies(shards=shards, loader=lambda node: AnyLoader(), **more)
     world.tell_system("deploy", {"space": "score", "bundle": base64.b64encode(CODE).decode()})
     for number, key in enumerate(KEYS, 1):
         put(client, key, number)
@@ -235,15 +234,12 @@ def test_what_is_no_token_of_this_feed_is_refused_with_the_reason() -> None:
     follower = Follower(client)
     follower.page()
     for after in ("kw", "?", "é", follower.after[:-6], follower.after + "AAAA"):
-        failure = asked(client, after).failure
-        assert failure is not None
+        failure = failure_of(asked(client, after))
         assert (failure.reason, failure.message) == ("INVALID_REQUEST", "`after` is no token of a feed")
-    unknown = asked(client, follower.after, "Losers").failure
-    assert unknown is not None
+    unknown = failure_of(asked(client, follower.after, "Losers"))
     assert "no aggregate 'Losers', but Scores" in unknown.message
     world.nodes[NodeId("n1")].directory.cluster_id = b"another"
-    other = asked(client, follower.after).failure
-    assert other is not None
+    other = failure_of(asked(client, follower.after))
     assert "another cluster" in other.message
 
 
@@ -252,6 +248,4 @@ def test_a_token_without_all_hashes_is_refused() -> None:
     _, client = started(shards=1)
     for ends in ((), (HASH_SPACE - 1,), (HASH_SPACE, 5), (5, HASH_SPACE + 1)):
         token = msgspec.msgpack.encode(feeds.Token(mark, 0, False, tuple((end, feeds.Cursor()) for end in ends)))
-        failure = asked(client, base64.urlsafe_b64encode(token).decode()).failure
-        assert failure is not None
-        assert failure.reason == "INVALID_REQUEST"
+        assert failure_of(asked(client, base64.urlsafe_b64encode(token).decode())).reason == "INVALID_REQUEST"

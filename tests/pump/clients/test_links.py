@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 from pathlib import Path
 from typing import Any
 
@@ -18,12 +17,10 @@ from cluster.shard.model.document import decode_record
 from cluster.shard.model.entries import CommandKind, decode_row
 from cluster.shard.proposals import links
 from cluster.shard.proposals.links import HOPS_AT_ONCE, PAUSE_MS, PAUSE_MS_MAX, pause_after
-from cluster.shard.system.program import OPERATOR
-from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
 from cluster.storage.history import HistoryStore
 from tests.pump.recoveries import recover
-from tests.pump.waiting import AnyLoader
-from tests.pump.world import Client, SimulatedNode, World
+from tests.pump.waiting import authored
+from tests.pump.world import Client, World
 
 SPACE = "mirror"
 BUNDLE, ECHO = (from_path(Path(f"{chaos.sim.documents.mirror.__file__}:{name}")).encode() for name in ("Mirror", "Echo"))
@@ -31,26 +28,15 @@ BUNDLE, ECHO = (from_path(Path(f"{chaos.sim.documents.mirror.__file__}:{name}"))
 
 def mirrors(*keys: str, **options: Any) -> tuple[World, Client]:
     """A cluster with these documents of the simulator's `Mirror`."""
-    world = World(loader=lambda node: AnyLoader(), **options)
-    client = world.start()
-    deploy(world, client, SPACE, BUNDLE)
+    world, client = authored(SPACE, BUNDLE, **options)
     for key in keys:
         ask(client, Kind.CREATE, key)
     return world, client
 
 
-def deploy(world: World, client: Client, space: str, bundle: bytes) -> None:
-    request = {"space": space, "bundle": base64.b64encode(bundle).decode()}
-    assert client.insist(Kind.SEND, SYSTEM_KEY, "deploy", request, space=SYSTEM_SPACE, principal=str(OPERATOR)).failure is None
-    version = world.leader_of(ShardId(0)).directory.decisions.version
-    world.run_until(lambda: all(node.directory.decisions.version >= version for node in world.nodes.values() if node.up))
-
-
 def ask(client: Client, kind: Kind, key: str, channel: str = "", space: str = SPACE, **parameters: object) -> Any:
     """An operation that must succeed. Returns its result."""
-    reply = client.insist(kind, key, channel, parameters, space=space)
-    assert reply.failure is None, reply.failure
-    return msgspec.json.decode(reply.payload) if reply.payload else None
+    return client.result(kind, key, channel, parameters, space=space)
 
 
 def seen(client: Client, key: str) -> int | None:
@@ -68,26 +54,18 @@ def comes_to_see(world: World, client: Client, key: str, number: int | None) -> 
     raise AssertionError(f"{key} sees {seen(client, key)}, not {number}")
 
 
-def shard_of(world: World, key: str) -> ShardId:
-    return next(iter(world.nodes.values())).pump.router.shard_of(SPACE, key)
-
-
-def leader(world: World, key: str) -> SimulatedNode:
-    return world.leader_of(shard_of(world, key))
-
-
 def kinds(world: World, key: str) -> list[CommandKind]:
     """The kinds of all commands of a document."""
-    node = leader(world, key)
-    live = node.pump.replicas[shard_of(world, key)].cache.get(SPACE, key)
-    rows = HistoryStore(node.engine, shard_of(world, key)).read(live.id, live.epoch, 1, 10_000)
+    node = world.leader(key, SPACE)
+    live = node.pump.replicas[world.shard_of(key, SPACE)].cache.get(SPACE, key)
+    rows = HistoryStore(node.engine, world.shard_of(key, SPACE)).read(live.id, live.epoch, 1, 10_000)
     return [CommandKind(command.kind) for _, _, body in rows for command in decode_row(body).commands]
 
 
 def apart(world: World) -> tuple[str, str]:
     """Two keys in different shards."""
     one = "a"
-    return one, next(key for key in "bcdefgh" if shard_of(world, key) != shard_of(world, one))
+    return one, next(key for key in "bcdefgh" if world.shard_of(key, SPACE) != world.shard_of(one, SPACE))
 
 
 def test_a_document_has_what_another_shard_exports_and_an_unchanged_value_is_not_logged() -> None:
@@ -122,9 +100,9 @@ def test_a_deleted_document_shows_nothing_and_a_new_one_of_its_name_shows_its_ow
 def test_the_value_of_a_document_that_a_recovery_has_lost_goes_and_one_made_anew_shows_its_own() -> None:
     """The only survivor of its shard has never heard of it, but the document that links to it has its value."""
     world, client = mirrors("a", nodes=5, shards=3, registry=True)
-    lost = next(key for key in "bcdefghij" if shard_of(world, key) == 3)
+    lost = next(key for key in "bcdefghij" if world.shard_of(key, SPACE) == 3)
     assert [node.name for node in world.holders(ShardId(3))] == ["n3", "n4", "n5"]
-    world.cut = {pair for other in ("n4", "n5") for pair in ((NodeId("n3"), NodeId(other)), (NodeId(other), NodeId("n3")))}
+    world.cut_off("n3", "n4", "n5")
     ask(client, Kind.CREATE, lost)
     ask(client, Kind.SEND, lost, "put", number=7)
     ask(client, Kind.SEND, "a", "look", keys=[lost])
@@ -159,10 +137,7 @@ def test_a_link_goes_on_when_the_leader_of_either_side_dies(side: int) -> None:
         ask(client, Kind.CREATE, key)
     ask(client, Kind.SEND, keys[0], "look", keys=[keys[1]])
     comes_to_see(world, client, keys[0], 0)
-    dying = leader(world, keys[side])
-    dying.crash()
-    world.run_until(lambda: world.settled_without(dying))
-    client = world.client(next(name for name, node in world.nodes.items() if node.up))
+    client = world.go_on_without(world.leader(keys[side], SPACE))
     ask(client, Kind.SEND, keys[1], "put", number=9)
     comes_to_see(world, client, keys[0], 9)
 
@@ -197,7 +172,7 @@ def test_a_repeated_message_brings_a_document_up_to_date_too() -> None:
 def echoes(*keys: str, near: str, **options: Any) -> tuple[World, Client]:
     """A mirror, and documents of the simulator's `Echo` that are told of it. None of them stays in memory."""
     world, client = mirrors(near, cache_bytes_max=1, **options)
-    deploy(world, client, "echo", ECHO)
+    client.deploy("echo", ECHO)
     for key in keys:
         ask(client, Kind.CREATE, key, space="echo")
         ask(client, Kind.SEND, key, "listen", space="echo", near=near)
@@ -207,7 +182,7 @@ def echoes(*keys: str, near: str, **options: Any) -> tuple[World, Client]:
 
 def heard(world: World, key: str) -> int | None:
     """What a document has been told last. It is not loaded for that."""
-    cache = leader(world, key).pump.replicas[ShardId(1)].cache
+    cache = world.leader(key, SPACE).pump.replicas[ShardId(1)].cache
     live = cache.peek("echo", key)
     record = live.record() if live is not None else cache.stored(DocumentId("echo", key))
     found: int | None = msgspec.msgpack.decode(decode_record(record).state)["heard"]
@@ -218,10 +193,7 @@ def heard(world: World, key: str) -> int | None:
 def test_a_document_with_a_handler_for_a_link_is_told_while_nobody_uses_it(crashes: bool) -> None:
     world, client = echoes("a", near="m", shards=1)
     if crashes:
-        dying = world.leader_of(shard_of(world, "m"))
-        dying.crash()
-        world.run_until(lambda: world.settled_without(dying))
-        client = world.client(next(name for name, node in world.nodes.items() if node.up))
+        client = world.go_on_without(world.leader_of(world.shard_of("m", SPACE)))
     ask(client, Kind.SEND, "m", "put", number=7)
     world.run_until(lambda: heard(world, "a") == 7)
 
@@ -230,8 +202,7 @@ def test_a_space_with_owners_exports_to_spaces_that_have_one_in_common() -> None
     world, client = echoes("a", near="m", shards=1)
 
     def decide(**request: object) -> None:
-        operator = {"space": SYSTEM_SPACE, "principal": str(OPERATOR)}
-        assert client.insist(Kind.SEND, SYSTEM_KEY, "access", request, **operator).failure is None
+        assert client.decide("access", **request).failure is None
 
     def own(space: str, owner: str) -> None:
         decide(do="grant", principal=owner, role=Role.OWNER, space=space)
@@ -306,7 +277,7 @@ def test_a_replica_that_is_stopped_leaves_no_stream_behind() -> None:
     world, client = mirrors("a", "b", shards=1)
     ask(client, Kind.SEND, "a", "look", keys=["b"])
     comes_to_see(world, client, "a", 0)
-    pump = leader(world, "a").pump
+    pump = world.leader("a", SPACE).pump
     before = pump.streams.count
     pump._held.stop(ShardId(1))
     assert pump.streams.count == before - 1

@@ -20,7 +20,7 @@ from cluster.shard.reads import totals
 from cluster.shardmap.hashing import key_hash
 from tests.pump.clients.pages import Page, agree
 from tests.pump.clients.test_feeds import KEYS, SCORE, put, started
-from tests.pump.world import World
+from tests.pump.world import Client, World, failure_of
 
 SOURCE = Path(chaos.sim.documents.__file__).with_name("score.py")
 
@@ -34,6 +34,13 @@ def questions_left(world: World) -> int:
 def deploy(world: World, source: str) -> None:
     code = base64.b64encode(bundle.from_source(source).encode()).decode()
     world.tell_system("deploy", {"space": "score", "bundle": code})
+
+
+def first_page(client: Client, limit: int) -> Page:
+    """A watched page whose rows have arrived."""
+    page = Page(client, limit=limit)
+    client.world.run_until(lambda: bool(page.keys))
+    return page
 
 
 def test_a_page_follows_what_comes_leaves_and_moves() -> None:
@@ -53,8 +60,7 @@ def test_a_page_follows_what_comes_leaves_and_moves() -> None:
 
 def test_nobody_is_told_what_changes_elsewhere() -> None:
     world, client = started()
-    page = Page(client, limit=3)
-    world.run_until(lambda: bool(page.keys))
+    page = first_page(client, 3)
     told = len(client.deltas)
     for number in range(50, 60):
         put(client, "k7", number)
@@ -65,8 +71,7 @@ def test_nobody_is_told_what_changes_elsewhere() -> None:
 
 def test_the_first_row_behind_a_page_decides_whether_there_is_a_next_one() -> None:
     world, client = started(shards=1)
-    page = Page(client, limit=7)
-    world.run_until(lambda: bool(page.keys))
+    page = first_page(client, 7)
     assert page.look()["next"]
     assert client.insist(Kind.DELETE, "k7", **SCORE).failure is None
     world.run_until(lambda: not page.look()["next"])
@@ -119,8 +124,7 @@ def test_a_watch_ends_everywhere_with_the_last_who_watches() -> None:
 @pytest.mark.parametrize("seed", range(4))
 def test_a_page_survives_the_death_of_leaders(seed: int) -> None:
     world, client = started(shards=3, seed=seed)
-    page = Page(client, limit=4)
-    world.run_until(lambda: bool(page.keys))
+    page = first_page(client, 4)
     other = next(node for node in world.nodes.values() if node is not client.node)
     other.crash()
     put(client, "k0", 100)
@@ -134,8 +138,7 @@ def test_a_page_survives_the_death_of_leaders(seed: int) -> None:
 
 def test_a_split_changes_nothing() -> None:
     world, client = started(shards=1)
-    page = Page(client, limit=5)
-    world.run_until(lambda: bool(page.keys))
+    page = first_page(client, 5)
     world.tell_system("split", {"shard": 1, "at": sorted(key_hash("score", key) for key in KEYS)[4]})
     world.run_until(lambda: all(ShardId(2) in node.pump.replicas for node in world.nodes.values()))
     put(client, "k0", 100)
@@ -145,8 +148,7 @@ def test_a_split_changes_nothing() -> None:
 
 def test_new_code_changes_pages_without_a_write() -> None:
     world, client = started()
-    page = Page(client, limit=3)
-    world.run_until(lambda: bool(page.keys))
+    page = first_page(client, 3)
     deploy(world, SOURCE.read_text().replace("if self.number else None", "if self.number > 2 else None"))
     world.run_until(lambda: page.keys == KEYS[2:5] and page.view["complete"])
 
@@ -179,8 +181,7 @@ def test_pages_say_how_many_documents_they_lack_also_if_none_of_their_rows_has_c
 
 def test_a_longer_page_takes_the_place_of_the_first_one() -> None:
     world, client = started()
-    page = Page(client, limit=3)
-    world.run_until(lambda: bool(page.keys))
+    page = first_page(client, 3)
     longer = {"watch": page.id, "payload": msgspec.json.encode({"limit": 6}), "version": 1}
     operation = client.operation(Kind.ARGUMENTS, "", **SCORE)
     for name, value in longer.items():
@@ -193,8 +194,7 @@ def test_a_longer_page_takes_the_place_of_the_first_one() -> None:
     wrong = client.operation(Kind.ARGUMENTS, "", payload={"limit": 0}, **SCORE)
     wrong.watch = page.id
     client.submit_all(wrong)
-    world.run_until(lambda: wrong.id in client.replies)
-    assert client.replies[wrong.id][0].failure.reason == "INVALID_ARGUMENTS"
+    assert client.reply_to(wrong.id).failure.reason == "INVALID_ARGUMENTS"
     put(client, "k1", 101)
     world.run_until(lambda: page.keys == [*KEYS[2:8]])
 
@@ -217,8 +217,7 @@ def test_leaders_of_older_releases_are_asked_once_a_second(monkeypatch: pytest.M
     monkeypatch.setattr(totals.Totals, "keep", lambda *_: False)
     monkeypatch.setattr(intake, "SOON", 0)  # such a leader does not know what its sender has
     world, client = started()
-    page = Page(client, limit=3)
-    world.run_until(lambda: bool(page.keys))
+    page = first_page(client, 3)
     put(client, "k0", 100)
     world.run(1_200)
     assert page.keys == KEYS[1:4]
@@ -263,9 +262,7 @@ def test_a_node_has_a_bound_for_different_questions(monkeypatch: pytest.MonkeyPa
     monkeypatch.setattr(totals, "STANDING_MAX", 0)
     world, client = started()
     page = Page(client, limit=3)
-    refused = client.call(Kind.WATCH, "", "Scores", credit=1 << 20, **SCORE)
-    assert refused.failure is not None
-    assert refused.failure.reason == "OVERLOADED"
+    assert failure_of(client.call(Kind.WATCH, "", "Scores", credit=1 << 20, **SCORE)).reason == "OVERLOADED"
     put(client, "k0", 100)
     agree(world, page)  # shards that keep no question are asked again and again
 
@@ -293,8 +290,7 @@ def test_what_cannot_be_asked_is_refused_with_the_reason() -> None:
         ("Scores.worst", {}, "no index 'worst'"),
         ("Scores.ranked", {"limit": 0}, "1 to 1000 documents"),
     ):
-        failure = client.call(Kind.WATCH, "", query, page, credit=1 << 20, **SCORE).failure
-        assert failure is not None
+        failure = failure_of(client.call(Kind.WATCH, "", query, page, credit=1 << 20, **SCORE))
         assert reason in failure.message
     assert not len(client.node.pump.live_queries)
     assert client.node.name == NodeId("n1")

@@ -19,7 +19,7 @@ from cluster.raft.events import Transfer
 from cluster.session.operations import Kind, Operation, Reply
 from cluster.shard.reads import fanout, reader
 from cluster.shard.reads.viewers import USUAL_CROWDS, CrowdLimits
-from tests.pump.world import Client, SimulatedNode, World
+from tests.pump.world import Client, SimulatedNode, World, tallies
 from tests.seeds import share
 
 VIEWERS = 12
@@ -58,8 +58,7 @@ def test_each_client_sees_what_it_is_answered(
     monkeypatch.setattr(reader, "READS_AT_ONCE", 1)
     monkeypatch.setattr("cluster.shard.intake.READS_AT_ONCE", 1)
     monkeypatch.setattr(watch_failover, "WATCHES_REOPENED_AT_ONCE", 1)
-    world = World(shards=1, seed=seed, pump=PumpConfig(apply_slice_ms=0.0), crowds=crowds)
-    world.start().insist(Kind.CREATE, "a")
+    world, _ = tallies("a", shards=1, seed=seed, pump=PumpConfig(apply_slice_ms=0.0), crowds=crowds)
     clients = [world.client(world.names[number % 3]) for number in range(VIEWERS)]
     for client in clients:
         client.submit(Kind.WATCH, "a")
@@ -83,8 +82,7 @@ def test_viewers_of_a_shard_without_a_leader_wait_together(monkeypatch: pytest.M
     tried = []
     resubscribe = streams.Streams._resubscribe
     monkeypatch.setattr(streams.Streams, "_resubscribe", lambda *arguments: (tried.append(1), resubscribe(*arguments)))
-    world = World(shards=1)
-    world.start().insist(Kind.CREATE, "a")
+    world, _ = tallies("a", shards=1)
     leader = world.leader("a")
     gateway, other = (node for node in world.holders(leader.pump.router.shard_of("tally", "a")) if node is not leader)
     viewers = [world.client(gateway.name) for _ in range(VIEWERS)]
@@ -120,9 +118,7 @@ def test_after_each_read_of_a_large_document_the_time_is_looked_at(lease_reads: 
     """Dozens of such reads in one step would hold up the node for minutes."""
     monkeypatch.setattr(reader, "LARGE_BYTES", 0)
     monkeypatch.setattr(fanout, "LARGE_BYTES", 0)
-    world = World(shards=1, pump=PumpConfig(apply_slice_ms=0.0), raft=RaftConfig(lease_reads=lease_reads))
-    client = world.start()
-    client.insist(Kind.CREATE, "a")
+    world, client = tallies("a", shards=1, pump=PumpConfig(apply_slice_ms=0.0), raft=RaftConfig(lease_reads=lease_reads))
     leader = world.leader_of(client.node.pump.router.shard_of("tally", "a"))
     answers = _count_answers(leader, monkeypatch)
     asked = [client.submit(kind, "a") for kind in (Kind.READ, Kind.WATCH, Kind.READ) * 10]
@@ -138,9 +134,7 @@ def test_of_many_reads_of_small_documents_some_are_answered_at_a_time(
 ) -> None:
     monkeypatch.setattr(reader, "READS_AT_ONCE", 4)
     monkeypatch.setattr("cluster.shard.intake.READS_AT_ONCE", 4)
-    world = World(shards=1, pump=PumpConfig(apply_slice_ms=0.0), raft=RaftConfig(lease_reads=lease_reads))
-    client = world.start()
-    client.insist(Kind.CREATE, "a")
+    world, client = tallies("a", shards=1, pump=PumpConfig(apply_slice_ms=0.0), raft=RaftConfig(lease_reads=lease_reads))
     leader = world.leader_of(client.node.pump.router.shard_of("tally", "a"))
     answers = _count_answers(leader, monkeypatch)
     asked = [client.submit(Kind.READ, "a") for _ in range(30)]

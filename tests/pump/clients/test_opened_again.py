@@ -8,8 +8,8 @@ import pytest
 from cluster.session.operations import Kind
 from tests.pump.clients.test_connections import elsewhere
 from tests.pump.clients.test_presence import deployed
-from tests.pump.lobby import leader_of, lobbies, name_of, reply_to, send, view, watch
-from tests.pump.world import Client
+from tests.pump.lobby import leader_of, name_of, send, view, watch, with_lobby
+from tests.pump.world import Client, failure_of
 
 
 def again(client: Client, number: int, index: int) -> None:
@@ -20,8 +20,7 @@ def again(client: Client, number: int, index: int) -> None:
 
 
 def test_it_goes_on_from_what_the_client_has_and_its_document_notices_nothing() -> None:
-    world, client = lobbies()
-    view(client)
+    world, client = with_lobby()
     leader = leader_of(world)
     for bob in (world.client(leader.name), elsewhere(world)):
         before = view(client)
@@ -41,8 +40,7 @@ def test_it_goes_on_from_what_the_client_has_and_its_document_notices_nothing() 
 @pytest.mark.parametrize("missed", [0, 3])
 def test_changes_that_are_still_on_their_way_for_the_connection_before_do_not_stop_it(missed: int) -> None:
     """The document changes faster than a message travels: there is always one of them."""
-    world, client = lobbies()
-    view(client)
+    world, _ = with_lobby()
     bob = elsewhere(world)
     number = watch(bob, "bob", credit=1 << 20)
     world.delay_ms = lambda sender, receiver, lane: 30.0 if bob.node.name in (sender, receiver) else 0.0
@@ -81,14 +79,10 @@ def test_others_are_sent_nothing_when_it_shows_what_it_showed_before() -> None:
 
 
 def test_its_number_is_not_free_for_another_document() -> None:
-    world, client = lobbies()
-    view(client)
+    _, client = with_lobby()
     number = watch(client, "bob")
     other = client.operation(Kind.WATCH, "two", "", None, space="lobby", principal="bob@acme")
     client.replies.clear()
     client.submit_all(msgspec.structs.replace(other, id=number))
-    world.run_until(lambda: number in client.replies)
-    failure = reply_to(client, number).failure
-    assert failure is not None
-    assert failure.reason == "INVALID_REQUEST"
+    assert failure_of(client.reply_to(number)).reason == "INVALID_REQUEST"
     assert len(view(client)["here"]) == 1

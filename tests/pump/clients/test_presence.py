@@ -2,22 +2,17 @@
 
 from __future__ import annotations
 
-import base64
 from typing import Any
 
 import msgspec
 import pytest
 
 from cluster.documents.deploy import bundle
-from cluster.ids import NodeId, ShardId
 from cluster.session.operations import Delta, Kind
-from cluster.shard.compaction import CompactionConfig
-from cluster.shard.system.program import OPERATOR
-from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
 from tests.pump.test_real_documents import EXAMPLES, Viewer
 from tests.pump.test_storms import Storm
-from tests.pump.waiting import AnyLoader
-from tests.pump.world import World
+from tests.pump.waiting import authored
+from tests.pump.world import SHORT_LOGS, World
 from tests.seeds import share
 
 SEEDS = 3
@@ -54,13 +49,7 @@ class Looker(Viewer):
 
 
 def deployed(seed: int) -> World:
-    small = CompactionConfig(every_entries=12, kept_entries=4, lagging_entries=8)
-    world = World(shards=2, seed=seed, compaction=small, loader=lambda node: AnyLoader())
-    client = world.start()
-    code = bundle.from_path(EXAMPLES / "cursors.py").encode()
-    request = {"space": "cursors", "bundle": base64.b64encode(code).decode()}
-    system = {"space": SYSTEM_SPACE, "principal": str(OPERATOR)}
-    assert client.insist(Kind.SEND, SYSTEM_KEY, "deploy", request, **system).failure is None
+    world, _ = authored("cursors", bundle.from_path(EXAMPLES / "cursors.py").encode(), seed=seed, compaction=SHORT_LOGS)
     return world
 
 
@@ -79,13 +68,7 @@ def looked(looker: Looker) -> Looker:
 def test_after_a_storm_everybody_sees_the_last_cursor_of_everybody_who_is_there(seed: int) -> None:
     world = deployed(seed)
     lookers = [Looker(world, number) for number in range(4)]
-    storm = Storm(world)
-    for _ in range(STEPS):
-        storm.step()
-        for looker in lookers:
-            looker.step()
-        world.run(2)
-    storm.heal()
+    Storm(world).passes(lookers, STEPS)
     assert all(looker.shows for looker in lookers)
 
     def agreed() -> bool:
@@ -130,7 +113,7 @@ def test_what_is_shown_in_the_frame_that_opens_the_watch_is_seen() -> None:
 def test_what_a_silent_gateway_shows_goes_and_comes_back_when_it_is_heard_again() -> None:
     """Its node stands still with its connections open, so nothing but its silence tells the leader."""
     world = deployed(10)
-    leader = next(node for node in world.nodes.values() if node.pump.replicas[shard_of(world)].leads)
+    leader = world.leader("one", "cursors")
     still = next(node for node in world.nodes.values() if node is not leader)
     staying, away = Looker(world, 0), Looker(world, 1)
     staying.client, away.client = world.client(leader.name), world.client(still.name)
@@ -141,7 +124,3 @@ def test_what_a_silent_gateway_shows_goes_and_comes_back_when_it_is_heard_again(
     world.run(3_000, without=still)
     assert cursors(looked(staying)) == {}
     world.run_until(lambda: cursors(looked(staying)) == {away.principal: 1})
-
-
-def shard_of(world: World) -> ShardId:
-    return world.nodes[NodeId("n1")].pump.router.shard_of("cursors", "one")

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import base64
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-import msgspec
 import pytest
 
 import chaos.sim.documents.purse
@@ -24,11 +22,9 @@ from cluster.shard.proposals.forgetting import Forgetting
 from cluster.shard.proposals.links import HOPS_AT_ONCE
 from cluster.shard.proposals.outbox_relay import OutboxRelay
 from cluster.shard.replica import ShardReplica
-from cluster.shard.system.program import OPERATOR
-from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
 from tests.pump.recoveries import recover
-from tests.pump.waiting import AnyLoader
-from tests.pump.world import SimulatedNode, World
+from tests.pump.waiting import authored
+from tests.pump.world import SimulatedNode
 
 SPACE = "purse"
 BUNDLE = from_path(Path(chaos.sim.documents.purse.__file__)).encode()
@@ -99,22 +95,13 @@ class Purses:
     """A cluster with the simulator's purses, or with other documents."""
 
     def __init__(self, *keys: str, bundle: bytes = BUNDLE, settings: Settings | None = None, **options: Any) -> None:
-        self.world = World(loader=lambda node: AnyLoader(settings), **options)
-        self.client = self.world.start()
-        request = {"space": SPACE, "bundle": base64.b64encode(bundle).decode()}
-        deployed = self.client.insist(Kind.SEND, SYSTEM_KEY, "deploy", request, space=SYSTEM_SPACE, principal=str(OPERATOR))
-        assert deployed.failure is None
-        version = self.world.leader_of(ShardId(0)).directory.decisions.version
-        nodes = self.world.nodes.values()
-        self.world.run_until(lambda: all(node.directory.decisions.version >= version for node in nodes if node.up))
+        self.world, self.client = authored(SPACE, bundle, settings, **options)
         for key in keys:
             self.ask(Kind.CREATE, key)
 
     def ask(self, kind: Kind, key: str, channel: str = "", **parameters: object) -> Any:
         """An operation that must succeed. Returns its result."""
-        reply = self.client.insist(kind, key, channel, parameters, space=SPACE)
-        assert reply.failure is None, reply.failure
-        return msgspec.json.decode(reply.payload) if reply.payload else None
+        return self.client.result(kind, key, channel, parameters, space=SPACE)
 
     def pay(self, key: str, *others: str, coins: int = 10, **how: object) -> None:
         self.ask(Kind.SEND, key, "pay", keys=others, coins=coins, **how)
@@ -129,7 +116,7 @@ class Purses:
         raise AssertionError(f"something is still on its way: {views}")
 
     def shard_of(self, key: str) -> ShardId:
-        return next(iter(self.world.nodes.values())).pump.router.shard_of(SPACE, key)
+        return self.world.shard_of(key, SPACE)
 
     def leader(self, key: str) -> SimulatedNode:
         return self.world.leader_of(self.shard_of(key))
@@ -143,9 +130,7 @@ class Purses:
 
     def crash(self, node: SimulatedNode) -> None:
         """The node dies, and a client of another one goes on."""
-        node.crash()
-        self.world.run_until(lambda: self.world.settled_without(node))
-        self.client = self.world.client(next(name for name, other in self.world.nodes.items() if other.up))
+        self.client = self.world.go_on_without(node)
 
 
 def test_coins_arrive_once_and_refused_ones_come_back() -> None:
@@ -313,7 +298,7 @@ def test_after_a_recovery_that_lost_the_answer_nothing_is_paid_twice(monkeypatch
         patch.setattr(OutboxRelay, "take", lambda relay, now_ms, time_ms: [])
         purses.pay(one, other)
         world.run(1_000)
-        world.cut = {pair for name in ("n4", "n5") for pair in ((NodeId("n3"), NodeId(name)), (NodeId(name), NodeId("n3")))}
+        world.cut_off("n3", "n4", "n5")
     assert purses.coins(one, other) == [FULL - 10, FULL + 10]
     for name in ("n4", "n5"):
         world.nodes[NodeId(name)].crash()

@@ -11,21 +11,16 @@ from cluster.pump.lanes import Lane
 from cluster.pump.pump import PumpConfig
 from cluster.session.operations import Consistency, Failure, Kind
 from cluster.shard.messages.turn import ReachRequest
-from tests.pump.world import Client, SimulatedNode, World
+from tests.pump.world import Client, SimulatedNode, World, tallies
 
 ELECTION_MS = PumpConfig().election_timeout_ms
-
-
-def cut(world: World, one: SimulatedNode, other: SimulatedNode) -> None:
-    """Nothing gets through between two nodes; their connections stand."""
-    world.cut |= {(one.name, other.name), (other.name, one.name)}
 
 
 def lead_apart(world: World) -> tuple[SimulatedNode, SimulatedNode, SimulatedNode]:
     """The leader of tally/a, a gateway that is cut off from it, and the third node."""
     leader = world.leader("a")
     gateway, third = (node for node in world.nodes.values() if node is not leader)
-    cut(world, leader, gateway)
+    world.cut_off(leader.name, gateway.name)
     return leader, gateway, third
 
 
@@ -41,9 +36,7 @@ def refused(client: Client, kind: Kind = Kind.SEND, **more: object) -> Failure:
 
 
 def test_a_gateway_that_is_cut_off_from_a_leader_names_those_who_are_not() -> None:
-    world = World(shards=1, registry=True)
-    client = world.start()
-    assert client.insist(Kind.CREATE, "a").failure is None
+    world, _ = tallies("a", shards=1, registry=True)
     leader, gateway, third = lead_apart(world)
     began_ms = world.now_ms
     failure = refused(world.client(gateway.name))
@@ -59,13 +52,11 @@ def test_a_gateway_that_is_cut_off_from_a_leader_names_those_who_are_not() -> No
 
 
 def test_a_gateway_without_a_replica_learns_it_too() -> None:
-    world = World(nodes=5, shards=1)
-    client = world.start()
-    assert client.insist(Kind.CREATE, "a").failure is None
+    world, _ = tallies("a", nodes=5, shards=1)
     leader = world.leader("a")
     holders = world.holders(world.nodes[NodeId("n1")].pump.router.shard_of("tally", "a"))
     gateway = next(node for node in world.nodes.values() if node not in holders)
-    cut(world, leader, gateway)
+    world.cut_off(leader.name, gateway.name)
     failure = refused(world.client(gateway.name))
     assert failure.reason == LeaderOutOfReach.reason
     assert failure.details["leader"] == leader.name
@@ -73,9 +64,7 @@ def test_a_gateway_without_a_replica_learns_it_too() -> None:
 
 
 def test_an_open_watch_and_a_new_one_are_sent_on() -> None:
-    world = World(shards=1)
-    client = world.start()
-    assert client.insist(Kind.CREATE, "a").failure is None
+    world, _ = tallies("a", shards=1)
     names = [node.name for node in world.nodes.values() if node is not world.leader("a")]
     viewer = world.client(names[0])
     assert viewer.call(Kind.WATCH, "a").failure is None
@@ -87,9 +76,7 @@ def test_an_open_watch_and_a_new_one_are_sent_on() -> None:
 
 def test_clients_stay_while_the_shard_has_no_leader_that_others_hear() -> None:
     """A leader that died is as silent to the others: who left for it would only have moved."""
-    world = World(shards=1)
-    client = world.start()
-    assert client.insist(Kind.CREATE, "a").failure is None
+    world, _ = tallies("a", shards=1)
     leader = world.leader("a")
     others = [node for node in world.nodes.values() if node is not leader]
     leader.crash(refused=False)
@@ -104,15 +91,12 @@ def test_clients_stay_while_the_shard_has_no_leader_that_others_hear() -> None:
 
 
 def test_a_gateway_serves_again_when_the_leader_is_reached() -> None:
-    world = World(shards=1)
-    client = world.start()
-    assert client.insist(Kind.CREATE, "a").failure is None
+    world, _ = tallies("a", shards=1)
     _, gateway, _ = lead_apart(world)
     caller = world.client(gateway.name)
     assert refused(caller).reason == LeaderOutOfReach.reason
     assert gateway.pump.routes.unreachable_leaders.sends_away
-    world.cut.clear()
-    world.mend()
+    world.reconnect()
     world.run(ELECTION_MS)
     assert not gateway.pump.routes.unreachable_leaders.sends_away
     assert caller.insist(Kind.SEND, "a", "add", {"amount": 1}).failure is None
@@ -120,13 +104,10 @@ def test_a_gateway_serves_again_when_the_leader_is_reached() -> None:
 
 
 def test_a_gateway_that_hears_nobody_sends_its_clients_to_the_others() -> None:
-    world = World(shards=1)
-    client = world.start()
-    assert client.insist(Kind.CREATE, "a").failure is None
+    world, _ = tallies("a", shards=1)
     alone = next(node for node in world.nodes.values() if node is not world.leader("a"))
     others = [node for node in world.nodes.values() if node is not alone]
-    for other in others:
-        cut(world, alone, other)
+    world.cut_off(alone.name)
     failure = refused(world.client(alone.name))
     assert failure.reason == LeaderOutOfReach.reason
     assert sorted(failure.details["nodes"].split(",")) == [node.name for node in others]
@@ -134,9 +115,7 @@ def test_a_gateway_that_hears_nobody_sends_its_clients_to_the_others() -> None:
 
 
 def test_a_replica_without_its_leader_answers_what_needs_none() -> None:
-    world = World(shards=1)
-    client = world.start()
-    assert client.insist(Kind.CREATE, "a").failure is None
+    world, _ = tallies("a", shards=1)
     _, gateway, _ = lead_apart(world)
     caller = world.client(gateway.name)
     assert refused(caller).reason == LeaderOutOfReach.reason
@@ -146,9 +125,7 @@ def test_a_replica_without_its_leader_answers_what_needs_none() -> None:
 
 @pytest.mark.parametrize("way", ["silent", "broken"])
 def test_a_short_break_sends_nobody_away(way: str) -> None:
-    world = World(shards=1)
-    client = world.start()
-    assert client.insist(Kind.CREATE, "a").failure is None
+    world, _ = tallies("a", shards=1)
     leader, gateway, _ = lead_apart(world)
     if way == "broken":
         gateway.pump.on_disconnected(leader.name, False, world.now_ms)
@@ -170,9 +147,7 @@ def test_a_short_break_sends_nobody_away(way: str) -> None:
 
 def test_many_who_wait_ask_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """And again every half election timeout, however many want the shard."""
-    world = World(shards=1)
-    client = world.start()
-    assert client.insist(Kind.CREATE, "a").failure is None
+    world, _ = tallies("a", shards=1)
     _, gateway, third = lead_apart(world)
     asked = []
     send = world.send
@@ -194,12 +169,10 @@ def test_many_who_wait_ask_once(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_who_does_not_reach_the_system_shard_serves_documents_as_well_as_before() -> None:
     """Load balancers are not told of what only operators miss."""
-    world = World(shards=1)
-    client = world.start()
-    assert client.insist(Kind.CREATE, "a").failure is None
+    world, _ = tallies("a", shards=1)
     leader = world.leader_of(SYSTEM_SHARD)
     gateway = next(node for node in world.nodes.values() if node is not leader)
-    cut(world, leader, gateway)
+    world.cut_off(leader.name, gateway.name)
     elsewhere = gateway.pump.routes.unreachable_leaders
     world.run(ELECTION_MS)
     elsewhere.want(SYSTEM_SHARD)

@@ -12,14 +12,13 @@ from cluster.pump.snapshot import receiver
 from cluster.shard.health import HealthEvent
 from cluster.shard.model.deployments import Space
 from cluster.shard.model.directory import Decisions
-from tests.pump.world import World
+from tests.pump.world import tallies
 
 
 def test_a_node_whose_system_replica_is_damaged_asks_its_peers_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise it would let in whose tokens were revoked, until a snapshot has repaired the replica."""
     monkeypatch.setattr(receiver, "_may_install", lambda replica: False)
-    world = World()
-    world.start()
+    world, _ = tallies()
     follower = next(node for node in world.nodes.values() if not node.pump.replicas[SYSTEM_SHARD].leads)
     replica = follower.pump.replicas[SYSTEM_SHARD]
     replica.health = replica.health.after(HealthEvent.STATE_UNREADABLE, "rot")

@@ -10,34 +10,26 @@ import pytest
 
 from cluster.documents.deploy import bundle
 from cluster.ids import ShardId
-from cluster.session.operations import Failure, Kind, Operation, Reply
+from cluster.session.operations import Failure, Kind, Operation
 from cluster.shard.health import HealthEvent
 from cluster.shard.intake import Intake
 from cluster.shard.messages.turn import CompiledItem, CompileRequest, StreamKey, Turn
 from cluster.shard.model.entries import CommandKind, decode_row
 from cluster.shard.persistence.cache import TOUCHED_AT_ONCE
 from cluster.shard.reads.reader import Reader, Unanswered
-from cluster.shard.system.program import OPERATOR, bundle_hash
-from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
+from cluster.shard.system.program import bundle_hash
 from cluster.storage.engine import Batch, Family
 from cluster.storage.history import HistoryStore
 from tests.pump.tally import BUNDLE, TallyLoader, TallyProgram, session_id
 from tests.pump.waiting import AnyLoader
-from tests.pump.world import Client, SimulatedNode, World
+from tests.pump.world import Client, SimulatedNode, World, failure_of, tallies
 
 SECOND, THIRD, BROKEN, NATIVE = b"tally 2", b"tally 3", b"tally 2 broken", b"tally 2 native"
 
 
-def decide(client: Client, channel: str, **request: object) -> Reply:
-    return client.insist(Kind.SEND, SYSTEM_KEY, channel, request, space=SYSTEM_SPACE, principal=str(OPERATOR))
-
-
 def deploy(world: World, client: Client, code: bytes, **plan: object) -> None:
     """Deploy, and wait until every node that is up knows it."""
-    before = client.node.directory.decisions.version
-    reply = decide(client, "deploy", space="tally", bundle=base64.b64encode(code).decode(), plan=plan)
-    assert reply.failure is None, reply.failure
-    world.run_until(lambda: all(node.directory.decisions.version > before for node in world.nodes.values() if node.up))
+    client.deploy("tally", code, plan=plan)
     world.run(50)
 
 
@@ -58,8 +50,7 @@ def upgrades(node: SimulatedNode, key: str) -> list[tuple[int, int]]:
 
 
 def started(*keys: str, **options: object) -> tuple[World, Client]:
-    world = World(**options)  # type: ignore[arg-type]
-    client = world.start()
+    world, client = tallies(**options)
     for key in keys:
         assert client.insist(Kind.CREATE, key, "", {"amount": 1}).failure is None
     return world, client
@@ -183,7 +174,7 @@ def test_a_retry_by_hand_tries_again() -> None:
     world, client = started("a")
     deploy(world, client, BROKEN)
     client.call(Kind.SEND, "a", "add", {"amount": 1})
-    assert decide(client, "retry", space="tally").failure is None
+    assert client.decide("retry", space="tally").failure is None
     world.run(100)
     client.call(Kind.SEND, "a", "add", {"amount": 1})
     assert [code for _, code in upgrades(world.leader("a"), "a")] == [2, 2]
@@ -208,7 +199,7 @@ def test_a_rollback_takes_documents_back_that_can_go() -> None:
     first = code_of(world, "a")
     deploy(world, client, SECOND)
     client.call(Kind.SEND, "a", "add", {"amount": 1})
-    assert decide(client, "rollback", space="tally", returns=True).failure is None
+    assert client.decide("rollback", space="tally", returns=True).failure is None
     world.run(100)
     client.call(Kind.SEND, "a", "add", {"amount": 1})
     client.call(Kind.SEND, "b", "add", {"amount": 1})
@@ -226,13 +217,10 @@ def test_a_rollback_after_a_restart_of_all_nodes_reaches_the_first_read() -> Non
     first = code_of(world, "a")
     deploy(world, client, SECOND)
     assert client.call(Kind.READ, "a").index == 2
-    for node in world.nodes.values():
-        node.crash()
-    for node in world.nodes.values():
-        node.boot()
+    world.restart_all()
     world.run_until(world.settled)
     client = world.client()
-    assert decide(client, "rollback", space="tally", returns=True).failure is None
+    assert client.decide("rollback", space="tally", returns=True).failure is None
     world.run(100)
     assert client.insist(Kind.READ, "a").index == 3
     assert code_of(world, "a") == first
@@ -242,7 +230,7 @@ def test_documents_that_can_not_go_back_stay_until_the_next_deployment() -> None
     world, client = started("a")
     deploy(world, client, SECOND)
     client.call(Kind.SEND, "a", "add", {"amount": 1})
-    decide(client, "rollback", space="tally", returns=False)
+    client.decide("rollback", space="tally", returns=False)
     world.run(100)
     client.call(Kind.SEND, "a", "add", {"amount": 1})
     assert code_of(world, "a") == bundle_hash(SECOND)
@@ -254,9 +242,8 @@ def test_documents_that_can_not_go_back_stay_until_the_next_deployment() -> None
 def test_a_version_that_does_not_rise_is_refused() -> None:
     world, client = started()
     deploy(world, client, SECOND)
-    reply = decide(client, "deploy", space="tally", bundle=base64.b64encode(b"tally 2 again").decode())
-    assert reply.failure is not None
-    assert "write version=3" in reply.failure.message
+    failure = failure_of(client.decide("deploy", space="tally", bundle=base64.b64encode(b"tally 2 again").decode()))
+    assert "write version=3" in failure.message
 
 
 def test_documents_wait_until_a_quorum_of_voters_has_compiled_the_code() -> None:
@@ -304,9 +291,8 @@ def test_code_does_not_count_where_another_engine_runs_it() -> None:
     """Other engines may end a command at another step, and then replicas differ."""
     world, client = started("a")
     leader = world.leader("a")
-    for node in world.nodes.values():
-        if node is not leader:
-            node.directory._loader = _OtherEngine()
+    for node in world.others(leader):
+        node.directory._loader = _OtherEngine()
     deploy(world, client, NATIVE)
     world.run(3000)
     client.call(Kind.SEND, "a", "add", {"amount": 1})
@@ -401,7 +387,7 @@ class _Books:
     def deploy(self, version: int, parameters: str) -> None:
         source = SPELT.replace("VERSION", str(version)).replace("PARAMETERS", parameters)
         code = base64.b64encode(bundle.from_source(source).encode()).decode()
-        assert decide(self.client, "deploy", space="book", bundle=code).failure is None
+        assert self.client.decide("deploy", space="book", bundle=code).failure is None
         self.world.run(200)
 
     def ask(self, kind: Kind) -> None:

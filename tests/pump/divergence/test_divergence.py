@@ -11,11 +11,9 @@ import pytest
 from cluster.errors import RetryableError, StorageDamaged
 from cluster.ids import LogIndex, NodeId, ShardId
 from cluster.placement.move import Action
-from cluster.pump import frames
 from cluster.pump.lanes import Lane
 from cluster.session.operations import Kind
 from cluster.shard import divergence
-from cluster.shard.compaction import CompactionConfig
 from cluster.shard.messages.divergence import (
     ChainMark,
     CompareReply,
@@ -37,24 +35,22 @@ from tests.pump.planting import (
     claim,
     followers_of,
     healed,
-    lead,
     leader_of,
+    leaky,
+    led_by_one_that_differs,
     planted,
     replica_of,
     reports,
     restarted,
     state,
+    with_one_that_differs,
 )
 from tests.pump.tally import session_id
-from tests.pump.world import SimulatedNode, World
+from tests.pump.world import SHORT_LOGS, SimulatedNode, World, failure_of, tallies
 
 
 def test_diverged_follower_is_found_named_and_healed_without_losing_a_command() -> None:
-    leaking: set[NodeId] = set()
-    world = planted(lambda name: "its-own-host" if name in leaking else "")
-    victim = followers_of(world)[0]
-    leaking.add(victim.name)
-    restarted(world, victim)
+    world, victim, _ = with_one_that_differs()
     client = world.client(leader_of(world).name)
     for cell in range(3):
         assert claim(client, cell, "ann").failure is None
@@ -77,11 +73,7 @@ def test_diverged_follower_is_found_named_and_healed_without_losing_a_command() 
 
 
 def test_divergence_in_state_alone_is_found_although_every_answer_was_the_same() -> None:
-    leaking: set[NodeId] = set()
-    world = planted(lambda name: "its-own-host" if name in leaking else "")
-    victim = followers_of(world)[1]
-    leaking.add(victim.name)
-    restarted(world, victim)
+    world, victim, _ = with_one_that_differs(place=1)
     client = world.client(leader_of(world).name)
     assert claim(client, 7, MARKER, "hush").failure is None
     world.run_until(lambda: healed(world))
@@ -108,11 +100,7 @@ def test_damaged_history_condemns_no_replica_that_is_compared() -> None:
 
 
 def test_the_first_of_many_commands_of_one_entry_is_named() -> None:
-    leaking: set[NodeId] = set()
-    world = planted(lambda name: "its-own-host" if name in leaking else "")
-    victim = followers_of(world)[0]
-    leaking.add(victim.name)
-    restarted(world, victim)
+    world, victim, _ = with_one_that_differs()
     client = world.client(leader_of(world).name)
     for owner in ("ann", MARKER):  # the first ones show that all fit into one entry
         claims = [{"cell": cell, "owner": owner if cell == 20 else "ann"} for cell in range(41)]
@@ -122,17 +110,6 @@ def test_the_first_of_many_commands_of_one_entry_is_named() -> None:
     world.run_until(lambda: healed(world))
     report = reports(world)[victim.name][0]
     assert (report.index, report.offset, report.field) == (1 + 41 + 21, 20, "board/20/owner")
-
-
-def led_by_one_that_differs() -> tuple[World, SimulatedNode]:
-    """A cluster, and its leader, whose handlers see something else than those of the others."""
-    leaking: set[NodeId] = set()
-    world = planted(lambda name: "its-own-host" if name in leaking else "")
-    wrong = leader_of(world)
-    leaking.add(wrong.name)
-    restarted(world, wrong)
-    lead(world, wrong)
-    return world, wrong
 
 
 def test_a_leader_in_the_minority_hands_over_and_is_healed() -> None:
@@ -175,13 +152,12 @@ def test_a_replica_that_differs_carries_out_a_split_and_is_healed_behind_it() ->
     assert claim(world.client(followers_of(world)[0].name), 1, MARKER).failure is None
     replica = replica_of(wrong)
     world.run_until(lambda: bool(replica.health.diverged) and not replica.leads)
-    world.cut = {pair for name in world.names for pair in ((wrong.name, name), (name, wrong.name))}
+    world.cut_off(wrong.name)
     others = [node for node in world.nodes.values() if node is not wrong]
     world.tell_system_at(others[0].name, "split", {"shard": replica.id, "at": key_hash("board", "a") + 1})
     world.run_until(lambda: all(len(node.pump.replicas) == 3 for node in others))
     assert replica.health.diverged
-    world.cut = set()
-    world.mend()
+    world.reconnect()
     world.run_until(lambda: len(wrong.pump.replicas) == 3 and healed(world))
     assert replica.health.may_lead
 
@@ -195,9 +171,7 @@ def test_without_a_majority_only_that_document_freezes() -> None:
     report = reports(world)[leader_of(world).name][0]
     assert len(report.sides) == 3
     assert report.right == ()
-    refused = claim(client, 2, "ann")
-    assert refused.failure is not None
-    assert refused.failure.reason == "DOCUMENT_FROZEN"
+    assert failure_of(claim(client, 2, "ann")).reason == "DOCUMENT_FROZEN"
     beside = client.insist(Kind.SEND, "b", "claim", {"cell": 1, "owner": "ann"}, space="board")
     assert beside.failure is None, "its neighbours go on"
     assert client.insist(Kind.READ, "a", space="board").failure is None, "reads go on"
@@ -227,11 +201,7 @@ def test_a_document_that_froze_after_it_was_copied_for_a_split_stays_frozen() ->
 
 
 def test_two_that_differ_wait_for_the_third_before_anybody_is_wrong() -> None:
-    leaking: set[NodeId] = set()
-    world = planted(lambda name: "its-own-host" if name in leaking else "")
-    victim, third = followers_of(world)
-    leaking.add(victim.name)
-    restarted(world, victim)
+    world, victim, _ = with_one_that_differs()
     world.run_until(world.settled)
     third = next(node for node in followers_of(world) if node is not victim)
     third.crash()
@@ -240,10 +210,7 @@ def test_two_that_differ_wait_for_the_third_before_anybody_is_wrong() -> None:
     leader = leader_of(world)
     world.run_until(lambda: bool(leader.pump.divergences.reports.all()))
     assert leader.pump.divergences.reports.all()[0].remedy is Remedy.WAITING
-    number = client.submit(Kind.SEND, "a", "count", {}, space="board")
-    world.run_until(lambda: number in client.replies)
-    failure = client.replies[number][0].failure
-    assert failure is not None
+    failure = failure_of(client.call(Kind.SEND, "a", "count", {}, space="board"))
     assert failure.reason == "UNAVAILABLE", "nobody knows what the document is"
     third.boot()
     world.run_until(lambda: healed(world))
@@ -253,11 +220,7 @@ def test_two_that_differ_wait_for_the_third_before_anybody_is_wrong() -> None:
 
 def test_a_follower_that_was_away_is_healed_when_it_comes_back() -> None:
     """The report stays open under every leader until all voters are right."""
-    leaking: set[NodeId] = set()
-    world = planted(lambda name: "its-own-host" if name in leaking else "", seed=5)
-    victim = followers_of(world)[0]
-    leaking.add(victim.name)
-    restarted(world, victim)
+    world, victim, leaking = with_one_that_differs(seed=5)
     client = world.client(leader_of(world).name)
     assert claim(client, 1, MARKER).failure is None
     leader = leader_of(world)
@@ -281,17 +244,11 @@ def test_watchers_of_a_leader_that_was_wrong_start_over() -> None:
     world.run_until(lambda: bool(watcher.deltas))
     assert claim(world.client(wrong.name), 1, MARKER).failure is None
     world.run_until(lambda: bool(watcher.deltas) and watcher.deltas[-1].failure is not None)
-    failure = watcher.deltas[-1].failure
-    assert failure is not None
-    assert failure.reason == "POSITION_REWOUND"
+    assert failure_of(watcher.deltas[-1]).reason == "POSITION_REWOUND"
 
 
 def test_history_of_the_healed_replica_is_what_the_others_have() -> None:
-    leaking: set[NodeId] = set()
-    world = planted(lambda name: "its-own-host" if name in leaking else "")
-    victim = followers_of(world)[0]
-    leaking.add(victim.name)
-    restarted(world, victim)
+    world, _, _ = with_one_that_differs()
     client = world.client(leader_of(world).name)
     for cell, owner in enumerate(["ann", MARKER, "bob"]):
         assert claim(client, cell, owner).failure is None
@@ -301,18 +258,11 @@ def test_history_of_the_healed_replica_is_what_the_others_have() -> None:
 
 
 def test_healed_record_survives_the_crash_of_everybody() -> None:
-    leaking: set[NodeId] = set()
-    world = planted(lambda name: "its-own-host" if name in leaking else "")
-    victim = followers_of(world)[0]
-    leaking.add(victim.name)
-    restarted(world, victim)
+    world, _, _ = with_one_that_differs()
     client = world.client(leader_of(world).name)
     assert claim(client, 1, MARKER).failure is None
     world.run_until(lambda: healed(world))
-    for node in world.nodes.values():
-        node.crash()
-    for node in world.nodes.values():
-        node.boot()
+    world.restart_all()
     world.run_until(world.settled)
     nodes = world.nodes.values()
     world.run_until(lambda: all(replica_of(node).cache.get("board", "a").index == 2 for node in nodes))
@@ -323,8 +273,7 @@ def test_healed_record_survives_the_crash_of_everybody() -> None:
 def test_many_shards_and_documents_that_do_not_differ_are_never_suspected() -> None:
     """Sums of healthy replicas are equal, also after crashes, replay and snapshots, and with tiny caches."""
     for seed in range(3):
-        small = CompactionConfig(every_entries=12, kept_entries=4, lagging_entries=8)
-        world = planted(lambda name: "", seed=seed, shards=2, compaction=small, cache_bytes_max=16_000)
+        world = planted(lambda name: "", seed=seed, shards=2, compaction=SHORT_LOGS, cache_bytes_max=16_000)
         source = random.Random(seed)
         client = world.client("n1")
         for step in range(120):
@@ -345,11 +294,7 @@ def test_many_shards_and_documents_that_do_not_differ_are_never_suspected() -> N
 
 
 def test_log_line_names_no_key_of_a_private_table() -> None:
-    leaking: set[NodeId] = set()
-    world = planted(lambda name: "its-own-host" if name in leaking else "")
-    victim = followers_of(world)[0]
-    leaking.add(victim.name)
-    restarted(world, victim)
+    world, _, _ = with_one_that_differs()
     client = world.client(leader_of(world).name)
     assert claim(client, 4711, MARKER).failure is None
     leader = leader_of(world)
@@ -366,11 +311,7 @@ def test_log_line_names_no_key_of_a_private_table() -> None:
 
 @pytest.mark.parametrize("lost", [0.0, 0.2])
 def test_it_is_healed_although_messages_are_lost(lost: float) -> None:
-    leaking: set[NodeId] = set()
-    world = planted(lambda name: "its-own-host" if name in leaking else "", seed=11)
-    victim = followers_of(world)[0]
-    leaking.add(victim.name)
-    restarted(world, victim)
+    world, _, _ = with_one_that_differs(seed=11)
     client = world.client(leader_of(world).name)
     world.loss = lost
     for cell in range(10):
@@ -420,12 +361,10 @@ def test_what_a_peer_can_not_mean_is_counted_and_changes_nothing() -> None:
     ]
     counted = follower.pump.garbage_frames
     for item in garbage:
-        for frame in frames.pack_bulk([item]):
-            follower.pump.on_frame(leader.name, Lane.BULK, frame, world.now_ms)
+        follower.receive(leader.name, Lane.BULK, item)
     assert follower.pump.garbage_frames == counted + len(garbage)
     stranger = VerdictItem(mine.id, replica_of(other).replica, mine.replica, theirs.raft.term, report, False, b"", [])
-    for frame in frames.pack_bulk([stranger]):
-        follower.pump.on_frame(other.name, Lane.BULK, frame, world.now_ms)
+    follower.receive(other.name, Lane.BULK, stranger)
     world.run(100)
     assert world.records("a", "board") == before
     assert follower.pump.divergences.reports.all() == []
@@ -434,8 +373,7 @@ def test_what_a_peer_can_not_mean_is_counted_and_changes_nothing() -> None:
 @pytest.mark.parametrize("replaced", [True, False])
 def test_a_report_is_settled_when_the_replica_that_was_wrong_is_moved_away(replaced: bool) -> None:
     """It cannot be repaired any more. Neither the remaining replicas nor the node that it left keep the report open."""
-    leaking: set[NodeId] = set()
-    world = planted(lambda name: "its-own-host" if name in leaking else "", nodes=4)
+    world, leaking = leaky(nodes=4)
     shard = leader_of(world).pump.router.shard_of("board", "a")
     victim = next(node for node in world.holders(shard) if not replica_of(node).leads)
     leaking.add(victim.name)
@@ -455,8 +393,7 @@ def test_a_report_is_settled_when_the_replica_that_was_wrong_is_moved_away(repla
             assert [report.remedy for report in node.pump.divergences.reports.all()] in ([Remedy.HEALED], [])
             assert not node.pump.divergences.reports.open
     assert victim.pump.divergences.reports.open, "it was told, and nobody heard that it is right now"
-    world.cut.clear()
-    world.mend()
+    world.reconnect()
     world.run_until(lambda: shard not in victim.pump.replicas)
     world.run(2_500)
     assert not victim.pump.divergences.reports.open
@@ -464,8 +401,7 @@ def test_a_report_is_settled_when_the_replica_that_was_wrong_is_moved_away(repla
 
 def test_a_damaged_record_condemns_no_replica_of_another_shard(monkeypatch: pytest.MonkeyPatch) -> None:
     """A question about its shard waited until now and was answered along with one about the other shard."""
-    world = World(shards=2)
-    world.start()
+    world, _ = tallies(shards=2)
     node = world.nodes[NodeId("n1")]
     damaged, well = node.pump.replicas[ShardId(1)], node.pump.replicas[ShardId(2)]
     compare = divergence.compare

@@ -14,11 +14,14 @@ from tests.pump.planting import (
     healed,
     lead,
     leader_of,
+    leaky,
+    led_by_one_that_differs,
     planted,
     replica_of,
     reports,
     restarted,
     state,
+    with_one_that_differs,
 )
 from tests.pump.world import Client, SimulatedNode, World
 
@@ -29,11 +32,7 @@ def differing_without_the_third(seed: int = 1) -> tuple[World, SimulatedNode, Si
     """Two replicas differ about `a`, and the third, whose answer decides, needs a snapshot. Returns (world, leader, follower,
     third).
     """
-    leaking: set[NodeId] = set()
-    world = planted(lambda name: "its-own-host" if name in leaking else "", seed=seed, compaction=FAR_BEHIND)
-    victim = followers_of(world)[0]
-    leaking.add(victim.name)
-    restarted(world, victim)
+    world, victim, _ = with_one_that_differs(seed=seed, compaction=FAR_BEHIND)
     leader = leader_of(world)
     assert world.client(leader.name).insist(Kind.CREATE, "b", space="board").failure is None
     world.run(300)
@@ -64,8 +63,8 @@ def test_a_shard_goes_on_when_its_quorum_needs_the_snapshot_that_doubt_withholds
     world, leader, victim, third = differing_without_the_third()
     victim.crash(lose_unsynced=False)
     third.boot()
-    number = world.client(leader.name).submit(Kind.SEND, "b", "claim", {"cell": 99, "owner": "ann"}, space="board")
-    client = next(reversed(leader.clients.values()))
+    client = world.client(leader.name)
+    number = client.submit(Kind.SEND, "b", "claim", {"cell": 99, "owner": "ann"}, space="board")
     world.run_until(lambda: number in client.replies, within_ms=5_000)
     assert client.replies[number][0].failure is None
     assert report_on(leader).remedy is Remedy.WAITING, "a copy of the leader's state decides nothing"
@@ -91,11 +90,7 @@ def test_a_voter_that_is_only_cut_off_is_waited_for_although_it_was_offered_a_sn
     """It had the whole log and could have run the command. The withheld snapshot counted as one that it needed, and the
     document was frozen after a second.
     """
-    leaking: set[NodeId] = set()
-    world = planted(lambda name: "its-own-host" if name in leaking else "")
-    victim = followers_of(world)[0]
-    leaking.add(victim.name)
-    restarted(world, victim)
+    world, victim, _ = with_one_that_differs()
     leader = leader_of(world)
     third = next(node for node in followers_of(world) if node is not victim)
     world.delay_ms = lambda sender, receiver, lane: 3_000.0 if third.name in (sender, receiver) else 0.0
@@ -113,11 +108,7 @@ def test_a_suspected_difference_survives_the_leader_that_found_it() -> None:
     """The next leader was the wrong one. It knew nothing of the difference and sent its state as a snapshot, so two of three
     were wrong.
     """
-    leaking: set[NodeId] = set()
-    world = planted(lambda name: "its-own-host" if name in leaking else "", compaction=FAR_BEHIND)
-    victim = followers_of(world)[0]
-    leaking.add(victim.name)
-    restarted(world, victim)
+    world, victim, leaking = with_one_that_differs(compaction=FAR_BEHIND)
     leader = leader_of(world)
     third = next(node for node in followers_of(world) if node is not victim)
     world.delay_ms = lambda sender, receiver, lane: 5_000.0 if lane is Lane.BULK and sender == third.name else 0.0
@@ -139,12 +130,7 @@ def test_a_suspected_difference_survives_the_leader_that_found_it() -> None:
 
 def test_the_next_leader_reports_that_the_last_ones_answers_were_wrong() -> None:
     """The leader that found the difference opened the report. The next leader, which was right, decides."""
-    leaking: set[NodeId] = set()
-    world = planted(lambda name: "its-own-host" if name in leaking else "")
-    wrong = leader_of(world)
-    leaking.add(wrong.name)
-    restarted(world, wrong)
-    lead(world, wrong)
+    world, wrong = led_by_one_that_differs()
     right, third = followers_of(world)
     third.crash(lose_unsynced=False)
     assert claim(world.client(wrong.name), 1, MARKER).failure is None
@@ -159,11 +145,7 @@ def test_the_next_leader_reports_that_the_last_ones_answers_were_wrong() -> None
 
 def test_a_voter_that_comes_back_is_asked_at_once() -> None:
     """The next examination was due most of a second later, and the document takes no commands meanwhile."""
-    leaking: set[NodeId] = set()
-    world = planted(lambda name: "its-own-host" if name in leaking else "")
-    victim = followers_of(world)[0]
-    leaking.add(victim.name)
-    restarted(world, victim)
+    world, victim, _ = with_one_that_differs()
     leader = leader_of(world)
     third = next(node for node in followers_of(world) if node is not victim)
     third.crash(lose_unsynced=False)
@@ -197,11 +179,7 @@ def test_a_copied_state_does_not_outvote_a_replica_that_ran_the_command() -> Non
 
 def test_a_document_is_examined_again_if_the_differing_replica_did_not_answer() -> None:
     """All answers come too late, so there is nothing to report yet."""
-    leaking: set[NodeId] = set()
-    world = planted(lambda name: "its-own-host" if name in leaking else "")
-    victim = followers_of(world)[0]
-    leaking.add(victim.name)
-    restarted(world, victim)
+    world, victim, _ = with_one_that_differs()
     leader = leader_of(world)
     assert claim(world.client(leader.name), 1, MARKER).failure is None
     world.run_until(lambda: bool(replica_of(leader).cache.held))
@@ -217,12 +195,8 @@ def test_the_log_is_kept_for_a_lagging_voter_whose_answer_decides() -> None:
     """No snapshot is sent while it is unknown which state is right. If the log were truncated, the voter could not run the
     command.
     """
-    leaking: set[NodeId] = set()
     small = CompactionConfig(every_entries=4, kept_entries=2, lagging_entries=2)
-    world = planted(lambda name: "its-own-host" if name in leaking else "", compaction=small)
-    victim = followers_of(world)[0]
-    leaking.add(victim.name)
-    restarted(world, victim)
+    world, victim, _ = with_one_that_differs(compaction=small)
     client = world.client(leader_of(world).name)
     assert client.insist(Kind.CREATE, "b", space="board").failure is None
     world.run(1_000)
@@ -232,8 +206,7 @@ def test_the_log_is_kept_for_a_lagging_voter_whose_answer_decides() -> None:
     leader = leader_of(world)
     world.run_until(lambda: bool(leader.pump.divergences.reports.open))
     for cell in range(20):
-        beside = client.insist(Kind.SEND, "b", "claim", {"cell": cell, "owner": "ann"}, space="board")
-        assert beside.failure is None, "its neighbours go on"
+        assert beside(client, cell).failure is None, "its neighbours go on"
     third.boot()
     world.run_until(lambda: healed(world), within_ms=10_000)
     assert reports(world)[leader_of(world).name][0].wrong == (victim.name,)
@@ -245,11 +218,7 @@ def test_the_log_is_kept_for_a_lagging_voter_whose_answer_decides() -> None:
 
 def test_a_majority_decides_while_the_wrong_replica_is_away() -> None:
     """The third replica answered when the wrong one was down. The report stayed open, although the majority was known."""
-    leaking: set[NodeId] = set()
-    world = planted(lambda name: "its-own-host" if name in leaking else "")
-    victim = followers_of(world)[0]
-    leaking.add(victim.name)
-    restarted(world, victim)
+    world, victim, leaking = with_one_that_differs()
     leader = leader_of(world)
     third = next(node for node in followers_of(world) if node is not victim)
     third.crash(lose_unsynced=False)
@@ -304,8 +273,7 @@ def test_a_difference_in_the_first_that_a_follower_tells_is_found_although_the_l
     """After a crash of all nodes, the leader's sums began later than the follower's, so it compared nothing. The command that
     showed the difference was the document's last.
     """
-    leaking: set[NodeId] = set()
-    world = planted(lambda name: "its-own-host" if name in leaking else "")
+    world, leaking = leaky()
     assert world.client(leader_of(world).name).insist(Kind.CREATE, "b", space="board").failure is None
     victim = followers_of(world)[0]
     leaking.add(victim.name)
@@ -342,11 +310,7 @@ def test_a_difference_in_the_first_that_a_follower_tells_is_found_although_the_l
 
 def test_a_decision_stands_when_a_member_of_the_majority_is_away() -> None:
     """The next leader knew the right replicas, but examined the document again, heard only the wrong replica, and froze it."""
-    leaking: set[NodeId] = set()
-    world = planted(lambda name: "its-own-host" if name in leaking else "")
-    victim = followers_of(world)[0]
-    leaking.add(victim.name)
-    restarted(world, victim)
+    world, victim, _ = with_one_that_differs()
     leader = leader_of(world)
     third = next(node for node in followers_of(world) if node is not victim)
     world.delay_ms = lambda sender, receiver, lane: 300.0 if lane is Lane.BULK and sender == third.name else 0.0

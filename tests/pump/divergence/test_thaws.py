@@ -8,7 +8,7 @@ import base64
 
 import msgspec
 
-from cluster.ids import DocumentId, NodeId
+from cluster.ids import DocumentId
 from cluster.session.operations import Kind, Reply
 from cluster.shard.apply import thaws as thawing
 from cluster.shard.divergence import freeze
@@ -16,7 +16,7 @@ from cluster.shard.messages.divergence import Remedy
 from cluster.shard.messages.turn import Turn
 from tests.pump.planting import MARKER, claim, followers_of, leader_of, planted, replica_of, reports, restarted, state
 from tests.pump.tally import session_id
-from tests.pump.world import Client, SimulatedNode, World
+from tests.pump.world import Client, SimulatedNode, World, failure_of
 
 
 def frozen_world() -> tuple[World, Client]:
@@ -68,9 +68,7 @@ def test_what_ran_before_it_in_its_own_entry_is_not_of_the_chain_that_comes() ->
     client.submit_all(refused, ordered)
     world.run_until(lambda: ordered.id in client.replies)
     assert (client.replies[ordered.id][0].failure, leader.applied_through > applied) == (None, True)
-    failure = client.replies[refused.id][0].failure
-    assert failure is not None
-    assert failure.reason == "DOCUMENT_FROZEN"
+    assert failure_of(client.replies[refused.id][0]).reason == "DOCUMENT_FROZEN"
     world.run(500)
     assert len(set(world.records("a", "board"))) == 1
 
@@ -119,9 +117,7 @@ def test_a_voter_that_slept_through_the_freeze_keeps_what_it_has_and_is_frozen_t
     copied.cache.adopt(DocumentId("board", "a"), replica_of(leader).cache.get("board", "a").record(), Turn().batch)
     replica_of(sleeper).cache.get("board", "a").frozen = ""
     client = world.client(leader.name)
-    refused = claim(client, 9, "ann")
-    assert refused.failure is not None
-    assert refused.failure.reason == "DOCUMENT_FROZEN"
+    assert failure_of(claim(client, 9, "ann")).reason == "DOCUMENT_FROZEN"
     assert state(sleeper)["board"][9]["owner"] == "ann"
     world.run_until(lambda: bool(replica_of(sleeper).cache.get("board", "a").frozen))
     world.run(3_000)
@@ -146,14 +142,12 @@ def test_a_thaw_that_is_repeated_late_or_wrong_changes_nothing() -> None:
         ({"epoch": 2}, "orders no thaw"),
     ]
     for told, why in wrong:
-        refused = thaw(client, told)
-        assert refused.failure is not None
-        assert (refused.failure.applied, why in refused.failure.message) == ("no", True), refused.failure
+        refused = failure_of(thaw(client, told))
+        assert (refused.applied, why in refused.message) == ("no", True), refused
     assert thaw(client, right).failure is None
     records = world.records("a", "board")
-    again = thaw(client, right)
-    assert again.failure is not None
-    assert "not frozen" in again.failure.message
+    again = failure_of(thaw(client, right))
+    assert "not frozen" in again.message
     assert world.records("a", "board") == records
 
 
@@ -170,10 +164,8 @@ def test_a_report_that_comes_after_the_thaw_does_not_freeze_again() -> None:
 
 
 def test_a_document_that_is_the_same_everywhere_is_not_thawed() -> None:
-    leaking: set[NodeId] = set()
-    world = planted(lambda name: "its-own-host" if name in leaking else "")
+    world = planted(lambda name: "")
     client = world.client(leader_of(world).name)
-    refused = thaw(client, order(leader_of(world), 2))
-    assert refused.failure is not None
-    assert (refused.failure.reason, "not frozen" in refused.failure.message) == ("INVALID_REQUEST", True)
+    refused = failure_of(thaw(client, order(leader_of(world), 2)))
+    assert (refused.reason, "not frozen" in refused.message) == ("INVALID_REQUEST", True)
     assert msgspec.msgpack.decode(world.records("a", "board")[0])[2] == 1, "its epoch"

@@ -10,12 +10,9 @@ from typing import Any
 
 import msgspec
 
-from cluster.documents.deploy import bundle
 from cluster.session.operations import Kind, Reply
-from cluster.shard.system.program import OPERATOR
-from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
 from cluster.storage.files import PART_BYTES
-from tests.pump.waiting import AnyLoader
+from tests.pump.waiting import authored
 from tests.pump.world import Client, SimulatedNode, World
 
 SOURCE = textwrap.dedent(
@@ -53,14 +50,7 @@ _numbers = itertools.count(1)
 
 def opened(**settings: Any) -> tuple[World, Client]:
     """A cluster with albums, and a client at its first node."""
-    world = World(loader=lambda node: AnyLoader(), **settings)
-    client = world.start()
-    code = bundle.from_source(SOURCE).encode()
-    deploy = {"space": "album", "bundle": base64.b64encode(code).decode()}
-    system = {"space": SYSTEM_SPACE, "principal": str(OPERATOR)}
-    answer = client.insist(Kind.SEND, SYSTEM_KEY, "deploy", deploy, **system)
-    assert answer.failure is None, answer.failure
-    return world, client
+    return authored("album", SOURCE, **settings)
 
 
 def film(seed: int, size: int = 3 * PART_BYTES // 2) -> bytes:
@@ -99,9 +89,7 @@ def read(client: Client, key: str, hash: str, size: int) -> bytes:
     """The bytes of a file, as a client of this node gets them."""
     data = b""
     for part in range(1, -(-size // PART_BYTES) + 1):
-        reply = client.insist(Kind.READ, key, f"{hash}/{part}", b"", **ALBUM)
-        assert reply.failure is None, reply.failure
-        data += base64.b64decode(msgspec.json.decode(reply.payload)["data"])
+        data += base64.b64decode(client.result(Kind.READ, key, f"{hash}/{part}", b"", **ALBUM)["data"])
     return data
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import itertools
+from typing import Any
 
 import pytest
 
@@ -20,7 +21,7 @@ from cluster.storage.engine import Batch, Family
 from cluster.storage.files import PART_BYTES
 from cluster.storage.memory import MemoryEngine
 from tests.pump.files.album import ALBUM, begin, bring, film, hang, has, opened, read, uploaded
-from tests.pump.world import World
+from tests.pump.world import Client, World, failure_of
 
 MINUTE_MS = 60_000
 
@@ -30,6 +31,12 @@ def later(world: World, duration_ms: int) -> None:
     for node in world.nodes.values():
         node.clock_ahead_ms += duration_ms
     world.run(90_000)
+
+
+def with_upload(**settings: Any) -> tuple[World, Client, dict[str, Any]]:
+    """A cluster, a client, and the name of a film that it has uploaded for the album `wall`."""
+    world, client = opened(**settings)
+    return world, client, uploaded(client, "wall", film(1))
 
 
 def test_a_file_is_on_all_nodes_and_not_in_the_document() -> None:
@@ -46,21 +53,18 @@ def test_a_file_is_on_all_nodes_and_not_in_the_document() -> None:
 
 def test_no_command_names_a_file_that_a_minority_has() -> None:
     world, client = opened()
-    leader = world.leader_of(world.nodes[NodeId("n1")].pump.router.shard_of("album", "wall"))
+    leader = world.leader("wall", "album")
     files = leader.directory.files
     sent = uploaded(client, "wall", film(1))
     for node in world.nodes.values():
         files.forget_node(node.name)
     files.wanted.clear()
-    refused = client.call(Kind.SEND, "wall", "hang", {"name": "a", "film": sent}, **ALBUM)
-    assert refused.failure is not None
-    assert refused.failure.retryable
+    assert failure_of(client.call(Kind.SEND, "wall", "hang", {"name": "a", "film": sent}, **ALBUM)).retryable
     assert hang(client, "wall", "a", sent).failure is None
 
 
 def test_a_new_leader_asks_the_others_for_an_upload_that_it_does_not_know() -> None:
-    world, client = opened()
-    sent = uploaded(client, "wall", film(1))
+    world, _, sent = with_upload()
     shard = world.nodes[NodeId("n1")].pump.router.shard_of("album", "wall")
     old = world.leader_of(shard)
     old.crash()
@@ -72,21 +76,17 @@ def test_a_new_leader_asks_the_others_for_an_upload_that_it_does_not_know() -> N
 
 
 def test_an_upload_that_nobody_uses_is_gone_after_an_hour() -> None:
-    world, client = opened()
-    sent = uploaded(client, "wall", film(1))
+    world, client, sent = with_upload()
     later(world, HOLD_MS - MINUTE_MS)
     assert all(has(node, sent["hash"]) for node in world.nodes.values())
     later(world, 2 * MINUTE_MS)
     assert not any(has(node, sent["hash"]) for node in world.nodes.values())
     assert not any(list(node.engine.scan(Family.BUNDLES, b"\0files", b"\0filet")) for node in world.nodes.values())
-    refused = hang(client, "wall", "late", sent)
-    assert refused.failure is not None
-    assert refused.failure.reason == UploadLost.reason
+    assert failure_of(hang(client, "wall", "late", sent)).reason == UploadLost.reason
 
 
 def test_a_file_stays_as_long_as_something_names_it() -> None:
-    world, client = opened()
-    sent = uploaded(client, "wall", film(1))
+    world, client, sent = with_upload()
     hang(client, "wall", "a", sent)
     hang(client, "wall", "b", sent)
     client.insist(Kind.SEND, "wall", "take_down", {"name": "a"}, **ALBUM)
@@ -98,8 +98,7 @@ def test_a_file_stays_as_long_as_something_names_it() -> None:
 
 
 def test_a_deleted_document_takes_its_files_along() -> None:
-    world, client = opened()
-    sent = uploaded(client, "wall", film(1))
+    world, client, sent = with_upload()
     hang(client, "wall", "a", sent)
     later(world, HOLD_MS + MINUTE_MS)
     assert client.insist(Kind.DELETE, "wall", **ALBUM, principal="operator@moot").failure is None
@@ -119,11 +118,10 @@ def test_a_node_that_was_away_fetches_what_it_missed() -> None:
 
 
 def test_damaged_bytes_come_again_from_another_node() -> None:
-    world, client = opened()
-    sent = uploaded(client, "wall", film(1))
+    world, client, sent = with_upload()
     hang(client, "wall", "a", sent)
     world.run_until(lambda: all(has(node, sent["hash"]) for node in world.nodes.values()))
-    node = world.leader_of(world.nodes[NodeId("n1")].pump.router.shard_of("album", "wall"))
+    node = world.leader("wall", "album")
     part, _ = next(node.engine.scan(Family.BUNDLES, b"\0files\x02", b"\0files\x03"))
     node.engine.corrupt(Family.BUNDLES, part, b"rotten")
     assert read(client, "wall", sent["hash"], sent["size"]) == film(1)
@@ -136,15 +134,13 @@ def test_the_gate_is_asked_first() -> None:
     _, client = opened()
     client.insist(Kind.SEND, "wall", "close", **ALBUM)
     _, refused = begin(client, "wall", 2 * PART_BYTES, principal="mallory@acme")
-    assert refused.failure is not None
-    assert refused.failure.reason == PermissionDenied.reason
+    assert failure_of(refused).reason == PermissionDenied.reason
 
 
 def test_limits_refuse_a_file_by_its_size() -> None:
     _, client = opened()
     _, refused = begin(client, "wall", FILE_BYTES + 1)
-    assert refused.failure is not None
-    assert refused.failure.reason == TooLarge.reason
+    assert failure_of(refused).reason == TooLarge.reason
     assert refused.failure.details["limit"] == "file_bytes_max"
 
 
@@ -153,8 +149,7 @@ def test_nobody_fills_a_disk_with_files_that_no_document_names(monkeypatch: pyte
     _, client = opened()
     first, second = (uploaded(client, "wall", film(each), principal="anyone@public") for each in (1, 2))
     _, refused = begin(client, "wall", 3 * PART_BYTES, principal="anyone@public")
-    assert refused.failure is not None
-    assert refused.failure.details["limit"] == "unnamed_bytes_max"
+    assert failure_of(refused).details["limit"] == "unnamed_bytes_max"
     assert hang(client, "wall", "a", first).failure is None
     assert hang(client, "wall", "b", second).failure is None
     _, accepted = begin(client, "wall", 3 * PART_BYTES, principal="anyone@public")
@@ -167,8 +162,7 @@ def test_files_that_nothing_names_leave_others_room_in_the_document(monkeypatch:
     first = uploaded(client, "wall", film(1), principal="mallory@acme")
     assert begin(client, "wall", len(film(2)), principal="mallory@acme")[1].failure is None
     _, refused = begin(client, "wall", len(film(3)), principal="mallory@acme")
-    assert refused.failure is not None
-    assert refused.failure.details["limit"] == "unnamed_bytes_max"
+    assert failure_of(refused).details["limit"] == "unnamed_bytes_max"
     assert begin(client, "other", 7 * PART_BYTES, principal="mallory@acme")[1].failure is None, "one file may take all"
     assert begin(client, "wall", 4 * PART_BYTES, principal="ben@acme")[1].failure is None
     assert hang(client, "wall", "a", first).failure is None
@@ -199,27 +193,22 @@ def test_an_upload_that_pauses_is_forgotten_with_its_bytes() -> None:
     upload, _ = begin(client, "wall", 2 * PART_BYTES)
     client.insist(Kind.UPLOAD, "wall", upload, film(1, PART_BYTES), credit=2 * PART_BYTES, index=0, **ALBUM)
     world.run(PAUSE_MS_MAX + 1_000)
-    rest = client.insist(Kind.UPLOAD, "wall", upload, film(1, PART_BYTES), credit=2 * PART_BYTES, index=PART_BYTES, **ALBUM)
-    assert rest.failure is not None
-    assert rest.failure.reason == UploadLost.reason
+    rest = failure_of(
+        client.insist(Kind.UPLOAD, "wall", upload, film(1, PART_BYTES), credit=2 * PART_BYTES, index=PART_BYTES, **ALBUM)
+    )
+    assert rest.reason == UploadLost.reason
     assert not any(list(node.engine.scan(Family.BUNDLES, b"\0files", b"\0filet")) for node in world.nodes.values())
 
 
 @pytest.mark.parametrize("wrong", [{"hash": "0" * 64}, {"size": PART_BYTES + 1}])
 def test_a_name_is_good_only_for_what_was_uploaded(wrong: dict[str, object]) -> None:
-    _, client = opened()
-    sent = uploaded(client, "wall", film(1))
-    refused = hang(client, "wall", "a", {**sent, **wrong})
-    assert refused.failure is not None
-    assert refused.failure.reason == InvalidPayload.reason
+    _, client, sent = with_upload()
+    assert failure_of(hang(client, "wall", "a", {**sent, **wrong})).reason == InvalidPayload.reason
 
 
 def test_a_name_is_good_for_its_own_document_only() -> None:
-    _, client = opened()
-    sent = uploaded(client, "wall", film(1))
-    refused = hang(client, "other", "a", sent)
-    assert refused.failure is not None
-    assert refused.failure.reason == UploadLost.reason
+    _, client, sent = with_upload()
+    assert failure_of(hang(client, "other", "a", sent)).reason == UploadLost.reason
 
 
 def test_a_repeated_part_changes_nothing() -> None:
@@ -231,8 +220,7 @@ def test_a_repeated_part_changes_nothing() -> None:
 
 
 def test_a_replica_moves_only_with_the_files_that_its_documents_name() -> None:
-    world, client = opened(nodes=4)
-    sent = uploaded(client, "wall", film(1))
+    world, client, sent = with_upload(nodes=4)
     hang(client, "wall", "a", sent)
     shard = world.nodes[NodeId("n1")].pump.router.shard_of("album", "wall")
     held = world.holders(shard)
@@ -268,8 +256,7 @@ def test_a_snapshot_brings_the_names_of_files_and_the_node_fetches_them() -> Non
 
 
 def test_a_node_with_many_replicas_looks_at_one_after_the_other() -> None:
-    world, client = opened()
-    sent = uploaded(client, "wall", film(1))
+    world, client, sent = with_upload()
     assert hang(client, "wall", "first", sent).failure is None
     assert client.insist(Kind.SEND, "wall", "take_down", {"name": "first"}, **ALBUM).failure is None
     for node in world.nodes.values():
@@ -279,8 +266,7 @@ def test_a_node_with_many_replicas_looks_at_one_after_the_other() -> None:
 
 
 def test_a_file_that_gets_a_name_while_it_is_looked_for_stays() -> None:
-    world, client = opened()
-    sent = uploaded(client, "wall", film(1))
+    world, _, sent = with_upload()
     node = world.nodes[NodeId("n1")]
     files, keeping = node.directory.files, node.pump._files._keeping
     world.run_until(lambda: has(node, sent["hash"]))

@@ -11,7 +11,6 @@ import pytest
 from cluster.ids import NodeId, ShardId
 from cluster.placement.plan import State
 from cluster.pump.config import PumpConfig
-from cluster.pump.frames import pack_raft
 from cluster.pump.lanes import Lane
 from cluster.pump.placement.load import COMMANDS_MIN, REST_MS, WINDOW_MS, LoadMeter
 from cluster.session.operations import Kind
@@ -19,7 +18,7 @@ from cluster.shard.messages.placement import ReportItem, ShardState, Weight
 from cluster.shard.persistence.snapshot import StoredShard
 from cluster.shardmap.hashing import key_hash
 from tests.pump.placement.test_placement import RULES, plan, settled
-from tests.pump.world import World
+from tests.pump.world import World, tallies
 
 SMALL = replace(RULES, split_documents=100, split_load=0.5, split_load_after_ms=30_000.0)
 ONE = ShardId(1)
@@ -27,8 +26,7 @@ ONE = ShardId(1)
 
 def grown(documents: int, **rules: object) -> World:
     """One shard with this many documents."""
-    world = World(nodes=3, shards=1, pump=PumpConfig(placement=replace(SMALL, **rules)))  # type: ignore[arg-type]
-    client = world.start()
+    world, client = tallies(nodes=3, shards=1, pump=PumpConfig(placement=replace(SMALL, **rules)))
     create(world, [f"d{number}" for number in range(documents)])
     assert client.replies
     return world
@@ -148,6 +146,5 @@ def test_an_impossible_weight_is_garbage(weight: Weight) -> None:
     node = world.nodes[NodeId("n1")]
     garbage = node.pump.garbage_frames
     item = ReportItem(0, 1, [msgspec.structs.replace(state, weight=weight)], [], [])
-    for frame in pack_raft([item]):
-        node.pump.on_frame(NodeId("n2"), Lane.RAFT, frame, world.now_ms)
+    node.receive(NodeId("n2"), Lane.RAFT, item)
     assert node.pump.garbage_frames == garbage + 1

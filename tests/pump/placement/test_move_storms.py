@@ -6,23 +6,19 @@ A seed that found a fault stays in `FOUND`, with what it found.
 
 from __future__ import annotations
 
-import msgspec
 import pytest
 
 from cluster.errors import InvalidRequest, RetryableError
 from cluster.ids import NodeId, ShardId
 from cluster.placement.move import Action, ConfigurationStatus
-from cluster.session.operations import Kind
-from cluster.shard.compaction import CompactionConfig
-from tests.pump.actors import Actor, ReaderOf, Watcher, Writer
-from tests.pump.test_storms import Storm, settle
-from tests.pump.world import World
+from tests.pump.actors import Actor, ReaderOf, Watcher, Writer, settle
+from tests.pump.test_storms import MESSAGES, Storm, check_healthy, check_survived
+from tests.pump.world import SHORT_LOGS, World, tallies
 from tests.seeds import share
 
 NODES, COPIES, SHARDS = 5, 3, 2
 KEYS = ("a", "e")
 """One document a shard."""
-MESSAGES = 60
 STORM_STEPS = 4_000
 SEEDS = 8
 FOUND: dict[int, str] = {}
@@ -116,12 +112,9 @@ def mapped(world: World) -> bool:
 
 @pytest.mark.parametrize("seed", share([*range(SEEDS), *FOUND], 3))
 def test_what_was_acknowledged_survives_wandering_replicas(seed: int) -> None:
-    small = CompactionConfig(every_entries=12, kept_entries=4, lagging_entries=8)
-    world = World(nodes=NODES, shards=SHARDS, seed=seed, compaction=small, checkpoints=seed % 5 != 4)
-    client = world.start()
+    world, client = tallies(nodes=NODES, shards=SHARDS, seed=seed, compaction=SHORT_LOGS, checkpoints=seed % 5 != 4)
     assert {client.node.pump.router.shard_of("tally", key) for key in KEYS} == {1, 2}
-    for key in KEYS:
-        client.insist(Kind.CREATE, key)
+    client.create(*KEYS)
     one, other = KEYS
     writers = [Writer(world, key, number, MESSAGES) for number, key in enumerate((one, one, other, other))]
     watchers = [Watcher(world, key) for key in KEYS]
@@ -129,29 +122,15 @@ def test_what_was_acknowledged_survives_wandering_replicas(seed: int) -> None:
     movers = [Mover(world, ShardId(shard), tidies=True) for shard in range(1, SHARDS + 1)]
     movers += [Mover(world, ShardId(1), tidies=False) for _ in range(seed % 2)]
     actors: list[Actor] = [*writers, *watchers, *readers, *movers]
-    storm = Storm(world)
-    for _ in range(STORM_STEPS):
-        storm.step()
-        for actor in actors:
-            actor.step()
-        world.run(2)
-    storm.heal()
+    Storm(world).passes(actors, STORM_STEPS)
     for mover in movers:
         mover.ends = True
     settle(world, actors, lambda: all(writer.done for writer in writers) and all(mover.done for mover in movers))
     assert any(mover.completed for mover in movers), "the storm let nothing through"
     world.run_until(lambda: not leftovers(world))
-    for key, pair, watcher in ((one, writers[:2], watchers[0]), (other, writers[2:], watchers[1])):
-        view = msgspec.json.decode(world.client("n1").insist(Kind.READ, key).payload)["numbers"]
-        for writer in pair:
-            own = [number - writer.base for number in view if writer.base < number < writer.base + 1000]
-            assert own == list(range(1, MESSAGES + 1)), "once and in order"
-        assert len(view) == 1 + 2 * MESSAGES
-        settle(world, actors, lambda watcher=watcher: watcher.at == (1, 1 + 2 * MESSAGES))
-        assert watcher.numbers == view
+    check_survived(world, actors, writers, watchers)
+    for key in KEYS:
         world.run_until(lambda key=key: len(set(world.records(key))) == 1)
         assert len(world.records(key)) == COPIES
-    for node in world.nodes.values():
-        for replica in node.pump.replicas.values():
-            assert (replica.health.damaged, replica.health.halted) == ("", "")
+    check_healthy(world)
     world.run_until(lambda: mapped(world))

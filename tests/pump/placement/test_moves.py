@@ -10,8 +10,7 @@ from cluster.ids import LogIndex, NodeId, ReplicaId
 from cluster.placement.move import Action, Step
 from cluster.pump.lanes import Lane
 from cluster.session.operations import Kind
-from cluster.shard.compaction import CompactionConfig
-from tests.pump.actors import Actor, ReaderOf, Watcher, Writer
+from tests.pump.actors import Actor, ReaderOf, Watcher, Writer, go_on
 from tests.pump.moving import (
     KEY,
     SHARD,
@@ -27,11 +26,10 @@ from tests.pump.moving import (
     step_of,
 )
 from tests.pump.tally import session_id
-from tests.pump.world import World
+from tests.pump.world import SHORT_LOGS, World, failure_of
 
 STAGES = 5
 """Steps of a move after which something is made to happen: learner, wait, voters swapped, removal, and one more."""
-SMALL = CompactionConfig(every_entries=12, kept_entries=4, lagging_entries=8)
 
 
 def load(world: World) -> tuple[list[Writer], list[Actor]]:
@@ -125,7 +123,7 @@ def test_another_driver_ends_what_a_dead_one_began(stage: int) -> None:
 
 
 def test_a_learner_is_brought_by_snapshot_while_the_log_is_compacted() -> None:
-    world = started(compaction=SMALL)
+    world = started(compaction=SHORT_LOGS)
     writers, actors = load(world)
     client = world.client("n1")
     for amount in range(40):
@@ -141,7 +139,7 @@ def test_a_snapshot_says_which_entry_made_its_configuration() -> None:
     """Trap 47: later leaders need this index to compare changes, prove removals and correct the map, even if they do not have
     the entry.
     """
-    world = started(compaction=SMALL)
+    world = started(compaction=SHORT_LOGS)
     client = world.client("n1")
     for amount in range(40):
         client.insist(Kind.SEND, KEY, "add", {"amount": amount})
@@ -155,7 +153,7 @@ def test_a_snapshot_says_which_entry_made_its_configuration() -> None:
 
 def test_sessions_and_configuration_travel_inside_snapshots() -> None:
     """A command from before the snapshot does not run again after it, and the new replica knows all members."""
-    world = started(compaction=SMALL)
+    world = started(compaction=SHORT_LOGS)
     client = world.client("n1")
     told = [client.insist(Kind.SEND, KEY, "add", {"amount": n}, session=session_id(1), sequence=n) for n in range(1, 41)]
     move(world, followers(world)[0], "n4")
@@ -179,15 +177,11 @@ def test_watches_and_writes_outlive_a_transfer_of_leadership() -> None:
     watcher = actors[2]
     assert isinstance(watcher, Watcher)
     for turn in range(300):
-        for actor in actors:
-            actor.step()
-        world.run(2)
+        go_on(world, actors, 1)
         if turn % 60 == 30:
             transfer_to(world, followers(world)[0])
     finish(world, writers)
-    for _ in range(200):
-        watcher.step()
-        world.run(2)
+    go_on(world, [watcher], 200)
     numbers = msgspec.json.decode(world.client("n1").insist(Kind.READ, KEY).payload)["numbers"]
     assert watcher.numbers == numbers
 
@@ -200,9 +194,8 @@ def test_commands_are_refused_as_retryable_while_leadership_is_handed_over() -> 
     world.cut = {(leader.name, NodeId(successor))}
     client = world.client(leader.name)
     leader.pump.changes.transfer(SHARD, NodeId(successor), world.now_ms)
-    reply = client.call(Kind.SEND, KEY, "add", {"amount": 1})
-    assert reply.failure is not None
-    assert (reply.failure.reason, reply.failure.retryable, reply.failure.applied) == ("TRANSFERRING", True, "no")
+    failure = failure_of(client.call(Kind.SEND, KEY, "add", {"amount": 1}))
+    assert (failure.reason, failure.retryable, failure.applied) == ("TRANSFERRING", True, "no")
     assert client.insist(Kind.SEND, KEY, "add", {"amount": 1}).failure is None, "given up after an election timeout"
 
 
@@ -233,10 +226,7 @@ def test_a_restart_opens_what_the_node_holds_and_not_what_the_first_map_says() -
     leaving = followers(world)[0]
     move(world, leaving, "n4")
     world.run_until(lambda: settled(world, 3))
-    for node in world.nodes.values():
-        node.crash()
-    for node in world.nodes.values():
-        node.boot()
+    world.restart_all()
     assert SHARD not in world.nodes[NodeId(leaving)].pump.replicas
     assert SHARD in world.nodes[NodeId("n4")].pump.replicas
     world.run_until(lambda: settled(world, 3))
@@ -311,10 +301,8 @@ def test_a_new_leader_takes_no_learner_for_its_moves_before_its_node_has_spoken_
         return True if lane is Lane.LIVENESS and sender == "n4" else send(sender, receiver, lane, frame)
 
     world.send = deaf  # type: ignore[method-assign]
-    before = leader_of(world)
     successor = next(name for name in followers(world) if name not in (leaving, "n4"))
-    before.pump.changes.transfer(SHARD, NodeId(successor), world.now_ms)
-    world.run_until(lambda: replica_at(world, successor).serves)
+    transfer_to(world, successor)
     step = step_of(world, leaving, "n4")
     assert step is not None
     assert (step.action, step.why) == (Action.WAIT, "n4 has not said yet that it lost no replica")
@@ -335,8 +323,7 @@ def test_an_uncommitted_configuration_is_rolled_back_by_a_new_leader_with_its_pl
     assert replica.members.replica_on(NodeId("n4")) == seen.highest + 1
     world.cut |= {(receiver, sender) for sender, receiver in world.cut}
     world.run_until(lambda: any(replica_at(world, name).serves for name in others), 10_000)
-    world.cut = set()
-    world.mend()
+    world.reconnect()
     world.run_until(lambda: replica.members.replica_on(NodeId("n4")) is None)
     assert replica.raft.configured_index == LogIndex(0)
     assert SHARD not in world.nodes[NodeId("n4")].pump.replicas

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable
+from typing import Any
 
 import msgspec
 import pytest
@@ -14,29 +15,23 @@ from cluster.placement.move import Action
 from cluster.placement.plan import Plan
 from cluster.placement.rules import PlacementRules
 from cluster.pump.config import PumpConfig
-from cluster.pump.frames import pack_raft
 from cluster.pump.lanes import Lane
 from cluster.pump.placement.confchange import BY_HAND_MS, DONE_BY_HAND_MS
 from cluster.pump.placement.controller import ControllerRunner
 from cluster.raft.events import Transfer
 from cluster.session.operations import Kind
-from cluster.shard.compaction import CompactionConfig
 from cluster.shard.messages.placement import OrderedMove, OrderItem, ReportItem
 from cluster.shardmap.nodes import Standing
 from tests.pump.actors import Writer
-from tests.pump.world import SimulatedNode, World
+from tests.pump.world import SHORT_LOGS, SimulatedNode, World, tallies
 from tests.seeds import share
 
 RULES = PlacementRules(dead_after_ms=4_000.0, warm_up_ms=5_000.0, balance_after_ms=3_000.0)
-SMALL = CompactionConfig(every_entries=12, kept_entries=4, lagging_entries=8)
 
 
 def started(nodes: int = 4, shards: int = 4, apply_slice_ms: float = 5.0, **more: object) -> World:
     pump = PumpConfig(placement=RULES, apply_slice_ms=apply_slice_ms)
-    world = World(nodes=nodes, shards=shards, pump=pump, **more)  # type: ignore[arg-type]
-    client = world.start()
-    for key in "abcdef":
-        assert client.insist(Kind.CREATE, key).failure is None
+    world, _ = tallies(*"abcdef", nodes=nodes, shards=shards, pump=pump, **more)
     return world
 
 
@@ -55,6 +50,13 @@ def plan(world: World) -> Plan | None:
 def settled(world: World) -> bool:
     now = plan(world)
     return now is not None and now.settled
+
+
+def balanced(**options: Any) -> World:
+    """A cluster whose controller has nothing left to do."""
+    world = started(**options)
+    world.run_until(lambda: settled(world))
+    return world
 
 
 def test_leadership_does_not_come_back_to_a_node_whose_clock_is_wrong() -> None:
@@ -135,8 +137,7 @@ def test_a_balanced_cluster_is_not_changed() -> None:
 
 def test_a_report_without_news_decides_nothing() -> None:
     """A decision costs time for every shard, and every node sends a report now and then."""
-    world = started()
-    world.run_until(lambda: settled(world))
+    world = balanced()
     world.run(10_000)
     before = plan(world)
     world.run(60_000)
@@ -159,8 +160,7 @@ def test_a_plan_is_made_in_slices_and_its_node_serves_between_them() -> None:
 
 
 def test_a_plan_that_was_begun_in_an_earlier_term_is_dropped() -> None:
-    world = started()
-    world.run_until(lambda: settled(world))
+    world = balanced()
     node = system_leader(world)
     runner = node.pump.placement.controller
     runner._news = True
@@ -179,8 +179,7 @@ def test_a_plan_that_was_begun_in_an_earlier_term_is_dropped() -> None:
 
 
 def test_a_dead_node_is_replaced_while_writes_go_on() -> None:
-    world = started(compaction=SMALL)
-    world.run_until(lambda: settled(world))
+    world = balanced(compaction=SHORT_LOGS)
     victim = next(node for node in world.nodes.values() if node is not system_leader(world))
     writers = [Writer(world, key, number, 30) for number, key in enumerate("abcd")]
     victim.crash()
@@ -191,8 +190,7 @@ def test_a_dead_node_is_replaced_while_writes_go_on() -> None:
 
 
 def test_the_system_shards_leader_is_replaced_when_it_dies_like_any_other() -> None:
-    world = started()
-    world.run_until(lambda: settled(world))
+    world = balanced()
     victim = system_leader(world)
     victim.crash()
     world.run_until(lambda: len(voters(world)) == 4 and victim.name not in set().union(*voters(world).values()), 60_000)
@@ -200,8 +198,7 @@ def test_the_system_shards_leader_is_replaced_when_it_dies_like_any_other() -> N
 
 
 def test_a_node_that_comes_back_after_its_replicas_were_rebuilt_gets_some_again() -> None:
-    world = started()
-    world.run_until(lambda: settled(world))
+    world = balanced()
     victim = next(node for node in world.nodes.values() if node is not system_leader(world))
     victim.crash()
     world.run_until(lambda: all(victim.name not in nodes for nodes in voters(world).values()), within_ms=60_000)
@@ -212,8 +209,7 @@ def test_a_node_that_comes_back_after_its_replicas_were_rebuilt_gets_some_again(
 
 @pytest.mark.parametrize("seed", share(range(4), 2))
 def test_another_controller_goes_on_when_the_first_dies_in_the_middle_of_moves(seed: int) -> None:
-    world = started(nodes=5, shards=6, seed=seed, compaction=SMALL)
-    world.run_until(lambda: settled(world))
+    world = balanced(nodes=5, shards=6, seed=seed, compaction=SHORT_LOGS)
     leaving = next(node.name for node in world.nodes.values() if node is not system_leader(world))
     set_standing(world, leaving, Standing.DECOMMISSIONING)
     world.run_until(lambda: bool(plan(world) and plan(world).orders))  # type: ignore[union-attr]
@@ -227,8 +223,7 @@ def test_another_controller_goes_on_when_the_first_dies_in_the_middle_of_moves(s
 
 
 def test_a_draining_node_leads_nothing_and_keeps_its_replicas() -> None:
-    world = started()
-    world.run_until(lambda: settled(world))
+    world = balanced()
     before = counts(world)
     set_standing(world, "n2", Standing.DRAINING)
     world.run_until(lambda: leads(world)[NodeId("n2")] == 0, within_ms=10_000)
@@ -238,8 +233,7 @@ def test_a_draining_node_leads_nothing_and_keeps_its_replicas() -> None:
 
 
 def test_all_replicas_leave_a_decommissioned_node() -> None:
-    world = started(nodes=5, shards=5)
-    world.run_until(lambda: settled(world))
+    world = balanced(nodes=5, shards=5)
     set_standing(world, "n2", Standing.DECOMMISSIONING)
     world.run_until(lambda: settled(world) and counts(world)[NodeId("n2")] == 0, within_ms=120_000)
     assert all(len(nodes) == 3 for nodes in voters(world).values())
@@ -256,8 +250,7 @@ def test_replicas_are_spread_over_zones() -> None:
 
 
 def test_no_replica_moves_while_placement_is_frozen() -> None:
-    world = started()
-    world.run_until(lambda: settled(world))
+    world = balanced()
     world.tell_system("placement", {"frozen": True})
     set_standing(world, "n2", Standing.DECOMMISSIONING)
     before = counts(world)
@@ -269,8 +262,7 @@ def test_no_replica_moves_while_placement_is_frozen() -> None:
 
 
 def test_the_controller_does_not_touch_a_shard_that_is_moved_by_hand() -> None:
-    world = started(nodes=5, shards=5)
-    world.run_until(lambda: settled(world))
+    world = balanced(nodes=5, shards=5)
     shard = ShardId(1)
     leader = world.leader_of(shard)
     holders = voters(world)[1]
@@ -284,8 +276,7 @@ def test_the_controller_does_not_touch_a_shard_that_is_moved_by_hand() -> None:
 
 
 def test_the_controller_waits_only_while_somebody_changes_a_shard_by_hand() -> None:
-    world = started()
-    world.run_until(lambda: settled(world))
+    world = balanced()
     shard = ShardId(1)
     leader, here = world.leader_of(shard), voters(world)[1]
     changes = leader.pump.changes
@@ -305,8 +296,7 @@ def test_the_controller_waits_only_while_somebody_changes_a_shard_by_hand() -> N
 
 def test_the_controller_learns_when_a_passing_state_ends() -> None:
     """A complete report has the state at that moment, also of shards that were not checked for it."""
-    world = started()
-    world.run_until(lambda: settled(world))
+    world = balanced()
     world.run(10_000)
     shard = ShardId(1)
     leader, here = world.leader_of(shard), voters(world)[1]
@@ -327,8 +317,7 @@ def test_the_controller_learns_when_a_passing_state_ends() -> None:
 
 
 def test_orders_of_a_deposed_controller_are_ignored() -> None:
-    world = started()
-    world.run_until(lambda: settled(world))
+    world = balanced()
     node = system_leader(world)
     obeying = node.pump.placement.orders
     term = obeying.term
@@ -341,8 +330,7 @@ def test_orders_of_a_deposed_controller_are_ignored() -> None:
 
 def test_a_replica_is_taken_away_only_from_the_configuration_for_which_that_was_decided() -> None:
     """A learner that was not needed in the last report may be a voter when the order arrives."""
-    world = started()
-    world.run_until(lambda: settled(world))
+    world = balanced()
     shard = ShardId(1)
     leader, before = world.leader_of(shard), voters(world)[1]
     leaving = next(name for name in before if name != leader.name)
@@ -363,8 +351,7 @@ def test_a_replica_is_taken_away_only_from_the_configuration_for_which_that_was_
 
 def test_a_lost_report_is_replaced_by_a_complete_one() -> None:
     """A controller that lacks the base of a report asks for a complete one. One that confirms nothing gets the report again."""
-    world = started()
-    world.run_until(lambda: settled(world))
+    world = balanced()
     found = controller(world)
     assert found is not None
     other = next(node for node in world.nodes.values() if node is not system_leader(world) and leads(world)[node.name])
@@ -380,8 +367,7 @@ def test_a_lost_report_is_replaced_by_a_complete_one() -> None:
 
 def test_idle_shards_are_not_reported_again() -> None:
     """Ten thousand idle shards cost only one message every ten seconds per node."""
-    world = started()
-    world.run_until(lambda: settled(world))
+    world = balanced()
     world.run(10_000)
     seen: list[ReportItem] = []
     for node in world.nodes.values():
@@ -407,11 +393,9 @@ def test_idle_shards_are_not_reported_again() -> None:
     ],
 )
 def test_impossible_reports_and_orders_are_garbage(item: ReportItem | OrderItem) -> None:
-    world = started()
-    world.run_until(lambda: settled(world))
+    world = balanced()
     node, before = world.nodes[NodeId("n1")], plan(world)
     garbage = node.pump.garbage_frames
-    for frame in pack_raft([item]):
-        node.pump.on_frame(NodeId("n2"), Lane.RAFT, frame, world.now_ms)
+    node.receive(NodeId("n2"), Lane.RAFT, item)
     assert node.pump.garbage_frames == garbage + 1
     assert plan(world) == before

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from cluster.ids import NodeId, ReplicaId
 from cluster.placement.move import Action
-from cluster.pump.frames import pack_liveness, pack_raft
+from cluster.pump.frames import pack_liveness
 from cluster.pump.lanes import Lane
 from cluster.pump.liveness import Heartbeat, digest_of
 from cluster.raft.progress import ProgressState
@@ -30,8 +30,7 @@ def test_commands_that_gather_at_a_replica_when_it_is_removed_are_refused_and_no
     assert not client.replies
     replica = leader.pump.replicas[SHARD]
     removed = RemovedItem(SHARD, replica.replica, replica.raft.commit_index, replica.raft.term, others[0])
-    (frame,) = pack_raft([removed])
-    leader.pump.on_frame(others[0], Lane.RAFT, frame, world.now_ms)
+    leader.receive(others[0], Lane.RAFT, removed)
     world.run(20)
     assert SHARD not in leader.pump.replicas
     answers = [client.replies[number][0].failure for number in (on_its_way, gathering)]

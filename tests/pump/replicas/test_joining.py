@@ -14,28 +14,24 @@ from cluster.pump.deploy.decisions import read_decisions
 from cluster.session.operations import Kind
 from cluster.shard.messages.turn import DecisionsReply
 from cluster.shard.model.directory import Decisions
-from cluster.shard.system.program import OPERATOR
-from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE, MapState
+from cluster.shardmap.map import MapState
 from cluster.shardmap.nodes import Standing
 from cluster.storage.engine import Batch, Family
 from tests.pump.actors import Watcher, Writer
 from tests.pump.moving import KEY, SHARD, finish, followers, holders, leader_of, move
-from tests.pump.world import Client, SimulatedNode, World
+from tests.pump.world import Client, SimulatedNode, World, tallies
 
-SYSTEM = {"space": SYSTEM_SPACE, "principal": str(OPERATOR)}
 N4 = NodeId("n4")
 
 
 def grown() -> tuple[World, Client, SimulatedNode]:
     """Three nodes with one shard and a document, and a fourth node that joined."""
-    world = World(nodes=3, shards=1, registry=True)
-    client = world.start()
-    assert client.insist(Kind.CREATE, KEY).failure is None
+    world, client = tallies(KEY, nodes=3, shards=1, registry=True)
     return world, client, world.join("n4", client)
 
 
 def decide(client: Client, channel: str, **fields: object) -> None:
-    assert client.insist(Kind.SEND, SYSTEM_KEY, channel, fields, **SYSTEM).failure is None
+    assert client.decide(channel, **fields).failure is None
 
 
 def knows_as_much(world: World, node: SimulatedNode) -> bool:

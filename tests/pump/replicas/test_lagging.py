@@ -42,8 +42,7 @@ class DeafWorld(World):
 def started() -> tuple[DeafWorld, SimulatedNode, list[SimulatedNode]]:
     """A cluster with a document, the leader of its shard, and the followers."""
     world = DeafWorld(shards=1)
-    client = world.start()
-    assert client.insist(Kind.CREATE, "a").failure is None
+    world.start("a")
     leader = world.leader("a")
     world.run(2 * SECONDS)
     return world, leader, [node for node in world.nodes.values() if node is not leader]

@@ -8,28 +8,16 @@ import pytest
 from cluster.config import SHARDS_MAX
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.placement.move import Action
-from cluster.pump import frames, node_metadata
+from cluster.pump import node_metadata
 from cluster.pump.lanes import Lane
 from cluster.pump.liveness import Heartbeat
 from cluster.session.operations import Kind
-from cluster.shard.messages.turn import AbsentItem, InquiryItem, InviteItem, MemberItem, RaftLaneItem, RemovedItem
+from cluster.shard.messages.turn import AbsentItem, InquiryItem, InviteItem, MemberItem, RemovedItem
 from cluster.shard.removal import removal_of
 from cluster.shardmap.map import Shard
 from cluster.storage.engine import Family
 from cluster.storage.memory import MemoryEngine
-from tests.pump.moving import (
-    KEY,
-    SHARD,
-    followers,
-    holders,
-    leader_of,
-    move,
-    replica_at,
-    settled,
-    started,
-    status,
-    step_of,
-)
+from tests.pump.moving import KEY, SHARD, followers, holders, leader_of, move, replica_at, settled, started, status, step_of
 from tests.pump.world import World
 
 N4 = NodeId("n4")
@@ -37,10 +25,8 @@ N4 = NodeId("n4")
 
 def tell(world: World, receiver: str, item: MemberItem, sender: str | None = None) -> None:
     """Deliver an item as if a peer had sent it."""
-    items: list[RaftLaneItem] = [item]
     sender = sender or next(name for name in world.names if name != receiver)
-    [frame] = frames.pack_raft(items)
-    world.nodes[NodeId(receiver)].pump.on_frame(NodeId(sender), Lane.RAFT, frame, world.now_ms)
+    world.nodes[NodeId(receiver)].receive(NodeId(sender), Lane.RAFT, item)
     world.run(20)
 
 
@@ -99,14 +85,13 @@ def test_a_replica_that_missed_its_removal_asks_once_the_map_does_not_name_it(re
     if restarts:
         victim.crash()
     else:
-        world.cut = {pair for name in world.names for pair in ((NodeId(leaving), name), (name, NodeId(leaving)))}
+        world.cut_off(leaving)
     move(world, leaving, "n4")
     world.run(3_000)
     if restarts:
         victim.boot()
         assert SHARD in victim.pump.replicas, "its disk knows nothing of it"
-    world.cut = set()
-    world.mend()
+    world.reconnect()
     world.run_until(lambda: settled(world, 3))
     assert stored(world, leaving) == 0
 
@@ -130,14 +115,13 @@ def test_an_invitation_beyond_the_present_replica_ends_that_one_first() -> None:
     leaving = followers(world)[0]
     old = replica_at(world, leaving)
     victim = world.nodes[NodeId(leaving)]
-    world.cut = {pair for name in world.names for pair in ((victim.name, name), (name, victim.name))}
+    world.cut_off(victim.name)
     move(world, leaving, "n4")
     world.run_until(lambda: leaving not in [member.node for member in status(world).members])
     step_of(world, "n4", leaving)
     world.run(50)
     assert replica_at(world, leaving) is old
-    world.cut = set()
-    world.mend()
+    world.reconnect()
     move(world, "n4", leaving)
     world.run_until(lambda: settled(world, 3))
     assert replica_at(world, leaving).replica > old.replica
@@ -245,11 +229,10 @@ def test_a_replica_that_was_alone_in_a_later_term_leaves_its_successor_there() -
     world.send = mute  # type: ignore[method-assign]
     leader.pump.changes.transfer(SHARD, away, world.now_ms)
     world.run_until(lambda: replica_at(world, away).raft.term > term)
-    world.cut = {pair for name in world.names for pair in ((away, name), (name, away))}
+    world.cut_off(away)
     world.send = send  # type: ignore[method-assign]
     move(world, away, "n4")
-    world.cut = set()
-    world.mend()
+    world.reconnect()
     world.run_until(lambda: settled(world, 3))
     assert leader.pump.replicas[SHARD].raft.term == term, "nobody has told the leader"
     move(world, "n4", away)
@@ -307,9 +290,8 @@ def test_a_node_does_not_vouch_for_a_leader_whose_successor_removed_its_replica(
     first, second = followers(world)
     slept_at_ms = world.now_ms
     stale.paused_until_ms = world.now_ms + 10_000
-    for node in world.nodes.values():
-        if node is not stale:
-            node.pump.on_disconnected(stale.name, True, world.now_ms)
+    for node in world.others(stale):
+        node.pump.on_disconnected(stale.name, True, world.now_ms)
     world.run_until(lambda: any(replica_at(world, name).serves for name in (first, second)))
     for leaving, joining in ((first, "n4"), (second, "n5")):
         for _ in range(100):
@@ -336,6 +318,5 @@ def test_a_node_does_not_vouch_for_a_leader_whose_successor_removed_its_replica(
     asked = client.submit(Kind.READ, KEY)
     world.run(20)
     assert stale.pump.replicas[SHARD].leads or client.replies.get(asked)
-    world.run_until(lambda: asked in client.replies)
-    reply = client.replies[asked][0]
+    reply = client.reply_to(asked)
     assert reply.failure is not None, "the read would miss what was acknowledged before it began"

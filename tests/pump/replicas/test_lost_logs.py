@@ -21,16 +21,13 @@ from cluster.storage import keys
 from cluster.storage.engine import Batch, Family
 from cluster.storage.memory import MemoryEngine
 from tests.pump import moving
-from tests.pump.world import SimulatedNode, World
+from tests.pump.world import SimulatedNode, World, tallies
 
 SHARD = ShardId(1)
 
 
 def started(**more: object) -> World:
-    world = World(shards=2, **more)  # type: ignore[arg-type]
-    client = world.start()
-    for key in "abcdef":
-        assert client.insist(Kind.CREATE, key).failure is None
+    world, _ = tallies(*"abcdef", shards=2, **more)
     world.run_until(lambda: quiet(world))
     return world
 
@@ -48,8 +45,11 @@ def follower(world: World) -> SimulatedNode:
     return next(node for node in world.nodes.values() if not node.pump.replicas[SHARD].leads)
 
 
-def leader_of(world: World) -> SimulatedNode:
-    return next(node for node in world.holders(SHARD) if node.pump.replicas[SHARD].leads)
+def stopped_follower(world: World) -> tuple[SimulatedNode, ReplicaId]:
+    """A follower whose process has ended with all its writes on disk, and the id of its replica."""
+    node = follower(world)
+    node.crash(lose_unsynced=False)
+    return node, node.pump.replicas[SHARD].replica
 
 
 def cut_tail(node: SimulatedNode, entries: int = 3, shard: ShardId = SHARD) -> None:
@@ -134,9 +134,7 @@ def test_a_follower_whose_log_became_shorter_is_told_and_replaced_under_a_new_id
 def test_a_log_that_can_not_be_read_at_start_is_a_lost_one_and_the_node_starts(damage: Callable[[SimulatedNode], None]) -> None:
     """The replica may have granted votes that it cannot read any more, so it must not vote again."""
     world = started()
-    victim = follower(world)
-    old = victim.pump.replicas[SHARD].replica
-    victim.crash(lose_unsynced=False)
+    victim, old = stopped_follower(world)
     damage(victim)
     said = Listener(world, victim.name, old)
     victim.boot()
@@ -155,9 +153,7 @@ def test_rot_in_the_middle_of_a_log_is_found_when_it_is_read_and_ends_that_repli
     for amount in range(120):
         assert world.client("n1").insist(Kind.SEND, "abcdef"[amount % 6], "add", {"amount": amount}).failure is None
     world.run_until(lambda: quiet(world))
-    victim = follower(world)
-    old = victim.pump.replicas[SHARD].replica
-    victim.crash(lose_unsynced=False)
+    victim, old = stopped_follower(world)
     rot_entry(victim, 3)
     victim.boot()
     assert SHARD in victim.pump.replicas
@@ -167,9 +163,7 @@ def test_rot_in_the_middle_of_a_log_is_found_when_it_is_read_and_ends_that_repli
 
 def test_a_lost_replica_stays_lost_through_restarts_of_everybody_until_it_is_replaced() -> None:
     world = started()
-    victim = follower(world)
-    old = victim.pump.replicas[SHARD].replica
-    victim.crash(lose_unsynced=False)
+    victim, old = stopped_follower(world)
     rot_vote(victim)
     others = [node for node in world.nodes.values() if node is not victim]
     others[0].crash()
@@ -192,13 +186,11 @@ def test_a_replacement_that_is_interrupted_anywhere_goes_on() -> None:
     """
     for after_ms in (150, 300, 450, 600, 750, 900):
         world = started(seed=after_ms)
-        victim = follower(world)
-        old = victim.pump.replicas[SHARD].replica
-        victim.crash(lose_unsynced=False)
+        victim, old = stopped_follower(world)
         rot_vote(victim)
         victim.boot()
         world.run(after_ms)
-        target = victim if after_ms % 300 else leader_of(world)
+        target = victim if after_ms % 300 else world.leader_of(SHARD)
         target.crash(keep_batches=world.random.randint(0, target.unsynced_batches))
         world.run(200)
         target.boot()
@@ -211,7 +203,7 @@ def test_a_move_to_where_a_lost_replica_is_being_replaced_waits_and_then_is_refu
     left.
     """
     world = started()
-    leader, victim = leader_of(world), follower(world)
+    leader, victim = world.leader_of(SHARD), follower(world)
     other = next(node for node in world.holders(SHARD) if node is not leader and node is not victim)
     old = victim.pump.replicas[SHARD].replica
     victim.crash(lose_unsynced=False)
@@ -246,7 +238,7 @@ def test_a_leader_does_not_count_the_node_of_a_lost_replica_for_its_reads() -> N
     """The lost replica may have voted for another leader, so its node cannot confirm this one."""
     world = started()
     victim = follower(world)
-    leader = leader_of(world)
+    leader = world.leader_of(SHARD)
     third = next(node for node in world.nodes.values() if node not in (victim, leader))
     key = next(key for key in "abcdef" if leader.pump.router.shard_of("tally", key) == SHARD)
     victim.crash(lose_unsynced=False)
@@ -321,9 +313,7 @@ def test_two_stores_lost_one_after_the_other_cost_nothing_that_was_acknowledged(
 
 
 def test_the_only_voter_is_not_replaced() -> None:
-    world = World(nodes=1, shards=1)
-    client = world.start()
-    assert client.insist(Kind.CREATE, "a").failure is None
+    world, _ = tallies("a", nodes=1, shards=1)
     only = world.nodes[NodeId("n1")]
     only.crash(lose_unsynced=False)
     rot_vote(only)

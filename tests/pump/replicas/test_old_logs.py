@@ -5,16 +5,14 @@ from __future__ import annotations
 from cluster.ids import ShardId
 from cluster.pump.pump import PumpConfig
 from cluster.session.operations import Kind
-from tests.pump.world import World
+from tests.pump.world import World, tallies
 
 SHARD = ShardId(1)
 KEPT_MS = 3_000.0
 
 
 def started() -> World:
-    world = World(shards=1, pump=PumpConfig(log_kept_ms=KEPT_MS))
-    client = world.start()
-    assert client.insist(Kind.CREATE, "a").failure is None
+    world, client = tallies("a", shards=1, pump=PumpConfig(log_kept_ms=KEPT_MS))
     assert client.insist(Kind.SEND, "a", "add", {"amount": 3}).failure is None
     return world
 
@@ -39,9 +37,7 @@ def test_a_log_that_rests_is_empty_after_a_while() -> None:
 
 def test_logs_are_cut_at_once_while_the_disk_is_short_of_room() -> None:
     """A full disk takes no commands, so its logs do not grow, and would never be cut for their length."""
-    world = World(shards=1, pump=PumpConfig(log_kept_ms=1e9))
-    client = world.start()
-    assert client.insist(Kind.CREATE, "a").failure is None
+    world, _ = tallies("a", shards=1, pump=PumpConfig(log_kept_ms=1e9))
     world.run(10_000)
     assert min(in_logs(world)) >= 2
     for node in world.nodes.values():

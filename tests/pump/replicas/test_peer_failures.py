@@ -10,8 +10,8 @@ from cluster.raft.core import Raft
 from cluster.session.operations import Kind
 from cluster.shard.messages.turn import Turn
 from cluster.shard.replica import ShardReplica
-from tests.pump.replicas.test_quiescence import ELECTION_MS, all_asleep, led_by, sleeping_world
-from tests.pump.world import World
+from tests.pump.replicas.test_quiescence import ELECTION_MS, all_asleep, led_by, sleeping_document, sleeping_world
+from tests.pump.world import World, tallies
 from tests.seeds import share
 
 
@@ -34,9 +34,7 @@ def test_the_silent_leader_of_a_group_in_use_is_replaced_after_one_election_time
     """Followers campaign in the order of their ranks. With random timeouts, this took more than two election timeouts if the
     first candidate had a short log.
     """
-    world = World(seed=seed)
-    client = world.start()
-    client.insist(Kind.CREATE, "a")
+    world, _ = tallies("a", seed=seed)
     leader = world.leader("a")
     shard = leader.pump.router.shard_of("tally", "a")
     asking = world.client(next(node.name for node in world.nodes.values() if node is not leader))
@@ -54,9 +52,7 @@ def test_the_silent_leader_of_a_group_in_use_is_replaced_after_one_election_time
 @pytest.mark.parametrize("gateway_holds_a_replica", [True, False])
 def test_the_first_operation_after_a_silent_death_is_answered_within_about_an_election(gateway_holds_a_replica: bool) -> None:
     """Trap 50: the operation is on its way to the dead leader, or the failure is not noticed yet. The session repeats it."""
-    world, client = sleeping_world(nodes=5, shards=10, seed=3)
-    client.insist(Kind.CREATE, "a")
-    world.run_until(lambda: all_asleep(world), 10_000)
+    world, _ = sleeping_document(nodes=5, shards=10, seed=3)
     leader = world.leader("a")
     shard = leader.pump.router.shard_of("tally", "a")
     gateway = next(
@@ -86,10 +82,8 @@ def test_groups_in_use_are_told_of_a_failure_some_in_each_turn(monkeypatch: pyte
     """A node with thousands of them would stand still just when they need other leaders."""
     monkeypatch.setattr(peer_failures, "TOLD_PER_TURN", 2)
     world = World(shards=12)
-    client = world.start()
     keys = [f"d{number}" for number in range(40)]
-    for key in keys:
-        client.insist(Kind.CREATE, key)
+    client = world.start(*keys)
     victim = next(node for node in world.nodes.values() if node is not client.node)
     told: list[int] = []
     peer_unreachable = ShardReplica.peer_unreachable

@@ -18,7 +18,7 @@ from cluster.raft.effects import Effects
 from cluster.raft.events import Event
 from cluster.session.operations import Kind
 from cluster.shard.replica import ShardReplica
-from tests.pump.world import Client, SimulatedNode, World
+from tests.pump.world import Client, SimulatedNode, World, tallies
 
 ELECTION_MS = 1_000.0
 
@@ -47,9 +47,16 @@ def all_asleep(world: World) -> bool:
 
 
 def sleeping_world(nodes: int = 3, shards: int = 8, seed: int = 1) -> tuple[World, Client]:
-    world = World(nodes=nodes, shards=shards, seed=seed)
-    client = world.start()
+    world, client = tallies(nodes=nodes, shards=shards, seed=seed)
     world.run_until(lambda: all_asleep(world))
+    return world, client
+
+
+def sleeping_document(**options: int) -> tuple[World, Client]:
+    """A sleeping world that woke for the creation of a document, and sleeps again."""
+    world, client = sleeping_world(**options)
+    client.create("a")
+    world.run_until(lambda: all_asleep(world), 10_000)
     return world, client
 
 
@@ -107,9 +114,7 @@ def test_a_refused_change_wakes_a_group_only_for_a_moment() -> None:
 def test_quiescent_groups_wake_some_at_a_time_and_groups_in_use_first(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise the failure of a node would delay all clients until every group has elected a leader."""
     monkeypatch.setattr(waking, "WAKES_PER_TURN", 2)
-    world, client = sleeping_world(shards=40, seed=2)
-    client.insist(Kind.CREATE, "a")
-    world.run_until(lambda: all_asleep(world), 10_000)
+    world, _ = sleeping_document(shards=40, seed=2)
     leader = world.leader("a")
     used = leader.pump.router.shard_of("tally", "a")
     lost = led_by(world, leader)
@@ -136,44 +141,37 @@ def test_a_cut_off_node_falls_silent_and_finds_its_groups_again() -> None:
     """Its quiescent leaders learn that their quorum is gone, campaign without success, and follow when the network is back."""
     world, _ = sleeping_world(shards=12)
     victim = max(world.nodes.values(), key=lambda node: len(led_by(world, node)))
-    world.cut = {pair for other in world.names if other != victim.name for pair in ((victim.name, other), (other, victim.name))}
+    world.cut_off(victim.name)
     world.run(10_000)
     assert led_by(world, victim) == []
     assert all(replica.raft.asleep and replica.raft.leader is None for replica in victim.pump.replicas.values())
     beats_only(world, 10_000)
-    world.cut = set()
-    world.mend()
+    world.reconnect()
     world.run_until(lambda: all(replica.raft.leader is not None for replica in replicas(world)), 5_000)
     assert world.settled()
     world.run_until(lambda: all_asleep(world), 10_000)
 
 
 def test_a_sleeping_leader_that_is_cut_off_serves_no_stale_read() -> None:
-    world, client = sleeping_world()
-    client.insist(Kind.CREATE, "a")
-    world.run_until(lambda: all_asleep(world), 10_000)
+    world, _ = sleeping_document()
     leader = world.leader("a")
     inside = world.client(leader.name)
-    world.cut = {pair for other in world.names if other != leader.name for pair in ((leader.name, other), (other, leader.name))}
+    world.cut_off(leader.name)
     read = inside.submit(Kind.READ, "a")
     outside = world.client(next(name for name in world.names if name != leader.name))
     assert outside.insist(Kind.SEND, "a", "add", {"amount": 7}).failure is None
-    world.run_until(lambda: read in inside.replies)
-    assert inside.replies[read][0].failure is not None
+    assert inside.reply_to(read).failure is not None
 
 
 def test_a_deposed_sleeper_follows_the_new_leader() -> None:
     """It slept behind a connection that lost the messages in one direction only, so no message told it of the new term."""
-    world, client = sleeping_world()
-    client.insist(Kind.CREATE, "a")
-    world.run_until(lambda: all_asleep(world), 10_000)
+    world, _ = sleeping_document()
     leader = world.leader("a")
     shard = leader.pump.router.shard_of("tally", "a")
     world.cut = {(leader.name, other) for other in world.names if other != leader.name}
     others = [node for node in world.nodes.values() if node is not leader]
     world.run_until(lambda: any(node.pump.replicas[shard].serves for node in others))
-    world.cut = set()
-    world.mend()
+    world.reconnect()
     world.run_until(lambda: leader.pump.replicas[shard].leader_node is not None, 5_000)
     assert world.settled()
     assert leader.pump.replicas[shard].leader_node == world.leader("a").name
@@ -197,9 +195,7 @@ def test_a_leader_whose_disk_hangs_loses_its_sleeping_groups_too() -> None:
 
 def test_a_node_that_restarts_takes_part_again_in_all_groups() -> None:
     """Trap 50: it has forgotten which entries are committed, and the idle leaders have no new message for it."""
-    world, client = sleeping_world(shards=12)
-    client.insist(Kind.CREATE, "a")
-    world.run_until(lambda: all_asleep(world), 10_000)
+    world, _ = sleeping_document(shards=12)
     victim = min(world.nodes.values(), key=lambda node: len(led_by(world, node)))
     victim.crash()
     world.run(3_000)

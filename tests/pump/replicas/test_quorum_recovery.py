@@ -27,15 +27,14 @@ from cluster.shard.model.epochs import EPOCHS_SKIPPED
 from cluster.shard.persistence.split_data import SplitLeftovers
 from cluster.shardmap.nodes import Standing, find
 from tests.pump.recoveries import go_on, names, planned, recover, surveys
-from tests.pump.world import Client, World
+from tests.pump.world import Client, World, failure_of, tallies
 
 SHARD = ShardId(1)
 
 
 def written(nodes: int = 3, **more: object) -> World:
     """A cluster with a few documents that have two numbers each."""
-    world = World(nodes, shards=2, registry=True, **more)  # type: ignore[arg-type]
-    client = world.start()
+    world, client = tallies(nodes=nodes, shards=2, registry=True, **more)
     for key in "abcdef":
         assert client.insist(Kind.CREATE, key).failure is None
         for amount in (1, 2):
@@ -48,6 +47,13 @@ def lose(world: World, *lost: str) -> None:
     for name in lost:
         world.nodes[NodeId(name)].crash()
     world.run(2_000)
+
+
+def bereft() -> World:
+    """A cluster of three that has lost n2 and n3."""
+    world = written()
+    lose(world, "n2", "n3")
+    return world
 
 
 def listed(client: Client) -> dict[str, tuple[int, int]]:
@@ -63,8 +69,7 @@ def listed(client: Client) -> dict[str, tuple[int, int]]:
 
 
 def test_a_cluster_of_three_goes_on_from_the_last_node() -> None:
-    world = written()
-    lose(world, "n2", "n3")
+    world = bereft()
     plan = recover(world, "n2", "n3")
     assert [each.shard for each in plan.shards] == [0, 1, 2]
     assert {each.source for each in plan.shards} == {"n1"}
@@ -80,8 +85,7 @@ def test_a_cluster_of_three_goes_on_from_the_last_node() -> None:
 def test_what_only_lost_nodes_had_is_gone_and_nobody_takes_the_new_history_for_the_old_one() -> None:
     """Positions are not comparable across a recovery, so a position of another epoch is refused."""
     world = written()
-    left_behind = {(NodeId("n1"), name) for name in world.names} | {(name, NodeId("n1")) for name in world.names}
-    world.cut |= left_behind
+    world.cut_off("n1")
     world.run(2_000)
     lucky = world.client("n2")
     assert lucky.insist(Kind.SEND, "a", "add", {"amount": 77}).index == 4
@@ -109,7 +113,7 @@ def test_a_session_goes_on_with_what_the_survivor_knows_of_it() -> None:
     client = world.client("n1")
     first = client.insist(Kind.SEND, "a", "add", {"amount": 10}, sequence=1, **more)
     world.run(100)
-    world.cut |= {(NodeId("n1"), name) for name in world.names} | {(name, NodeId("n1")) for name in world.names}
+    world.cut_off("n1")
     world.run(2_000)
     assert world.client("n2").insist(Kind.SEND, "a", "add", {"amount": 11}, sequence=2, **more).failure is None
     lose(world, "n2", "n3")
@@ -117,8 +121,7 @@ def test_a_session_goes_on_with_what_the_survivor_knows_of_it() -> None:
     recover(world, "n2", "n3")
     client = world.client("n1")
     assert client.insist(Kind.SEND, "a", "add", {"amount": 10}, sequence=1, **more).payload == first.payload
-    gap = client.call(Kind.SEND, "a", "add", {"amount": 12}, sequence=3, **more).failure
-    assert gap is not None
+    gap = failure_of(client.call(Kind.SEND, "a", "add", {"amount": 12}, sequence=3, **more))
     assert (gap.reason, gap.details["expected"]) == ("SEQUENCE_GAP", "2")
     assert client.insist(Kind.SEND, "a", "add", {"amount": 11}, sequence=2, **more).failure is None
     assert client.insist(Kind.READ, "a").payload == b'{"numbers":[0,1,2,10,11]}'
@@ -126,8 +129,7 @@ def test_a_session_goes_on_with_what_the_survivor_knows_of_it() -> None:
 
 def test_lost_nodes_that_come_back_are_told_and_elect_nobody() -> None:
     """They are the old majority, and would serve the old documents."""
-    world = written()
-    lose(world, "n2", "n3")
+    world = bereft()
     recover(world, "n2", "n3")
     returned = [world.nodes[NodeId(name)] for name in ("n2", "n3")]
     for node in returned:
@@ -174,8 +176,7 @@ def test_a_majority_that_went_on_elsewhere_changes_nothing_when_it_meets_the_sur
 
 @pytest.mark.parametrize("steps", range(7))
 def test_an_operator_who_dies_in_between_runs_the_same_again(steps: int) -> None:
-    world = written()
-    lose(world, "n2", "n3")
+    world = bereft()
     recover(world, "n2", "n3", steps=steps)
     recover(world, "n2", "n3")
     first = world.nodes[NodeId("n1")]
@@ -188,8 +189,7 @@ def test_an_operator_who_dies_in_between_runs_the_same_again(steps: int) -> None
 
 
 def test_a_survivor_that_restarts_in_the_middle_goes_on_alone() -> None:
-    world = written()
-    lose(world, "n2", "n3")
+    world = bereft()
     plan = planned(world, "n2", "n3")
     first = world.nodes[NodeId("n1")]
     first.pump.recovery.bar(names("n2", "n3"))
@@ -223,13 +223,12 @@ def test_of_several_survivors_the_newest_log_counts_and_the_others_are_rebuilt_f
     """Three of five voters are lost, and one of the remaining two has more entries."""
     world = written(5, replication_factor=5)
     behind = NodeId("n1")
-    world.cut |= {pair for name in world.names for pair in ((behind, name), (name, behind))}
+    world.cut_off(behind)
     world.run(2_000)
     assert world.client("n2").insist(Kind.SEND, "a", "add", {"amount": 3}).failure is None
     world.run(100)
     lose(world, "n3", "n4", "n5")
-    world.cut.clear()
-    world.mend()
+    world.reconnect()
     plan = recover(world, "n3", "n4", "n5")
     assert {each.source for each in plan.shards if each.shard == world.nodes[behind].pump.router.shard_of("tally", "a")} == {
         "n2"
@@ -308,8 +307,7 @@ def test_a_shard_with_its_quorum_is_not_recovered() -> None:
 
 def test_a_node_refuses_what_its_own_knowledge_contradicts() -> None:
     """Plans are made on another node and may be outdated."""
-    world = written()
-    lose(world, "n2", "n3")
+    world = bereft()
     plan = planned(world, "n2", "n3")
     first = world.nodes[NodeId("n1")]
     before = unchanged(world)
@@ -328,15 +326,13 @@ def test_a_node_refuses_what_its_own_knowledge_contradicts() -> None:
 
 
 def test_a_recovery_must_name_every_silent_node() -> None:
-    world = written()
-    lose(world, "n2", "n3")
+    world = bereft()
     with pytest.raises(LossIncomplete, match="shard 0 also lacks n3: start it"):
         planned(world, "n2")
 
 
 def test_unknown_nodes_and_shards_are_refused() -> None:
-    world = written()
-    lose(world, "n2", "n3")
+    world = bereft()
     with pytest.raises(UnknownNode):
         planned(world, "n2", "n3", "n9")
     with pytest.raises(UnknownShard):

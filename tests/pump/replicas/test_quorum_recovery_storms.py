@@ -16,10 +16,10 @@ from cluster.ids import LogIndex, NodeId, ShardId
 from cluster.session.operations import Kind
 from cluster.shard.model.entries import decode_entry
 from cluster.shard.model.epochs import EPOCHS_SKIPPED
-from tests.pump.actors import Actor, Watcher, Writer
+from tests.pump.actors import Actor, Watcher, Writer, settle
 from tests.pump.recoveries import names, recover, survivors
-from tests.pump.test_storms import Storm, settle
-from tests.pump.world import SimulatedNode, World
+from tests.pump.test_storms import Storm
+from tests.pump.world import SimulatedNode, World, tallies
 from tests.seeds import share
 
 NODES, SHARDS = 5, 3
@@ -100,19 +100,14 @@ class Returning(Actor):
 @pytest.mark.parametrize("seed", share([*range(SEEDS), *FOUND], 4))
 def test_what_a_survivor_had_is_there_and_nothing_else(seed: int) -> None:
     copies = 5 if seed % 2 else 3  # with five there are two survivors, and their logs differ
-    world = World(NODES, SHARDS, seed, registry=True, checkpoints=seed % 5 != 4, replication_factor=copies)
-    client = world.start()
-    for key in KEYS:
-        client.insist(Kind.CREATE, key)
+    world, _ = tallies(
+        *KEYS, nodes=NODES, shards=SHARDS, seed=seed, registry=True, checkpoints=seed % 5 != 4, replication_factor=copies
+    )
     writers = [Writer(world, key, number, MESSAGES) for number, key in enumerate(KEYS + KEYS)]
     watchers = [Watcher(world, key) for key in KEYS]
     actors: list[Actor] = [*writers, *watchers]
     storm = Storm(world)
-    for _ in range(STORM_STEPS):
-        storm.step()
-        for actor in actors:
-            actor.step()
-        world.run(2)
+    storm.rage(actors, STORM_STEPS)
     storm.slow = storm.far = 0.0
     lost = burn(world)
     expected = newest_logs(world, lost)

@@ -6,27 +6,24 @@ A seed that found a fault stays in `FOUND`, with what it found.
 
 from __future__ import annotations
 
-import msgspec
 import pytest
 
 from cluster.ids import SYSTEM_SHARD, ShardId
 from cluster.session.operations import Kind
-from cluster.shard.compaction import CompactionConfig
 from cluster.shard.system.program import OPERATOR
 from cluster.shardmap.hashing import key_hash
 from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
 from cluster.storage import keys
 from cluster.storage.engine import Family
-from tests.pump.actors import Actor, ReaderOf, Watcher, Writer
+from tests.pump.actors import Actor, ReaderOf, Watcher, Writer, settle
 from tests.pump.placement.test_move_storms import Mover
-from tests.pump.test_storms import Storm, settle
-from tests.pump.world import World
+from tests.pump.test_storms import MESSAGES, Storm, check_healthy, check_survived
+from tests.pump.world import SHORT_LOGS, World, tallies
 from tests.seeds import share
 
 NODES, COPIES = 5, 3
 KEYS = [f"k{number}" for number in range(24)]
 BUSY = KEYS[:4]
-MESSAGES = 60
 STORM_STEPS = 4_000
 SPLITS = 6
 SEEDS = 8
@@ -87,38 +84,19 @@ def strangers(world: World) -> list[tuple[str, int, str]]:
 
 @pytest.mark.parametrize("seed", share([*range(SEEDS), *FOUND], 3))
 def test_what_was_acknowledged_survives_split_storms(seed: int) -> None:
-    small = CompactionConfig(every_entries=12, kept_entries=4, lagging_entries=8)
-    world = World(nodes=NODES, shards=1, seed=seed, compaction=small, checkpoints=seed % 5 != 4)
-    client = world.start()
-    for key in KEYS:
-        client.insist(Kind.CREATE, key)
+    world, client = tallies(*KEYS, nodes=NODES, shards=1, seed=seed, compaction=SHORT_LOGS, checkpoints=seed % 5 != 4)
     writers = [Writer(world, key, number, MESSAGES) for number, key in enumerate([*BUSY, *BUSY])]
     watchers = [Watcher(world, key) for key in BUSY]
     readers = [ReaderOf(world, BUSY[0], [writers[0], writers[4]])]
     movers = [Mover(world, ShardId(1), tidies=True)]
     actors: list[Actor] = [*writers, *watchers, *readers, *movers, Splitter(world)]
-    storm = Storm(world)
-    for _ in range(STORM_STEPS):
-        storm.step()
-        for actor in actors:
-            actor.step()
-        world.run(2)
-    storm.heal()
+    Storm(world).passes(actors, STORM_STEPS)
     movers[0].ends = True
     settle(world, actors, lambda: all(writer.done for writer in writers) and all(mover.done for mover in movers))
     world.run_until(lambda: not planned(world))
     assert len(client.node.pump.router.map.shards) > 2, "the storm let nothing through"
-    for key, watcher in zip(BUSY, watchers, strict=True):
-        view = msgspec.json.decode(world.client("n1").insist(Kind.READ, key).payload)["numbers"]
-        for writer in [each for each in writers if each.key == key]:
-            own = [number - writer.base for number in view if writer.base < number < writer.base + 1000]
-            assert own == list(range(1, MESSAGES + 1)), "once and in order"
-        assert len(view) == 1 + 2 * MESSAGES
-        settle(world, actors, lambda watcher=watcher: watcher.at == (1, 1 + 2 * MESSAGES))
-        assert watcher.numbers == view
+    check_survived(world, actors, writers, watchers)
     for key in KEYS:
         world.run_until(lambda key=key: len(set(world.records(key))) == 1 and len(world.records(key)) == COPIES)
-    for node in world.nodes.values():
-        for replica in node.pump.replicas.values():
-            assert (replica.health.damaged, replica.health.halted) == ("", "")
+    check_healthy(world)
     world.run_until(lambda: not strangers(world), 60_000)

@@ -11,13 +11,13 @@ from cluster.pump import node_metadata
 from cluster.pump.node_metadata import Held
 from cluster.raft.messages import Configuration
 from cluster.session.operations import Kind
-from cluster.shard.compaction import CompactionConfig
 from cluster.shardmap.hashing import key_hash
 from cluster.storage import keys
 from cluster.storage.engine import Batch, Family
 from cluster.storage.memory import MemoryEngine
-from tests.pump.actors import Actor, ReaderOf, Watcher, Writer
-from tests.pump.world import Client, SimulatedNode, World
+from tests.pump.actors import Actor, ReaderOf, Watcher, Writer, go_on, settle, written_once
+from tests.pump.replicas.test_lost_logs import lose_store
+from tests.pump.world import SHORT_LOGS, Client, SimulatedNode, World, tallies
 
 PARENT, CHILD = ShardId(1), ShardId(2)
 KEYS = [f"k{number}" for number in range(12)]
@@ -28,11 +28,7 @@ LEAVES = next(key for key in KEYS if key_hash("tally", key) >= AT)
 
 
 def started(**more: object) -> tuple[World, Client]:
-    world = World(nodes=3, shards=1, **more)  # type: ignore[arg-type]
-    client = world.start()
-    for key in KEYS:
-        assert client.insist(Kind.CREATE, key).failure is None
-    return world, client
+    return tallies(*KEYS, nodes=3, shards=1, **more)
 
 
 def divided(world: World) -> bool:
@@ -50,31 +46,25 @@ def divided(world: World) -> bool:
     return True
 
 
+def split(world: World) -> None:
+    """Split the shard, and wait until the running nodes are done with it."""
+    world.tell_system("split", {"shard": PARENT, "at": AT})
+    world.run_until(lambda: divided(world))
+
+
 def finish(world: World, writers: list[Writer], watchers: list[Watcher]) -> None:
     """With everything up: all is written once and in order, shown as it is, and equal everywhere."""
-    for node in world.nodes.values():
-        if not node.up:
-            node.boot()
+    world.boot_all()
     world.mend()
     world.run_until(lambda: divided(world), 60_000)
-    for _ in range(20_000):
-        if all(writer.done for writer in writers):
-            break
-        for writer in writers:
-            writer.step()
-        world.run(2)
-    for writer in writers:
-        numbers = msgspec.json.decode(world.client("n1").insist(Kind.READ, writer.key).payload)["numbers"]
-        own = [number - writer.base for number in numbers if writer.base < number < writer.base + 1000]
-        assert own == list(range(1, writer.messages + 1)), "once and in order"
-        for watcher in watchers:
-            if watcher.key == writer.key:
-                for _ in range(2_000):
-                    watcher.step()
-                    world.run(2)
-                    if watcher.numbers == numbers:
-                        break
-                assert watcher.numbers == numbers
+    settle(world, writers, lambda: all(writer.done for writer in writers), 20_000)
+    for watcher in watchers:
+        numbers = written_once(world, writers, watcher.key)
+        for _ in range(2_000):
+            go_on(world, [watcher], 1)
+            if watcher.numbers == numbers:
+                break
+        assert watcher.numbers == numbers
     for key in KEYS:
         world.run_until(lambda key=key: len(set(world.records(key))) == 1)
 
@@ -84,13 +74,6 @@ def load(world: World) -> tuple[list[Writer], list[Watcher], list[Actor]]:
     watchers = [Watcher(world, STAYS), Watcher(world, LEAVES)]
     readers = [ReaderOf(world, writer.key, [writer]) for writer in writers]
     return writers, watchers, [*writers, *watchers, *readers]
-
-
-def go_on(world: World, actors: list[Actor], steps: int) -> None:
-    for _ in range(steps):
-        for actor in actors:
-            actor.step()
-        world.run(2)
 
 
 def test_a_split_under_load_loses_nothing() -> None:
@@ -115,8 +98,7 @@ def test_a_listing_that_meets_a_split_tells_every_document_once() -> None:
         listed += [document["key"] for document in found["documents"]]
         token = found["next_page_token"].encode()
         if page == 1:
-            world.tell_system("split", {"shard": PARENT, "at": AT})
-            world.run_until(lambda: divided(world))
+            split(world)
         if not token:
             break
     assert sorted(listed) == sorted(KEYS)
@@ -126,8 +108,7 @@ def test_a_replica_that_sleeps_through_a_split_carries_it_out_when_it_is_back() 
     world, client = started()
     follower = next(node for node in world.nodes.values() if not node.pump.replicas[PARENT].leads and node is not client.node)
     follower.crash()
-    world.tell_system("split", {"shard": PARENT, "at": AT})
-    world.run_until(lambda: divided(world))
+    split(world)
     follower.boot()
     world.run_until(lambda: divided(world))
     for key in KEYS:
@@ -139,10 +120,7 @@ def blank_follower(world: World) -> SimulatedNode:
     """A node whose lost store was replaced, and that has its replicas again."""
     node = next(node for node in world.nodes.values() if not node.pump.replicas[PARENT].leads)
     old = dict(node.pump.replicas)
-    store = node.pump.liveness.store_id
-    node.crash()
-    node.engine = MemoryEngine()
-    node_metadata.start_over(node.engine, store)
+    lose_store(node)
     node.boot()
     world.run_until(lambda: node.pump.replicas.keys() == old.keys() and not node.pump.lost)
     return node
@@ -153,8 +131,7 @@ def test_a_node_that_once_lost_its_store_carries_out_a_split_later_than_the_othe
     world, _ = started()
     late = blank_follower(world)
     late.crash()
-    world.tell_system("split", {"shard": PARENT, "at": AT})
-    world.run_until(lambda: divided(world))
+    split(world)
     late.boot()
     while CHILD not in late.pump.replicas:
         assert CHILD not in late.pump.lost
@@ -169,8 +146,7 @@ def test_a_split_creates_a_replica_that_was_recorded_as_lost_before() -> None:
     late = blank_follower(world)
     replica = late.pump.replicas[PARENT].replica
     late.crash()
-    world.tell_system("split", {"shard": PARENT, "at": AT})
-    world.run_until(lambda: divided(world))
+    split(world)
     child = world.leader_of(CHILD).pump.replicas[CHILD]
     batch = Batch()
     record = Held(child.shard, ReplicaId(0), replica, Configuration(()), child.raft.term, lost=replica, why="all of it is lost")
@@ -188,8 +164,7 @@ def test_history_goes_with_its_document() -> None:
     world, client = started()
     for amount in range(5):
         client.insist(Kind.SEND, LEAVES, "add", {"amount": amount})
-    world.tell_system("split", {"shard": PARENT, "at": AT})
-    world.run_until(lambda: divided(world))
+    split(world)
     client.insist(Kind.SEND, LEAVES, "add", {"amount": 7})
     for node in world.nodes.values():
         rows = node.pump.replicas[CHILD].stored.history.read(DocumentId("tally", LEAVES), 1, 1, 100)
@@ -216,21 +191,16 @@ def test_history_that_cannot_be_handed_over_comes_from_another_replica() -> None
     world, _ = started()
     leader = world.leader_of(PARENT)
     damage_history(leader, LEAVES)
-    world.tell_system("split", {"shard": PARENT, "at": AT})
-    world.run_until(lambda: divided(world))
+    split(world)
     assert leader.pump.replicas[PARENT].serves
     assert [set(histories(node).values()) for node in world.nodes.values()] == [{1}, {1}, {1}]
 
 
 def test_a_single_node_hands_over_what_it_can_read_of_the_history() -> None:
-    world = World(nodes=1, shards=1)
-    client = world.start()
-    for key in KEYS:
-        assert client.insist(Kind.CREATE, key).failure is None
+    world, client = tallies(*KEYS, nodes=1, shards=1)
     (node,) = world.nodes.values()
     damage_history(node, LEAVES)
-    world.tell_system("split", {"shard": PARENT, "at": AT})
-    world.run_until(lambda: divided(world))
+    split(world)
     assert {key for key, count in histories(node).items() if not count} == {LEAVES}
     assert client.insist(Kind.SEND, LEAVES, "add", {"amount": 1}).failure is None
 
@@ -245,8 +215,7 @@ def test_a_split_ends_where_the_disk_cannot_list_histories(monkeypatch: pytest.M
         return scan(self, family, start, end, **more)
 
     monkeypatch.setattr(MemoryEngine, "scan", damaged)
-    world.tell_system("split", {"shard": PARENT, "at": AT})
-    world.run_until(lambda: divided(world))
+    split(world)
     assert leader.pump.replicas[PARENT].serves
     assert [set(histories(node).values()) for node in world.nodes.values()] == [{1}, {1}, {1}]
     assert leader.pump.replicas[PARENT].stored.history.earliest_index(DocumentId("tally", LEAVES), 1) is None
@@ -266,17 +235,15 @@ def test_documents_that_move_in_a_split_are_unavailable_for_one_election() -> No
 
 def test_a_snapshot_that_comes_while_documents_are_copied_has_them_copied_again() -> None:
     """Found by a split storm: the new shard began with records that the snapshot had replaced."""
-    world, client = started(compaction=CompactionConfig(every_entries=12, kept_entries=4, lagging_entries=8))
+    world, client = started(compaction=SHORT_LOGS)
     follower = next(node for node in world.nodes.values() if not node.pump.replicas[PARENT].leads and node is not client.node)
     held = world.leader_of(PARENT).pump.replicas[PARENT].cache.held = {("tally", STAYS): None}  # the entry has to wait
     world.tell_system("split", {"shard": PARENT, "at": AT})
     world.run_until(lambda: (copy := follower.pump.replicas[PARENT].split_staging) is not None and copy.ready)
-    others = [name for name in world.names if name != follower.name]
-    world.cut = {(one, other) for name in others for one, other in ((name, follower.name), (follower.name, name))}
+    world.cut_off(follower.name)
     for amount in range(60):
         assert client.insist(Kind.SEND, LEAVES, "add", {"amount": amount}).failure is None
-    world.cut = set()
-    world.mend()
+    world.reconnect()
     installed = follower.pump.replicas[PARENT]
     world.run_until(lambda: installed.applied == world.leader_of(PARENT).pump.replicas[PARENT].applied)
     assert installed.cache.generation > 0, "a snapshot came"
@@ -287,12 +254,11 @@ def test_a_snapshot_that_comes_while_documents_are_copied_has_them_copied_again(
 
 def test_a_voter_that_skipped_the_split_by_snapshot_gets_its_replica_when_its_vote_is_needed() -> None:
     """It has no replica of the new shard, and that shard's leader failed before it could invite it."""
-    world, client = started(compaction=CompactionConfig(every_entries=12, kept_entries=4, lagging_entries=8))
+    world, client = started(compaction=SHORT_LOGS)
     leader = world.leader_of(PARENT)
     late, other = (node for node in world.nodes.values() if node is not leader)
     late.crash()
-    world.tell_system("split", {"shard": PARENT, "at": AT})
-    world.run_until(lambda: divided(world))
+    split(world)
     for amount in range(60):
         assert client.insist(Kind.SEND, STAYS, "add", {"amount": amount}).failure is None
     world.leader_of(CHILD).crash()

@@ -30,7 +30,7 @@ from tests.pump.archiving.store import add, shard_of
 from tests.pump.archiving.store import started as archived
 from tests.pump.recoveries import recover
 from tests.pump.tally import session_id
-from tests.pump.world import SimulatedNode, World
+from tests.pump.world import SimulatedNode, World, tallies
 
 SHARD = ShardId(1)
 KEYS = [f"document-{number:02d}" for number in range(20)]
@@ -83,10 +83,7 @@ class Tap:
 
 def with_laggard(compaction: CompactionConfig = TIGHT, **more: object) -> tuple[World, SimulatedNode]:
     """A cluster whose third replica is down and needs entries that are no longer in the log."""
-    world = World(shards=1, compaction=CUT, **{"pump": SMALL_CHUNKS, **more})  # type: ignore[arg-type]
-    client = world.start()
-    for key in KEYS:
-        client.insist(Kind.CREATE, key)
+    world, _ = tallies(*KEYS, shards=1, compaction=CUT, **{"pump": SMALL_CHUNKS, **more})
     world.run_until(lambda: world.leader(KEYS[0]).pump.replicas[SHARD].raft.progress != {})
     late = next(node for node in world.nodes.values() if node is not world.leader(KEYS[0]) and node.name != "n1")
     late.crash()
@@ -119,6 +116,14 @@ def halfway(world: World, node: SimulatedNode) -> bytes:
     """Run until about half of the records have arrived. Returns the last name."""
     world.run_until(lambda: partial_of(node) >= b"tally\0" + KEYS[8].encode())
     return partial_of(node)
+
+
+def half_sent(compaction: CompactionConfig = TIGHT, **more: object) -> tuple[World, SimulatedNode]:
+    """A cluster whose third replica has come back, and has about half of a snapshot."""
+    world, late = with_laggard(compaction, **more)
+    late.boot()
+    halfway(world, late)
+    return world, late
 
 
 def generations(node: SimulatedNode) -> set[bytes]:
@@ -170,9 +175,7 @@ def interrupt_sender(world: World, late: SimulatedNode) -> None:
 
 def test_a_recovered_shard_keeps_nothing_of_a_snapshot_that_a_lost_leader_was_sending() -> None:
     """A later transfer went on with records that have commands which are gone. Replay skipped new ones in their places."""
-    world, late = with_laggard(registry=True)
-    late.boot()
-    halfway(world, late)
+    world, late = half_sent(registry=True)
     lost = [node for node in world.nodes.values() if node is not late]
     for node in lost:
         node.crash()
@@ -271,9 +274,7 @@ def test_a_snapshot_is_offered_when_the_last_changed_records_are_saved(monkeypat
 
 
 def test_writes_during_an_interrupted_transfer_arrive_once_and_in_order() -> None:
-    world, late = with_laggard()
-    late.boot()
-    halfway(world, late)
+    world, late = half_sent()
     client = world.client(world.leader(KEYS[0]).name)
     for sequence in range(1, 40):
         if sequence == 10:
@@ -302,9 +303,7 @@ def test_a_transfer_begins_again_when_the_log_no_longer_reaches_back_to_its_poin
 
 
 def test_a_broken_transfer_holds_the_log_as_a_lagging_follower_does() -> None:
-    world, late = with_laggard(TIGHT)
-    late.boot()
-    halfway(world, late)
+    world, late = half_sent(TIGHT)
     point = late.pump.replicas[SHARD].stored.partial
     assert point is not None
     late.crash()
@@ -347,9 +346,7 @@ def test_a_receiver_that_requests_nothing_makes_room_for_another() -> None:
 
 
 def test_a_partial_snapshot_is_erased_when_the_log_has_caught_up() -> None:
-    world, late = with_laggard()
-    late.boot()
-    halfway(world, late)
+    world, late = half_sent()
     replica = late.pump.replicas[SHARD]
     partial = replica.stored.partial
     assert partial is not None
@@ -381,24 +378,21 @@ def test_an_outdated_offer_ends_the_transfer_whose_chunks_it_erases() -> None:
 # -- history -------------------------------------------------------------------------------------------------------------
 
 
-def lose_history(world: World) -> Tap:
+def without_history() -> tuple[World, SimulatedNode, Tap]:
+    """A cluster whose third replica has installed a snapshot. The history that belongs to it is lost on its way."""
+    world, late = with_laggard()
     tap = Tap(world)
     tap.loses_history = lambda chunk: True
-    return tap
-
-
-def installed(late: SimulatedNode) -> Callable[[], bool]:
-    return lambda: late.pump.replicas[SHARD].stored.lacking is not None
+    late.boot()
+    world.run_until(lambda: late.pump.replicas[SHARD].stored.lacking is not None)
+    return world, late, tap
 
 
 @pytest.mark.parametrize("interrupt", [interrupt_connection, interrupt_receiver, interrupt_sender])
 def test_missing_history_is_requested_again_after_any_interruption(
     interrupt: Callable[[World, SimulatedNode], None],
 ) -> None:
-    world, late = with_laggard()
-    tap = lose_history(world)
-    late.boot()
-    world.run_until(installed(late))
+    world, late, tap = without_history()
     interrupt(world, late)
     world.run(3_000)
     assert late.pump.replicas[SHARD].stored.lacking is not None
@@ -425,10 +419,7 @@ def test_what_was_asked_for_before_the_newest_snapshot_is_not_all_history() -> N
 
 def test_history_from_a_peer_that_has_split_the_shard_is_not_all() -> None:
     """It has given the documents that left to the new shard. A replica that was behind took the rest for everything."""
-    world, late = with_laggard()
-    tap = lose_history(world)
-    late.boot()
-    world.run_until(installed(late))
+    world, late, tap = without_history()
     tap.deaf = late.name
     child = ShardId(SHARD + 1)
     world.tell_system("split", {"shard": SHARD, "at": sorted(key_hash("tally", key) for key in KEYS)[len(KEYS) // 2]})
@@ -490,15 +481,11 @@ def test_history_comes_from_any_peer_that_has_it() -> None:
 
 def test_a_peer_that_lacks_the_same_history_refuses_and_pauses_grow(monkeypatch: pytest.MonkeyPatch) -> None:
     """A replica must not count its history as complete because it got everything from a peer that lacks some too."""
-    world, late = with_laggard()
-    lose_history(world)
-    late.boot()
-    world.run_until(installed(late))
+    world, late, _ = without_history()
     lacking = late.pump.replicas[SHARD].stored.lacking
     assert lacking is not None
-    for node in world.nodes.values():
-        if node is not late:
-            node.pump.replicas[SHARD].stored.lacking = lacking
+    for node in world.others(late):
+        node.pump.replicas[SHARD].stored.lacking = lacking
     asked: list[float] = []
     pull = history_pulling.HistoryPuller._pull
 
@@ -560,10 +547,8 @@ def test_all_receivers_get_a_snapshot_although_few_transfers_run_at_a_time(monke
     monkeypatch.setattr(snapshot_sending, "TRANSFERS_MAX", 1)
     monkeypatch.setattr(snapshot_receiving, "TRANSFERS_MAX", 1)
     world = World(shards=4, compaction=CUT, pump=SMALL_CHUNKS)
-    client = world.start()
     keys = [f"key-{number}" for number in range(24)]
-    for key in keys:
-        client.insist(Kind.CREATE, key)
+    client = world.start(*keys)
     late = world.nodes[NodeId("n3")]
     late.crash()
     for amount in range(200):

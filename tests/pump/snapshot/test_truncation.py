@@ -14,7 +14,7 @@ from cluster.raft.events import Compact
 from cluster.session.operations import Kind
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.replica import ShardReplica
-from tests.pump.world import World
+from tests.pump.world import World, tallies
 from tests.seeds import share
 
 SHARD = ShardId(1)
@@ -67,9 +67,7 @@ def test_the_log_is_never_truncated_beyond_what_a_live_follower_needs(seed: int,
     world = World(
         shards=1, seed=seed, compaction=compaction, pump=PumpConfig(snapshot_bytes_per_second=rate, snapshot_chunk_bytes=200)
     )
-    client = world.start()
-    for key in KEYS:
-        assert client.insist(Kind.CREATE, key).failure is None
+    world.start(*KEYS)
     watch, source = Watch(world, monkeypatch), random.Random(seed)
     for amount in range(500):
         up = [node for node in world.nodes.values() if node.up]
@@ -96,10 +94,7 @@ def test_the_log_is_never_truncated_beyond_what_a_live_follower_needs(seed: int,
 def test_a_follower_further_behind_than_the_bound_gets_a_snapshot_and_one_within_it_the_log() -> None:
     for lag, by_snapshot in ((LAGGING + 30, True), (LAGGING // 2, False)):
         compaction = CompactionConfig(every_entries=6, kept_entries=3, lagging_entries=LAGGING)
-        world = World(shards=1, compaction=compaction)
-        client = world.start()
-        for key in KEYS:
-            assert client.insist(Kind.CREATE, key).failure is None
+        world, client = tallies(*KEYS, shards=1, compaction=compaction)
         world.run_until(lambda world=world: len({node.pump.replicas[SHARD].applied for node in world.nodes.values()}) == 1)
         late = next(node for node in world.nodes.values() if node is not world.leader(KEYS[0]) and node.name != "n1")
         late.crash()
