@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from random import Random
 
 from cluster.ids import LogIndex, ReplicaId, Term
+from cluster.raft.config import RaftConfig
+from cluster.raft.core import Raft
 from cluster.raft.effects import Persist
+from cluster.raft.events import Liveness
 from cluster.raft.messages import Configuration, HardState, Run, SnapshotMeta
 
 
@@ -111,3 +115,18 @@ class Disk:
         self.sync(kept)
         self.unsynced.clear()
         self.visible = self.durable.copy()
+
+    def core(self, replica: int, liveness: Liveness, random: Random, config: RaftConfig, shard: int, now_ms: float) -> Raft:
+        """A new core over what the disk holds. It has applied the snapshot."""
+        return Raft(
+            replica=ReplicaId(replica),
+            configuration=self.snapshot.configuration,
+            hard_state=self.visible.hard_state,
+            log=self,
+            liveness=liveness,
+            random=random,
+            config=config,
+            applied=self.snapshot.index,
+            shard=shard,
+            now_ms=now_ms,
+        )

@@ -13,6 +13,7 @@ import random
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial
+from typing import Any
 
 from cluster.ids import LogIndex, ReplicaId, Term
 from cluster.raft.config import RaftConfig
@@ -337,3 +338,10 @@ class Cluster:
             f" {node.core.leader} commit {node.core.commit_index} last {node.core.last_index}"
             for node in self.nodes.values()
         )
+
+
+def led_cluster(voters: int = 3, **options: Any) -> Cluster:
+    """A cluster that replica 1 leads, and in which everybody knows that."""
+    cluster = Cluster(voters, **options)
+    cluster.elect(1)
+    return cluster

@@ -10,16 +10,8 @@ from typing import TYPE_CHECKING
 
 from cluster.ids import LogIndex, ReplicaId, Term
 from cluster.raft.configuration import TAG, decode
-from cluster.raft.core import Raft
 from cluster.raft.effects import Effects, Role
-from cluster.raft.events import (
-    Event,
-    LeaderLost,
-    LivenessChanged,
-    PeerAcked,
-    PeerUnreachable,
-    Persisted,
-)
+from cluster.raft.events import Event, LeaderLost, LivenessChanged, PeerAcked, PeerUnreachable, Persisted
 from cluster.raft.messages import Configuration, Message
 from tests.raft.disk import Disk, Write
 
@@ -76,19 +68,7 @@ class Node:
         self.leased: set[int] = set()
         self.refused: list[int] = []
         self.read_results: dict[int, int] = {}
-        image = self.disk.visible
-        self.core = Raft(
-            replica=self.replica,
-            configuration=image.snapshot.configuration,
-            hard_state=image.hard_state,
-            log=self.disk,
-            liveness=self,
-            random=self.cluster.random,
-            config=self.cluster.config,
-            applied=image.snapshot.index,
-            shard=SHARD,
-            now_ms=self.cluster.now_ms,
-        )
+        self.core = self.disk.core(self.replica, self, self.cluster.random, self.cluster.config, SHARD, self.cluster.now_ms)
         self.check_configuration()
 
     def check_configuration(self) -> None:

@@ -19,7 +19,6 @@ from typing import NamedTuple
 from cluster.errors import ClusterError, StorageDamaged
 from cluster.ids import LogIndex, ReplicaId, Term
 from cluster.raft.config import RaftConfig
-from cluster.raft.core import Raft
 from cluster.raft.effects import Effects, Role
 from cluster.raft.events import (
     Campaign,
@@ -69,18 +68,8 @@ class Replica:
         self.acked: dict[tuple[ReplicaId, Term], float] = {}
         self.gated: list[tuple[int, Mail]] = []
         self.writes: list[tuple[Term, int]] = []
-        image = self.disk.visible
-        self.core = Raft(
-            replica=self.replica,
-            configuration=image.snapshot.configuration,
-            hard_state=image.hard_state,
-            log=self.disk,
-            liveness=self,
-            random=random.Random(self.replica),
-            config=self.scenario.config,
-            applied=image.snapshot.index,
-            shard=SHARD,
-            now_ms=self.scenario.now_ms,
+        self.core = self.disk.core(
+            self.replica, self, random.Random(self.replica), self.scenario.config, SHARD, self.scenario.now_ms
         )
 
     def leader_heard_ms(self, leader: ReplicaId, term: Term) -> float:

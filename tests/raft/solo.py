@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import random
 from collections.abc import Sequence
+from typing import Any
 
 from cluster.ids import LogIndex, ReplicaId, Term
 from cluster.raft.config import RaftConfig
@@ -159,6 +160,11 @@ class Solo:
         self.now_ms = max(self.now_ms, self.core.deadline_ms)
         return self.step(Deadline())
 
+    def stand(self) -> None:
+        """Hear nobody until it asks for pre-votes."""
+        while self.core.role is not Role.PRE_CANDIDATE:
+            self.at_deadline()
+
     def resign(self, acked: Sequence[int] = (), limit_ms: float = 10_000.0) -> float:
         """Let time pass until a leader steps down by itself, while `acked` answer liveness. How long that took."""
         began_ms = self.now_ms
@@ -206,6 +212,34 @@ class Solo:
         """The terms of the log's entries behind its snapshot."""
         core = self.core
         return [core.term_of(LogIndex(index)) for index in range(core.snapshot.index + 1, core.last_index + 1)]
+
+
+def following(**options: Any) -> Solo:
+    """A follower that has heard replica 2 lead term 1."""
+    solo = Solo(**options)
+    solo.receive(2, append(1, (0, 0)))
+    return solo
+
+
+def campaigning(**options: Any) -> Solo:
+    """A candidate whose own vote is not durable yet."""
+    solo = Solo(**options)
+    solo.campaign()
+    return solo
+
+
+def elected(**options: Any) -> Solo:
+    """A leader whose no-op nobody has yet."""
+    solo = Solo(**options)
+    solo.lead(match=False)
+    return solo
+
+
+def leading(**options: Any) -> Solo:
+    """A leader whose no-op everybody has."""
+    solo = Solo(**options)
+    solo.lead()
+    return solo
 
 
 def to(effects: Effects, peer: int) -> list[Message]:

@@ -23,18 +23,7 @@ from tests.raft.solo import Solo, append, configured, entry, ids, run, vote_requ
 
 def restarted(solo: Solo, replica: int = 1) -> Raft:
     """A new core over what the disk holds."""
-    return Raft(
-        replica=ReplicaId(replica),
-        configuration=solo.disk.visible.snapshot.configuration,
-        hard_state=solo.disk.visible.hard_state,
-        log=solo.disk,
-        liveness=solo,
-        random=random.Random(0),
-        config=TEST_CONFIG,
-        applied=solo.disk.visible.snapshot.index,
-        shard=SHARD,
-        now_ms=solo.now_ms,
-    )
+    return solo.disk.core(replica, solo, random.Random(0), TEST_CONFIG, SHARD, solo.now_ms)
 
 
 def test_configuration_goes_with_its_truncated_entry() -> None:

@@ -13,8 +13,8 @@ from cluster.raft.core import EVENTS, MESSAGES
 from cluster.raft.effects import Role
 from cluster.raft.events import Compact, Deadline, Event, Persisted, Receive, Transfer
 from cluster.raft.messages import Message
-from tests.raft.network import Cluster
-from tests.raft.solo import Solo, append, run
+from tests.raft.network import led_cluster
+from tests.raft.solo import Solo, append, campaigning, following, leading, run
 
 
 def test_every_role_has_a_cell_for_every_event() -> None:
@@ -50,8 +50,7 @@ def test_deadline_that_comes_early_changes_nothing() -> None:
 
 def test_every_message_survives_its_encoding() -> None:
     """What crosses the wire is checked by type there and equal here."""
-    cluster = Cluster(seed=10)
-    cluster.elect(1)
+    cluster = led_cluster(seed=10)
     cluster.isolate(3)
     cluster.propose(b"a", b"b")
     cluster.run_until(lambda: cluster.node(1).core.applied_index == 3)
@@ -78,12 +77,10 @@ def test_malformed_append_is_refused_before_anything_changes() -> None:
 
 def test_second_leader_in_one_term_is_reported_as_damage() -> None:
     """Election safety (paper 5.2) can break only if somebody forgot a vote."""
-    solo = Solo()
-    solo.receive(2, append(1, (0, 0)))
+    solo = following()
     with pytest.raises(StorageDamaged):
         solo.receive(3, append(1, (0, 0)))
-    leader = Solo()
-    leader.lead()
+    leader = leading()
     with pytest.raises(StorageDamaged):
         leader.receive(2, append(leader.core.term, (0, 0)))
 
@@ -119,8 +116,7 @@ def test_compaction_beyond_what_is_applied_is_refused() -> None:
 
 def test_completion_of_an_unknown_write_is_ignored() -> None:
     """Trap 6: neither a future number nor the right number under another term counts."""
-    solo = Solo(voters=1)
-    solo.campaign()
+    solo = campaigning(voters=1)
     term, sequence = solo.write
     for stale in [(term, sequence + 1), (term - 1, sequence), (term, 0)]:
         solo.step(Persisted(Term(stale[0]), stale[1]))

@@ -11,8 +11,8 @@ from cluster.ids import ReplicaId, Term
 from cluster.raft.effects import Role
 from cluster.raft.events import Campaign, LeaderLost
 from cluster.raft.messages import HardState, RequestVoteReply
-from tests.raft.network import Cluster
-from tests.raft.solo import Solo, append, run, to, vote_reply, vote_request
+from tests.raft.network import led_cluster
+from tests.raft.solo import Solo, append, campaigning, run, to, vote_reply, vote_request
 
 # Paper 5.1 and 5.2
 
@@ -87,8 +87,7 @@ def test_winner_of_the_pre_vote_enters_the_next_term_and_votes_for_itself_durabl
 
 def test_candidate_with_a_majority_leads_and_appends_its_no_op() -> None:
     """Paper figure 2, candidates; paper 5.2 and 8."""
-    solo = Solo()
-    solo.campaign()
+    solo = campaigning()
     solo.persist()
     effects = solo.receive(3, vote_reply(1, True))
     assert solo.core.role is Role.LEADER
@@ -100,16 +99,14 @@ def test_candidate_with_a_majority_leads_and_appends_its_no_op() -> None:
 
 def test_candidate_that_hears_a_leader_of_its_term_follows_it() -> None:
     """Paper figure 2, candidates; paper 5.2."""
-    solo = Solo()
-    solo.campaign()
+    solo = campaigning()
     solo.receive(2, append(1, (0, 0)))
     assert (solo.core.role, solo.core.leader, solo.core.term) == (Role.FOLLOWER, 2, 1)
 
 
 def test_split_vote_ends_in_another_campaign_after_a_random_timeout() -> None:
     """Paper figure 2, candidates; paper 5.2: each candidate times out and starts a new election."""
-    solo = Solo(voters=4)
-    solo.campaign()
+    solo = campaigning(voters=4)
     solo.persist()
     solo.receive(2, vote_reply(1, True))
     solo.receive(3, vote_reply(1, False))
@@ -119,8 +116,7 @@ def test_split_vote_ends_in_another_campaign_after_a_random_timeout() -> None:
 
 
 def test_candidate_that_can_not_win_any_more_steps_back() -> None:
-    solo = Solo()
-    solo.campaign()
+    solo = campaigning()
     solo.receive(2, vote_reply(1, False))
     solo.receive(3, vote_reply(1, False))
     assert solo.core.role is Role.FOLLOWER
@@ -128,8 +124,7 @@ def test_candidate_that_can_not_win_any_more_steps_back() -> None:
 
 def test_duplicate_votes_count_once() -> None:
     """Trap 15."""
-    solo = Solo(voters=5)
-    solo.campaign()
+    solo = campaigning(voters=5)
     solo.persist()
     for _ in range(5):
         solo.receive(2, vote_reply(1, True))
@@ -171,8 +166,7 @@ def test_vote_in_a_term_that_is_already_durable_is_made_durable_too() -> None:
 
 def test_own_vote_counts_only_once_it_is_durable() -> None:
     """Traps 1, 23: the candidate is polled like any other voter."""
-    solo = Solo()
-    solo.campaign()
+    solo = campaigning()
     assert not solo.receive(2, vote_reply(1, True)).role_changed
     assert solo.persist().role_changed
     assert solo.core.role is Role.LEADER
@@ -200,8 +194,7 @@ def test_replica_votes_once_in_a_term_even_across_a_restart() -> None:
 
 def test_vote_survives_stepping_back_within_its_term() -> None:
     """Trap 3: cleared only when the term rises."""
-    solo = Solo()
-    solo.campaign()
+    solo = campaigning()
     solo.receive(2, append(1, (0, 0)))
     assert solo.core.vote == 1
     solo.step(LeaderLost())
@@ -289,8 +282,7 @@ def test_pre_candidate_adopts_the_higher_term_of_a_refusal() -> None:
 
 def test_group_elects_although_the_higher_term_has_the_shorter_log() -> None:
     """Trap 18, whole: the cluster finds a leader that has every committed entry."""
-    cluster = Cluster(seed=2)
-    cluster.elect(1)
+    cluster = led_cluster(seed=2)
     cluster.isolate(3)
     cluster.propose(b"a", b"b")
     cluster.run_until(lambda: cluster.node(2).core.commit_index == 3)
@@ -313,8 +305,7 @@ def test_late_answers_to_an_earlier_campaign_are_not_counted() -> None:
 
 def test_replica_that_was_cut_off_does_not_depose_the_leader() -> None:
     """Thesis 9.6: its pre-votes are refused, so its term has not run away when it comes back."""
-    cluster = Cluster(seed=3)
-    cluster.elect(1)
+    cluster = led_cluster(seed=3)
     term = cluster.node(1).core.term
     cluster.isolate(3)
     cluster.run_ms(10_000)

@@ -9,8 +9,20 @@ from cluster.raft.effects import Loss, Role
 from cluster.raft.election import BEHIND_ENTRIES, LOST_RETRIES_MAX, rank_of
 from cluster.raft.events import Campaign, LeaderLost, PeerAcked
 from cluster.raft.messages import AppendEntries, AppendEntriesReply, RequestVote, TimeoutNow
-from tests.raft.network import TEST_CONFIG, Cluster
-from tests.raft.solo import Solo, accept, append, run, timeout_now, to, vote_reply, vote_request
+from tests.raft.network import TEST_CONFIG, Cluster, led_cluster
+from tests.raft.solo import (
+    Solo,
+    accept,
+    append,
+    campaigning,
+    following,
+    leading,
+    run,
+    timeout_now,
+    to,
+    vote_reply,
+    vote_request,
+)
 
 # Stickiness and liveness
 
@@ -18,8 +30,7 @@ from tests.raft.solo import Solo, accept, append, run, timeout_now, to, vote_rep
 @pytest.mark.parametrize("pre", [True, False])
 def test_voter_that_hears_its_leader_refuses_and_keeps_its_term(pre: bool) -> None:
     """Thesis 4.2.3."""
-    solo = Solo()
-    solo.receive(2, append(1, (0, 0)))
+    solo = following()
     effects = solo.receive(3, vote_request(5, (0, 0), pre=pre))
     assert to(effects, 3) == [vote_reply(1, False, pre=pre)]
     assert (solo.core.term, solo.core.leader) == (1, 2)
@@ -27,8 +38,7 @@ def test_voter_that_hears_its_leader_refuses_and_keeps_its_term(pre: bool) -> No
 
 def test_liveness_of_the_leader_in_this_term_is_hearing_it() -> None:
     """Trap 53: only a listing of this group at this term suppresses elections."""
-    solo = Solo()
-    solo.receive(2, append(1, (0, 0)))
+    solo = following()
     solo.now_ms += 5_000
     solo.heard = {(2, 1): solo.now_ms - 100}
     assert to(solo.receive(3, vote_request(2, (0, 0), pre=True)), 3) == [vote_reply(1, False, pre=True)]
@@ -53,8 +63,7 @@ def test_follower_sleeps_on_while_liveness_hears_its_leader() -> None:
 
 def test_appends_count_as_hearing_without_moving_the_deadline() -> None:
     """Performance: the owner's timer wheel is not touched by every append."""
-    solo = Solo()
-    solo.receive(2, append(1, (0, 0)))
+    solo = following()
     deadline_ms = solo.core.deadline_ms
     solo.now_ms = deadline_ms - 1
     solo.receive(2, append(1, (0, 0)))
@@ -65,8 +74,7 @@ def test_appends_count_as_hearing_without_moving_the_deadline() -> None:
 
 def test_idle_replica_answers_votes_at_once() -> None:
     """Trap 50: a sleeping group that lost its leader must not be asleep to candidates."""
-    solo = Solo()
-    solo.receive(2, append(1, (0, 0)))
+    solo = following()
     solo.now_ms += 60_000
     assert to(solo.receive(3, vote_request(2, (0, 0))), 3) == [vote_reply(2, True)]
 
@@ -97,8 +105,7 @@ def test_voters_that_lost_their_leader_campaign_in_the_order_of_their_rank() -> 
 
 
 def test_voter_that_lost_its_leader_grants_votes() -> None:
-    solo = Solo(replica=3)
-    solo.receive(2, append(1, (0, 0)))
+    solo = following(replica=3)
     solo.heard = {(2, 1): solo.now_ms}
     solo.step(LeaderLost())
     assert to(solo.receive(1, vote_request(2, (0, 0), pre=True)), 1) == [vote_reply(2, True, pre=True)]
@@ -106,8 +113,7 @@ def test_voter_that_lost_its_leader_grants_votes() -> None:
 
 
 def test_leader_lost_is_ignored_by_leaders() -> None:
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     effects = solo.step(LeaderLost())
     assert solo.core.role is Role.LEADER
     assert not effects.role_changed
@@ -115,8 +121,7 @@ def test_leader_lost_is_ignored_by_leaders() -> None:
 
 def test_refused_candidate_of_a_lost_leader_retries_soon_but_not_for_ever() -> None:
     """Evidence reaches voters at different times; a majority that is gone must not cause a storm."""
-    solo = Solo(replica=3)
-    solo.receive(2, append(1, (0, 0)))
+    solo = following(replica=3)
     solo.step(LeaderLost())
     pauses = []
     for _ in range(LOST_RETRIES_MAX + 2):
@@ -133,17 +138,14 @@ def test_refused_candidate_of_a_lost_leader_retries_soon_but_not_for_ever() -> N
 @pytest.mark.parametrize("replica", [1, 3])
 def test_refused_candidate_does_not_wait_for_the_vote_of_the_dead_leader(replica: int) -> None:
     """With three voters, one of them dead, a single refusal decides: the other one had not noticed the loss yet."""
-    solo = Solo(replica=replica)
-    solo.receive(2, append(1, (0, 0)))
+    solo = following(replica=replica)
     solo.silent = {2}
     began_ms = solo.now_ms
     solo.step(LeaderLost())
-    while solo.core.role is not Role.PRE_CANDIDATE:
-        solo.at_deadline()
+    solo.stand()
     solo.receive(4 - replica, vote_reply(1, False, pre=True))
     assert solo.core.role is Role.FOLLOWER
-    while solo.core.role is not Role.PRE_CANDIDATE:
-        solo.at_deadline()
+    solo.stand()
     assert solo.now_ms - began_ms < 400
     solo.receive(4 - replica, vote_reply(2, True, pre=True))
     assert solo.core.role is Role.CANDIDATE
@@ -173,8 +175,7 @@ def test_replica_that_could_not_serve_yet_lets_the_others_campaign_first(why: st
 @pytest.mark.parametrize("replica", [3, 4])
 def test_leader_that_was_lost_from_sight_only_is_believed_again(replica: int) -> None:
     """A broken connection is not a death: a fresh listing of the group at this term restores belief. Learners too."""
-    solo = Solo(replica=replica, learners=1)
-    solo.receive(2, append(1, (0, 0)))
+    solo = following(replica=replica, learners=1)
     solo.step(LeaderLost())
     if solo.core.role is Role.PRE_CANDIDATE:
         solo.receive(1, vote_reply(1, False, pre=True))
@@ -187,8 +188,7 @@ def test_leader_that_was_lost_from_sight_only_is_believed_again(replica: int) ->
 @pytest.mark.parametrize("seed", range(5))
 def test_group_replaces_a_lost_leader_within_a_few_staggers(seed: int) -> None:
     """Fast failover: far below the election timeout once everybody has its own evidence."""
-    cluster = Cluster(5, seed=seed)
-    cluster.elect(1)
+    cluster = led_cluster(5, seed=seed)
     cluster.propose(b"kept")
     cluster.settle()
     cluster.crash(1)
@@ -206,15 +206,13 @@ def test_group_replaces_a_lost_leader_within_a_few_staggers(seed: int) -> None:
 
 def test_leader_without_a_quorum_steps_down_within_an_election_timeout() -> None:
     """Thesis 6.2; trap 20: silence by stepping down, which also delists the group from heartbeats."""
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     assert solo.resign() <= 1_000
     assert solo.core.leader is None
 
 
 def test_leader_stays_while_a_quorum_answers_liveness_or_appends() -> None:
-    solo = Solo(voters=5)
-    solo.lead()
+    solo = leading(voters=5)
     for _ in range(20):
         solo.acked = {(2, 1): solo.core.deadline_ms - 100}
         solo.now_ms = solo.core.deadline_ms - 50
@@ -226,15 +224,13 @@ def test_leader_stays_while_a_quorum_answers_liveness_or_appends() -> None:
 
 def test_learners_do_not_keep_a_leader_in_office() -> None:
     """Trap 36: one quorum for everything."""
-    solo = Solo(voters=3, learners=2)
-    solo.lead()
+    solo = leading(voters=3, learners=2)
     assert solo.resign(acked=[4, 5]) <= 1_000
 
 
 def test_leader_whose_disk_hangs_steps_down() -> None:
     """Trap 21: heartbeats beside a dead disk would keep a leader that can do nothing."""
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     solo.propose(b"never durable here")
     assert solo.resign(acked=[2, 3]) <= 2_000
 
@@ -242,8 +238,7 @@ def test_leader_whose_disk_hangs_steps_down() -> None:
 @pytest.mark.parametrize("pause_ms", [1, 400, 999])
 def test_write_that_takes_an_election_timeout_ends_leadership_at_that_moment(pause_ms: float) -> None:
     """Trap 21: whenever it began, and although a quorum answers all the time."""
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     until_ms = solo.now_ms + pause_ms
     while solo.core.deadline_ms < until_ms:
         solo.acked = {(2, 1): solo.core.deadline_ms, (3, 1): solo.core.deadline_ms}
@@ -255,8 +250,7 @@ def test_write_that_takes_an_election_timeout_ends_leadership_at_that_moment(pau
 
 def test_leader_that_stops_because_of_its_disk_calls_who_has_the_whole_log() -> None:
     """Trap 21: the network is well, so nobody needs to wait until this leader is missed."""
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     solo.propose(b"never durable here")
     solo.receive(3, accept(1, 2))
     while solo.core.role is Role.LEADER:
@@ -267,8 +261,7 @@ def test_leader_that_stops_because_of_its_disk_calls_who_has_the_whole_log() -> 
 
 def test_leader_calls_the_one_that_was_heard_last_of_those_that_have_everything() -> None:
     """Replica 2 acknowledged everything, and died."""
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     solo.propose(b"never durable here")
     solo.receive(3, accept(1, 2))
     solo.receive(2, accept(1, 2))
@@ -280,8 +273,7 @@ def test_leader_calls_the_one_that_was_heard_last_of_those_that_have_everything(
 
 def test_lone_voter_leads_on_however_long_its_disk_takes() -> None:
     """Trap 21 is about others that wait: here nobody could do better, and an election would need the disk too."""
-    solo = Solo(voters=1, learners=1)
-    solo.campaign()
+    solo = campaigning(voters=1, learners=1)
     solo.persist()
     solo.persist()
     solo.propose(b"slow")
@@ -292,8 +284,7 @@ def test_lone_voter_leads_on_however_long_its_disk_takes() -> None:
 
 
 def test_leader_that_stops_for_want_of_a_quorum_calls_nobody() -> None:
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     while solo.core.role is Role.LEADER:
         effects = solo.at_deadline()
     assert not [message for _, message in effects.send_now if isinstance(message, TimeoutNow)]
@@ -315,8 +306,7 @@ def test_replica_whose_disk_hangs_does_not_campaign() -> None:
 
 def test_candidate_whose_own_vote_does_not_become_durable_gives_up() -> None:
     """Trap 21 again: it would ask in a higher term each time."""
-    solo = Solo()
-    solo.campaign()
+    solo = campaigning()
     solo.at_deadline()
     assert (solo.core.role, solo.core.term) == (Role.FOLLOWER, 1)
 
@@ -340,8 +330,7 @@ def test_group_replaces_a_leader_whose_disk_hangs(seed: int) -> None:
 
 
 def test_writes_that_take_less_do_not() -> None:
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     for _ in range(20):
         solo.propose(b"slow")
         until_ms = solo.now_ms + TEST_CONFIG.election_timeout_ms_min - 1
@@ -355,8 +344,7 @@ def test_writes_that_take_less_do_not() -> None:
 
 def test_leader_answers_who_asks_for_votes_with_an_append() -> None:
     """A restarted replica of an idle group knows no leader, and the leader has nothing to send: its question tells."""
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     effects = solo.receive(3, vote_request(2, (1, 1), pre=True))
     refusal, teaching = to(effects, 3)
     assert refusal == vote_reply(1, False, pre=True)
@@ -369,16 +357,14 @@ def test_replica_stuck_in_a_higher_term_deposes_the_leader_and_rejoins() -> None
     (reply,) = to(stuck.receive(1, append(4, (0, 0))), 1)
     assert isinstance(reply, AppendEntriesReply)
     assert (reply.term, reply.rejected) == (9, True)
-    cluster = Cluster(seed=5)
-    cluster.elect(1)
+    cluster = led_cluster(seed=5)
     cluster.node(3).core._state.save_vote(Term(9), ReplicaId(0))
     cluster.run_until(lambda: cluster.leader is not None and cluster.leader.core.term > 9 and cluster.converged())
 
 
 def test_restarted_replica_of_an_idle_group_learns_leader_and_commit_index() -> None:
     for replica in (3, 4):
-        cluster = Cluster(3, learners=1, seed=replica)
-        cluster.elect(1)
+        cluster = led_cluster(3, learners=1, seed=replica)
         cluster.propose(b"a", b"b")
         cluster.settle()
         cluster.run_ms(1_000)  # until the leader is sure that everybody knows, and says nothing more
@@ -402,8 +388,7 @@ def test_same_seed_gives_the_same_run() -> None:
 
 
 def test_peer_acknowledgement_counts_as_contact() -> None:
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     solo.now_ms += 900
     solo.step(PeerAcked(ReplicaId(2), Term(1), solo.now_ms))
     solo.at_deadline()
@@ -416,8 +401,7 @@ def test_peer_acknowledgement_counts_as_contact() -> None:
 
 def test_a_replica_can_say_why_its_leader_is_another_one() -> None:
     """For the log: an operator tells a planned change from a failure."""
-    solo = Solo()
-    solo.receive(2, append(1, (0, 0)))
+    solo = following()
     assert solo.core.loss is Loss.NONE
     solo.step(LeaderLost())
     assert solo.core.loss is Loss.SILENT
@@ -431,8 +415,7 @@ def test_a_replica_can_say_why_its_leader_is_another_one() -> None:
 
 
 def test_a_leader_can_say_why_it_stopped() -> None:
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     solo.now_ms = solo.core.deadline_ms + 10 * TEST_CONFIG.election_timeout_ms_max
     solo.at_deadline()
     assert (solo.core.role, solo.core.loss) == (Role.FOLLOWER, Loss.NO_MAJORITY)

@@ -13,8 +13,23 @@ from cluster.raft.configuration import TAG, members_of
 from cluster.raft.effects import Effects, Role
 from cluster.raft.events import Campaign, ChangeConfiguration, LeaderLost, PeerAcked, Read, Transfer
 from cluster.raft.messages import AppendEntries, Configuration, HardState, TimeoutNow
-from tests.raft.network import TEST_CONFIG, Cluster
-from tests.raft.solo import Solo, accept, append, appends, configured, entry, ids, reject, run, to, vote_reply, vote_request
+from tests.raft.network import TEST_CONFIG, Cluster, led_cluster
+from tests.raft.solo import (
+    Solo,
+    accept,
+    append,
+    appends,
+    configured,
+    elected,
+    entry,
+    ids,
+    leading,
+    reject,
+    run,
+    to,
+    vote_reply,
+    vote_request,
+)
 
 
 def change(solo: Solo, voters: Sequence[int], learners: Sequence[int] = ()) -> Effects:
@@ -33,8 +48,7 @@ def acknowledge(solo: Solo, *peers: int) -> None:
 
 def test_configuration_counts_as_soon_as_it_is_in_the_log() -> None:
     """Thesis 4.1: not when it commits. The owner is told, so that it can reach the newcomer."""
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     effects = change(solo, [1, 2, 3], [4])
     assert effects.ticket is not None
     assert effects.ticket.first == effects.ticket.last == 2
@@ -48,8 +62,7 @@ def test_configuration_counts_as_soon_as_it_is_in_the_log() -> None:
 
 def test_voters_change_through_a_joint_configuration_that_the_leader_leaves_by_itself() -> None:
     """Thesis 4.3; trap 46: nobody has to come back for the second step."""
-    solo = Solo(learners=1)
-    solo.lead()
+    solo = leading(learners=1)
     acknowledge(solo, 4)
     change(solo, [1, 2, 3, 4])
     assert configured(solo.core) == ([1, 2, 3, 4], [], [1, 2, 3])
@@ -64,8 +77,7 @@ def test_voters_change_through_a_joint_configuration_that_the_leader_leaves_by_i
 
 def test_commit_in_a_joint_configuration_needs_a_majority_of_each_half() -> None:
     """Thesis 4.3, trap 36: five of six replicas are not enough if they are the wrong ones."""
-    solo = Solo(learners=3)
-    solo.lead()
+    solo = leading(learners=3)
     acknowledge(solo, 4, 5, 6)
     change(solo, [4, 5, 6], [1, 2, 3])
     acknowledge(solo, 4, 5, 6)
@@ -108,8 +120,7 @@ def test_leader_that_is_being_demoted_still_votes_for_itself() -> None:
 
 def test_reads_and_quorum_checks_of_a_joint_configuration_need_each_half() -> None:
     """Trap 36."""
-    solo = Solo(learners=2)
-    solo.lead()
+    solo = leading(learners=2)
     acknowledge(solo, 4, 5)
     change(solo, [1, 4, 5], [2, 3])
     solo.step(Read(1))
@@ -174,8 +185,7 @@ def test_follower_that_becomes_a_voter_watches_over_its_leader() -> None:
 def test_joint_configuration_is_not_left_while_leadership_is_handed_over() -> None:
     """An entry more would make the successor's TimeoutNow stale. Whoever leads next leaves it (trap 46); so does this
     leader when the transfer comes to nothing."""
-    solo = Solo(learners=1)
-    solo.lead()
+    solo = leading(learners=1)
     acknowledge(solo, 4)
     change(solo, [1, 2, 3, 4])
     solo.step(Transfer(ReplicaId(2)))
@@ -193,8 +203,7 @@ def test_joint_configuration_is_not_left_while_leadership_is_handed_over() -> No
 
 def test_first_change_waits_for_the_no_op_of_the_term() -> None:
     """Trap 41 (raft-dev 2015): else two leaders could each change from what the other does not know."""
-    solo = Solo()
-    solo.lead(match=False)
+    solo = elected()
     effects = change(solo, [1, 2, 3], [4])
     assert isinstance(effects.refusal, ChangePending)
     assert effects.ticket is None
@@ -205,8 +214,7 @@ def test_first_change_waits_for_the_no_op_of_the_term() -> None:
 
 def test_one_change_at_a_time() -> None:
     """Trap 41: not while the last one is uncommitted, and not inside a joint configuration."""
-    solo = Solo(learners=1)
-    solo.lead()
+    solo = leading(learners=1)
     acknowledge(solo, 4)
     change(solo, [1, 2, 3], [4, 5])
     assert isinstance(change(solo, [1, 2, 3], [4, 5, 6]).refusal, ChangePending)
@@ -222,8 +230,7 @@ def test_one_change_at_a_time() -> None:
 
 def test_learner_becomes_a_voter_only_when_it_is_close() -> None:
     """Thesis 4.2.1; trap 44: a voter that lacks the log, or is not there at all, holds up every commit."""
-    solo = Solo(learners=1, config=replace(TEST_CONFIG, promotion_lag_entries=1))
-    solo.lead(match=False)
+    solo = elected(learners=1, config=replace(TEST_CONFIG, promotion_lag_entries=1))
     acknowledge(solo, 2, 3)
     assert isinstance(change(solo, [1, 2, 3, 4]).refusal, LearnerBehind), "never heard"
     acknowledge(solo, 4)
@@ -238,8 +245,7 @@ def test_learner_becomes_a_voter_only_when_it_is_close() -> None:
 
 def test_goal_against_the_rules_is_refused_and_changes_nothing() -> None:
     """Traps 12 and 44; test_configuration has every rule."""
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     for voters in ([1, 2, 3, 4], [1, 2], [1, 2, 3]):
         effects = change(solo, voters)
         assert isinstance(effects.refusal, InvalidRequest)
@@ -251,15 +257,13 @@ def test_only_a_leader_that_is_not_handing_over_changes_the_configuration() -> N
     solo = Solo()
     solo.receive(3, append(1, (0, 0)))
     assert isinstance(change(solo, [1, 2, 3], [4]).refusal, NotLeader)
-    leader = Solo()
-    leader.lead()
+    leader = leading()
     leader.step(Transfer(ReplicaId(2)))
     assert isinstance(change(leader, [1, 2, 3], [4]).refusal, Transferring)
 
 
 def test_proposal_that_would_be_taken_for_a_configuration_is_refused() -> None:
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     for payload in (bytes([TAG]), entry([1])):
         assert isinstance(solo.propose(b"a", payload).refusal, InvalidRequest)
     assert solo.core.last_index == 1
@@ -280,8 +284,7 @@ def test_append_with_a_configuration_that_is_not_sound_is_refused_before_anythin
 
 def test_leader_without_a_vote_hands_over_and_stops_once_that_is_committed() -> None:
     """Thesis 4.2.2, trap 45: it manages the group while not counting itself, then goes in order."""
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     change(solo, [2, 3], [1])
     acknowledge(solo, 2, 3)
     assert configured(solo.core) == ([2, 3], [1], [])
@@ -300,8 +303,7 @@ def test_leader_without_a_vote_hands_over_and_stops_once_that_is_committed() -> 
 
 def test_leader_without_a_vote_stops_even_if_nobody_takes_over() -> None:
     """Trap 45: step down always."""
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     change(solo, [2, 3], [1])
     for _ in range(2):
         acknowledge(solo, 2, 3)
@@ -312,8 +314,7 @@ def test_leader_without_a_vote_stops_even_if_nobody_takes_over() -> None:
 @pytest.mark.parametrize("seed", range(5))
 def test_leader_is_demoted_and_removed_while_the_group_works(seed: int) -> None:
     """Traps 44 and 45: demote, then remove; no election timeout passes."""
-    cluster = Cluster(seed=seed)
-    cluster.elect(1)
+    cluster = led_cluster(seed=seed)
     cluster.propose(b"a")
     began_ms = cluster.now_ms
     cluster.change([2, 3], [1])
@@ -332,8 +333,7 @@ def test_leader_is_demoted_and_removed_while_the_group_works(seed: int) -> None:
 
 def test_removed_replica_does_not_disturb_the_group() -> None:
     """Thesis 4.2.3: it campaigns by what it last knew; PreVote and leader stickiness hold. Trap 19."""
-    cluster = Cluster(4, seed=3)
-    cluster.elect(1)
+    cluster = led_cluster(4, seed=3)
     cluster.isolate(4)
     cluster.change([1, 2, 3], [4])
     cluster.settle_without(4)
@@ -406,8 +406,7 @@ def test_group_grows_from_one_to_three_and_shrinks_to_the_newcomers() -> None:
 
 def test_learner_that_joins_a_compacted_log_gets_a_snapshot_with_its_configuration() -> None:
     """Trap 47."""
-    cluster = Cluster(seed=2)
-    cluster.elect(1)
+    cluster = led_cluster(seed=2)
     cluster.add(4)
     cluster.change([1, 2, 3], [4])
     cluster.isolate(4)
@@ -429,8 +428,7 @@ def test_voters_grant_votes_to_a_candidate_that_they_do_not_know() -> None:
 
 def test_interrupted_change_is_finished_by_the_next_leader() -> None:
     """Trap 46: the old leader dies inside the joint configuration."""
-    cluster = Cluster(3, learners=1, seed=5)
-    cluster.elect(1)
+    cluster = led_cluster(3, learners=1, seed=5)
     cluster.dropped = lambda sender, _, message: sender == 1 and isinstance(message, AppendEntries) and message.commit > 1
     cluster.change([1, 2, 4], [3])
     cluster.run_until(lambda: not cluster.node(1).core.configuration.outgoing)
@@ -444,8 +442,7 @@ def test_interrupted_change_is_finished_by_the_next_leader() -> None:
 
 
 def test_log_of_a_learner_that_parts_is_repaired_like_a_voters() -> None:
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     change(solo, [1, 2, 3], [4])
     effects = solo.receive(4, reject(1, 1, (0, 0)))
     assert [message.previous_index for message in appends(effects, 4)] == [0]

@@ -22,15 +22,18 @@ from cluster.raft.messages import (
     SnapshotMeta,
     SnapshotOffer,
 )
-from tests.raft.network import TEST_CONFIG, Cluster, Faults
+from tests.raft.network import TEST_CONFIG, Cluster, Faults, led_cluster
 from tests.raft.solo import (
     Solo,
     accept,
     append,
     appends,
+    campaigning,
     configured,
+    elected,
     entry,
     ids,
+    leading,
     reject,
     run,
     timeout_now,
@@ -105,8 +108,7 @@ def test_follower_says_nothing_on_its_own() -> None:
 
 def test_candidate_rejects_a_leader_of_an_older_term_and_goes_on() -> None:
     """Paper 5.2: if the term in the message is smaller than the candidate's, it rejects it and continues in candidate state."""
-    solo = Solo(term=4)
-    solo.campaign()
+    solo = campaigning(term=4)
     assert to(solo.receive(2, append(4, (0, 0), run(1, 4, b""))), 2) == [reject(5, 0, (0, 5))]
     assert (solo.core.role, solo.core.term, solo.core.last_index) == (Role.CANDIDATE, 5, 0)
 
@@ -135,8 +137,7 @@ def test_refusing_a_vote_does_not_restart_the_election_timer() -> None:
 def test_new_leader_tells_everybody_at_once() -> None:
     """Paper figure 2, leaders; Paper 5.2: it sends to all other servers to establish its authority and prevent new elections;
     learners too."""
-    solo = Solo(voters=3, learners=1)
-    solo.campaign()
+    solo = campaigning(voters=3, learners=1)
     solo.persist()
     effects = solo.receive(2, vote_reply(1, True))
     assert solo.core.role is Role.LEADER
@@ -148,8 +149,7 @@ def test_new_leader_tells_everybody_at_once() -> None:
 
 def test_entry_is_sent_until_every_follower_has_it_however_long_it_is_committed() -> None:
     """Paper 5.3: the leader retries indefinitely, even after it has responded to the client."""
-    cluster = Cluster(3, seed=1)
-    cluster.elect(1)
+    cluster = led_cluster(3, seed=1)
     cluster.isolate(3)
     cluster.propose(b"a")
     cluster.settle_without(3)
@@ -161,8 +161,7 @@ def test_entry_is_sent_until_every_follower_has_it_however_long_it_is_committed(
 
 def test_commit_of_an_entry_commits_everything_before_it() -> None:
     """Paper 5.3: including entries created by previous leaders."""
-    solo = Solo(term=3, log=[1, 2, 2, 3])
-    solo.lead(match=False)
+    solo = elected(term=3, log=[1, 2, 2, 3])
     solo.propose(b"a", b"b")
     solo.persist()
     assert solo.core.commit_index == 0
@@ -171,8 +170,7 @@ def test_commit_of_an_entry_commits_everything_before_it() -> None:
 
 def test_leader_neither_overwrites_nor_deletes_what_is_in_its_log() -> None:
     """Paper 5.3 and figure 3, leader append-only: whatever followers say. The simulation asserts it after every event."""
-    solo = Solo(term=2, log=[1, 1, 2])
-    solo.lead(match=False)
+    solo = elected(term=2, log=[1, 1, 2])
     before = list(solo.terms)
     for answer in (reject(3, 3, (3, 2)), reject(3, 2, (9, 9)), reject(3, 1, (0, 0)), accept(3, 2), accept(3, 99)):
         effects = solo.receive(2, answer)
@@ -221,20 +219,13 @@ def test_snapshot_of_a_leader_of_an_older_term_is_refused() -> None:
 # 6, membership
 
 
-def stand(solo: Solo) -> None:
-    """Hear nobody until it asks for pre-votes."""
-    while solo.core.role is not Role.PRE_CANDIDATE:
-        solo.at_deadline()
-
-
 def role(solo: Solo) -> Role:
     return solo.core.role
 
 
 def test_entries_go_to_everybody_of_both_configurations() -> None:
     """Paper 6: log entries are replicated to all servers in both configurations."""
-    solo = Solo(voters=3, learners=2, config=replace(TEST_CONFIG, promotion_lag_entries=10))
-    solo.lead()
+    solo = leading(voters=3, learners=2, config=replace(TEST_CONFIG, promotion_lag_entries=10))
     solo.acked = {(peer, 1): solo.now_ms for peer in range(2, 6)}
     effects = solo.step(ChangeConfiguration(ids(1, 4, 5), ids(2, 3)))
     assert configured(solo.core) == ([1, 4, 5], [2, 3], [1, 2, 3])
@@ -248,7 +239,7 @@ def test_server_of_either_configuration_may_lead(candidate: int) -> None:
     solo = Solo(replica=candidate, voters=3, learners=2)
     solo.receive(1, append(1, (0, 0), run(1, 1, joint)))
     solo.persist()
-    stand(solo)
+    solo.stand()
     for voter in (1, 3, 5):
         solo.receive(voter, vote_reply(2, True, pre=True))
     assert role(solo) is Role.CANDIDATE
@@ -264,7 +255,7 @@ def test_new_configuration_decides_nothing_alone_before_the_joint_one_is_committ
     solo = Solo(voters=3, learners=2)
     solo.receive(2, append(1, (0, 0), run(1, 1, joint)))
     solo.persist()
-    stand(solo)
+    solo.stand()
     for voter in (4, 5):
         solo.receive(voter, vote_reply(2, True, pre=True))
     assert role(solo) is Role.PRE_CANDIDATE
@@ -291,8 +282,7 @@ def test_candidate_that_the_leader_called_is_elected_although_everybody_hears_th
 
 def test_writes_to_the_leaders_disk_and_to_followers_go_in_parallel() -> None:
     """Thesis 10.2.1: the append leaves with the step that asks for the write, and may commit before the write is done."""
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     effects = solo.propose(b"a")
     assert effects.persist is not None
     assert appends(effects, 2)
@@ -303,8 +293,7 @@ def test_writes_to_the_leaders_disk_and_to_followers_go_in_parallel() -> None:
 
 def test_appends_follow_each_other_without_waiting_for_answers() -> None:
     """Thesis 10.2.2: pipelining, up to the window."""
-    solo = Solo(config=replace(TEST_CONFIG, window_appends=3))
-    solo.lead()
+    solo = leading(config=replace(TEST_CONFIG, window_appends=3))
     sent: list[AppendEntries] = []
     for number in range(5):
         sent += appends(solo.propose(b"%d" % number), 2)

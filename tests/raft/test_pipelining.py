@@ -9,16 +9,15 @@ import pytest
 from cluster.ids import LogIndex, ReplicaId, Term
 from cluster.raft.events import PeerUnreachable
 from cluster.raft.messages import AppendEntries, AppendEntriesReply
-from tests.raft.network import TEST_CONFIG, Cluster
-from tests.raft.solo import Solo, accept, append, appends, reject, run, to
+from tests.raft.network import TEST_CONFIG, led_cluster
+from tests.raft.solo import Solo, accept, append, appends, elected, leading, reject, run, to
 
 # Pipelining
 
 
 def test_leader_sends_ahead_up_to_its_window_and_gathers_what_does_not_fit() -> None:
     """Reference R5: shallow pipeline, deep batch."""
-    solo = Solo(config=replace(TEST_CONFIG, window_appends=2))
-    solo.lead()
+    solo = leading(config=replace(TEST_CONFIG, window_appends=2))
     sent = [len(appends(solo.propose(b"p%d" % number), 2)) for number in range(6)]
     assert sent == [1, 1, 0, 0, 0, 0]
     (gathered,) = appends(solo.receive(2, accept(1, 2)), 2)
@@ -27,8 +26,7 @@ def test_leader_sends_ahead_up_to_its_window_and_gathers_what_does_not_fit() -> 
 
 def test_window_is_bounded_in_bytes_and_appends_are_too() -> None:
     config = replace(TEST_CONFIG, append_bytes_max=300, window_bytes_max=300, window_appends=10)
-    solo = Solo(config=config)
-    solo.lead()
+    solo = leading(config=config)
     first, second = appends(solo.propose(*[b"x" * 100] * 8), 2)
     assert [(piece.first_index, len(piece.payloads)) for piece in first.runs] == [(2, 2)]
     assert [(piece.first_index, len(piece.payloads)) for piece in second.runs] == [(4, 2)]
@@ -37,8 +35,7 @@ def test_window_is_bounded_in_bytes_and_appends_are_too() -> None:
 
 
 def test_entry_larger_than_an_append_is_sent_alone() -> None:
-    solo = Solo(config=replace(TEST_CONFIG, append_bytes_max=10, window_bytes_max=10))
-    solo.lead()
+    solo = leading(config=replace(TEST_CONFIG, append_bytes_max=10, window_bytes_max=10))
     (only,) = appends(solo.propose(b"x" * 1_000, b"y"), 2)
     assert only.runs == [run(2, 1, b"x" * 1_000)]
 
@@ -53,8 +50,7 @@ def test_new_leader_probes_with_one_append_at_a_time() -> None:
 
 
 def test_late_acknowledgement_does_not_end_a_probe_that_asks_for_more() -> None:
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     solo.propose(b"a")
     solo.propose(b"b")
     solo.step(PeerUnreachable(ReplicaId(2)))
@@ -65,8 +61,7 @@ def test_late_acknowledgement_does_not_end_a_probe_that_asks_for_more() -> None:
 
 
 def test_unreachable_peer_gets_nothing_until_it_answers_liveness_again() -> None:
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     solo.step(PeerUnreachable(ReplicaId(2)))
     assert not to(solo.propose(b"a"), 2)
     solo.acked = {(2, 1): solo.core.deadline_ms - 1}
@@ -77,8 +72,7 @@ def test_unreachable_peer_gets_nothing_until_it_answers_liveness_again() -> None
 def test_bytes_in_flight_to_all_followers_together_are_bounded() -> None:
     """Trap 30 and R14: the bound is shared, and whoever has nothing in flight may always have one append."""
     config = replace(TEST_CONFIG, append_bytes_max=300, window_bytes_max=900, window_appends=10, inflight_bytes_max=1_000)
-    solo = Solo(voters=5, config=config)
-    solo.lead()
+    solo = leading(voters=5, config=config)
     sent = []
     for _ in range(20):
         sent += [peer for peer, message in solo.propose(b"x" * 200).send_now if isinstance(message, AppendEntries)]
@@ -95,8 +89,7 @@ def test_bytes_in_flight_to_all_followers_together_are_bounded() -> None:
 
 def test_follower_with_nothing_in_flight_is_never_starved_by_the_others() -> None:
     config = replace(TEST_CONFIG, append_bytes_max=300, window_bytes_max=900, window_appends=10, inflight_bytes_max=300)
-    solo = Solo(voters=5, config=config)
-    solo.lead()
+    solo = leading(voters=5, config=config)
     effects = solo.propose(b"x" * 284)
     assert [len(appends(effects, peer)) for peer in (2, 3, 4, 5)] == [1, 1, 1, 1]
     effects = solo.propose(b"x" * 284)
@@ -105,8 +98,7 @@ def test_follower_with_nothing_in_flight_is_never_starved_by_the_others() -> Non
 
 def test_full_window_of_lost_appends_never_blocks_for_ever() -> None:
     """Trap 30: after a round trip timeout an empty probe at the end of what was sent asks how much arrived."""
-    solo = Solo(config=replace(TEST_CONFIG, window_appends=2))
-    solo.lead()
+    solo = leading(config=replace(TEST_CONFIG, window_appends=2))
     solo.propose(b"a")
     solo.propose(b"b")
     assert not to(solo.propose(b"c"), 2)
@@ -120,8 +112,7 @@ def test_full_window_of_lost_appends_never_blocks_for_ever() -> None:
 def test_silent_peer_is_asked_again_rarely_and_without_payload() -> None:
     """Paper 5.3: the leader goes on asking. It may be gone: one empty probe about every election timeout, no matter how much
     waits for it."""
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     solo.propose(b"x" * 100)
     solo.persist()
     began_ms, probes = solo.now_ms, 0
@@ -137,8 +128,7 @@ def test_silent_peer_is_asked_again_rarely_and_without_payload() -> None:
 
 def test_idle_leader_has_no_deadline_but_check_quorum() -> None:
     """Performance, trap 51: when everybody has everything and is known to know it, nothing waits for an answer."""
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     steps = 0
     began_ms = solo.now_ms
     while solo.now_ms < began_ms + 10_000:
@@ -193,16 +183,14 @@ def test_leader_repairs_every_follower_of_figure_7(follower_log: list[int]) -> N
 
 
 def test_rejection_without_hint_of_a_matching_entry_goes_back_to_the_start() -> None:
-    solo = Solo(term=2, log=[2, 2])
-    solo.lead(match=False)
+    solo = elected(term=2, log=[2, 2])
     (message,) = appends(solo.receive(2, reject(3, 2, (0, 0))), 2)
     assert message.previous_index == 0
     assert message.runs[0].first_index == 1
 
 
 def test_stale_rejection_in_replication_is_ignored() -> None:
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     solo.propose(b"a")
     solo.receive(2, accept(1, 2))
     assert not to(solo.receive(2, reject(1, 1, (0, 0))), 2)
@@ -212,8 +200,7 @@ def test_stale_rejection_in_replication_is_ignored() -> None:
 def test_replica_that_lost_its_log_is_never_counted_again_for_what_it_acknowledged() -> None:
     """Trap 11: its rejections lie below its match, so the leader neither lowers that nor sends entries again; the
     replica has to come back under a new id."""
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     solo.propose(b"a")
     solo.persist()
     solo.receive(2, accept(1, 2, 2))
@@ -251,8 +238,7 @@ def test_reordered_appends_recover_by_one_rejection() -> None:
 
 def test_leader_gives_old_entries_to_a_follower_from_the_stable_log() -> None:
     """The memory of recent entries is bounded; what is older is read back."""
-    cluster = Cluster(config=replace(TEST_CONFIG, tail_bytes_max=200), seed=8)
-    cluster.elect(1)
+    cluster = led_cluster(config=replace(TEST_CONFIG, tail_bytes_max=200), seed=8)
     cluster.isolate(3)
     for number in range(40):
         cluster.propose(b"payload %d" % number)
@@ -264,8 +250,7 @@ def test_leader_gives_old_entries_to_a_follower_from_the_stable_log() -> None:
 
 
 def test_trim_gives_back_memory_of_what_is_durable_and_applied() -> None:
-    cluster = Cluster(seed=9)
-    cluster.elect(1)
+    cluster = led_cluster(seed=9)
     cluster.propose(*[b"x" * 100] * 10)
     cluster.settle()
     core = cluster.node(1).core
@@ -276,8 +261,7 @@ def test_trim_gives_back_memory_of_what_is_durable_and_applied() -> None:
 
 
 def test_what_is_not_applied_or_not_durable_stays_in_memory() -> None:
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     solo.core.applied_to(LogIndex(1))
     solo.propose(b"a")
     solo.core.trim(0)

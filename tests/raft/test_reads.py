@@ -9,8 +9,8 @@ import pytest
 from cluster.ids import LogIndex, ReplicaId, Term
 from cluster.raft.effects import Effects, Role
 from cluster.raft.events import PeerAcked, Read
-from tests.raft.network import TEST_CONFIG, Cluster
-from tests.raft.solo import Solo, accept, append, run
+from tests.raft.network import TEST_CONFIG, led_cluster
+from tests.raft.solo import Solo, accept, append, elected, leading, run
 
 
 def acked(solo: Solo, peer: int, sent_at_ms: float, term: int = 1) -> Effects:
@@ -19,8 +19,7 @@ def acked(solo: Solo, peer: int, sent_at_ms: float, term: int = 1) -> Effects:
 
 def test_read_waits_for_a_quorum_of_a_round_begun_after_it_was_asked() -> None:
     """Thesis 6.4: a majority must have answered a round that began after the read was asked."""
-    solo = Solo(voters=5)
-    solo.lead()
+    solo = leading(voters=5)
     effects = solo.step(Read(7))
     assert effects.round_needed
     assert not effects.reads_ready
@@ -32,8 +31,7 @@ def test_read_waits_for_a_quorum_of_a_round_begun_after_it_was_asked() -> None:
 
 def test_one_round_answers_all_reads_asked_before_it_and_none_after() -> None:
     """Thesis 6.4; reference R13 and trap 35: acknowledgements are cumulative by send time, whatever the contexts are called."""
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     start_ms = solo.now_ms
     for context in (5, 5, 6):
         solo.step(Read(context))
@@ -45,8 +43,7 @@ def test_one_round_answers_all_reads_asked_before_it_and_none_after() -> None:
 
 def test_delayed_acknowledgement_does_not_confirm_a_later_read() -> None:
     """Trap 35."""
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     solo.step(Read(1))
     sent_ms = solo.now_ms
     solo.now_ms += 50
@@ -59,16 +56,14 @@ def test_delayed_acknowledgement_does_not_confirm_a_later_read() -> None:
 def test_read_before_the_no_op_commits_waits_for_its_index() -> None:
     """Thesis 6.4; trap 34: the new leader does not know what its predecessors committed; its no-op comes after all of
     it."""
-    solo = Solo(term=4, log=[1, 4, 4])
-    solo.lead(match=False)
+    solo = elected(term=4, log=[1, 4, 4])
     assert solo.core.commit_index == 0
     solo.step(Read(1))
     assert acked(solo, 2, solo.now_ms, term=5).reads_ready == [(1, 4)]
 
 
 def test_read_is_at_the_commit_index_when_that_is_later() -> None:
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     solo.propose(b"a")
     solo.persist()
     solo.receive(2, accept(1, 2))
@@ -78,8 +73,7 @@ def test_read_is_at_the_commit_index_when_that_is_later() -> None:
 
 def test_acknowledgements_of_learners_strangers_and_other_terms_do_not_count() -> None:
     """Trap 36: the quorum of reads is that of commits."""
-    solo = Solo(learners=2)
-    solo.lead()
+    solo = leading(learners=2)
     solo.step(Read(1))
     for peer, term in [(4, 1), (5, 1), (9, 1), (2, 0), (2, 2)]:
         assert not acked(solo, peer, solo.now_ms, term=term).reads_ready
@@ -87,17 +81,16 @@ def test_acknowledgements_of_learners_strangers_and_other_terms_do_not_count() -
 
 
 def test_lone_voter_answers_at_once() -> None:
-    solo = Solo(voters=1)
-    solo.lead()
+    solo = leading(voters=1)
     effects = solo.step(Read(3))
     assert effects.reads_ready == [(3, 1)]
     assert not effects.round_needed
 
 
-@pytest.mark.parametrize("leading", [False, True])
-def test_reads_are_refused_by_followers_and_when_leadership_ends(leading: bool) -> None:
+@pytest.mark.parametrize("leads", [False, True])
+def test_reads_are_refused_by_followers_and_when_leadership_ends(leads: bool) -> None:
     solo = Solo()
-    if leading:
+    if leads:
         solo.lead()
         assert solo.step(Read(1)).reads_refused == []
         solo.step(Read(2))
@@ -106,16 +99,14 @@ def test_reads_are_refused_by_followers_and_when_leadership_ends(leading: bool) 
 
 
 def test_reads_beyond_the_bound_are_refused_and_not_queued() -> None:
-    solo = Solo(config=replace(TEST_CONFIG, reads_pending_max=2))
-    solo.lead()
+    solo = leading(config=replace(TEST_CONFIG, reads_pending_max=2))
     assert [solo.step(Read(context)).reads_refused for context in (1, 2, 3)] == [[], [], [3]]
     assert acked(solo, 2, solo.now_ms).reads_ready == [(1, 1), (2, 1)]
 
 
 def test_deposed_leader_on_the_minority_side_answers_no_read() -> None:
     """Linearizability: the other side may have written since."""
-    cluster = Cluster(5, seed=6)
-    cluster.elect(1)
+    cluster = led_cluster(5, seed=6)
     cluster.isolate(1, 2)
     context = cluster.read(1)
     cluster.run_until(lambda: cluster.leader is not None and cluster.leader.replica not in (1, 2))
@@ -127,8 +118,7 @@ def test_deposed_leader_on_the_minority_side_answers_no_read() -> None:
 
 
 def test_read_sees_every_write_that_was_committed_before_it_was_asked() -> None:
-    cluster = Cluster(seed=7)
-    cluster.elect(1)
+    cluster = led_cluster(seed=7)
     for number in range(5):
         ticket = cluster.propose(b"%d" % number).ticket
         assert ticket is not None

@@ -11,16 +11,15 @@ from cluster.ids import LogIndex, ReplicaId, Term
 from cluster.raft.effects import Role, Ticket
 from cluster.raft.events import Persisted
 from cluster.raft.messages import AppendEntries
-from tests.raft.network import TEST_CONFIG, Cluster
-from tests.raft.solo import Solo, accept, append, appends, reject, run, to, vote_reply
+from tests.raft.network import TEST_CONFIG, led_cluster
+from tests.raft.solo import Solo, accept, append, appends, elected, leading, reject, run, to, vote_reply
 
 # Proposing
 
 
 def test_proposal_is_one_run_sent_before_the_fsync() -> None:
     """Paper 5.3; thesis 10.2.1: the leader writes to its disk in parallel with replicating."""
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     effects = solo.propose(b"a", b"b")
     assert effects.ticket == Ticket(Term(1), LogIndex(2), LogIndex(3))
     assert effects.refusal is None
@@ -34,8 +33,7 @@ def test_proposal_is_one_run_sent_before_the_fsync() -> None:
 
 def test_followers_at_the_same_place_share_one_append() -> None:
     """Performance: the transport may encode it once."""
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     effects = solo.propose(b"a")
     assert to(effects, 2)[0] is to(effects, 3)[0]
 
@@ -61,16 +59,14 @@ def test_proposal_to_anybody_but_the_leader_is_refused_with_a_hint(role: Role) -
 @pytest.mark.parametrize("payloads", [[], [b"a", b""]])
 def test_empty_proposal_or_payload_is_refused(payloads: list[bytes]) -> None:
     """An empty payload is the no-op's, so nobody else's."""
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     effects = solo.propose(*payloads)
     assert isinstance(effects.refusal, InvalidRequest)
     assert solo.core.last_index == 1
 
 
 def test_proposals_beyond_the_uncommitted_bound_are_refused_until_some_commit() -> None:
-    solo = Solo(config=replace(TEST_CONFIG, uncommitted_bytes_max=200))
-    solo.lead()
+    solo = leading(config=replace(TEST_CONFIG, uncommitted_bytes_max=200))
     assert solo.propose(b"x" * 100).ticket is not None
     refusal = solo.propose(b"x" * 100).refusal
     assert isinstance(refusal, Overloaded)
@@ -84,8 +80,7 @@ def test_proposals_beyond_the_uncommitted_bound_are_refused_until_some_commit() 
 
 def test_first_proposal_is_admitted_however_large_and_inherited_entries_are_not_charged() -> None:
     """Trap 33: neither the no-op, nor one big entry, nor what an earlier leader left may wedge the group."""
-    solo = Solo(term=1, log=[1] * 50, config=replace(TEST_CONFIG, uncommitted_bytes_max=10))
-    solo.lead(match=False)
+    solo = elected(term=1, log=[1] * 50, config=replace(TEST_CONFIG, uncommitted_bytes_max=10))
     assert solo.core.commit_index == 0
     assert solo.core.uncommitted_bytes == 0
     assert solo.propose(b"x" * 1_000).ticket is not None
@@ -207,8 +202,7 @@ def test_writes_are_numbered_one_by_one_whatever_the_term() -> None:
 
 def test_leader_counts_itself_only_after_its_own_fsync() -> None:
     """Trap 7."""
-    solo = Solo(voters=4)
-    solo.lead()
+    solo = leading(voters=4)
     solo.propose(b"a")
     solo.receive(2, accept(1, 2))
     assert solo.receive(3, accept(1, 2)).committed is None
@@ -217,8 +211,7 @@ def test_leader_counts_itself_only_after_its_own_fsync() -> None:
 
 def test_majority_of_others_commits_before_the_leaders_own_fsync() -> None:
     """Thesis 10.2.1: committed on a majority of followers even before the leader's disk has it."""
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     solo.propose(b"a")
     solo.receive(2, accept(1, 2))
     assert solo.receive(3, accept(1, 2)).committed == 2
@@ -226,8 +219,7 @@ def test_majority_of_others_commits_before_the_leaders_own_fsync() -> None:
 
 def test_leader_does_not_commit_entries_of_earlier_terms_by_counting() -> None:
     """Paper figure 2, leaders; paper 5.4.2, figure 8; trap 24: they commit with the first entry of its own term."""
-    solo = Solo(term=2, log=[1, 2])
-    solo.lead(match=False)
+    solo = elected(term=2, log=[1, 2])
     solo.persist()
     assert solo.receive(2, accept(3, 2)).committed is None
     assert solo.receive(3, accept(3, 2)).committed is None
@@ -235,8 +227,7 @@ def test_leader_does_not_commit_entries_of_earlier_terms_by_counting() -> None:
 
 
 def test_learners_acknowledgements_do_not_commit() -> None:
-    solo = Solo(voters=3, learners=2)
-    solo.lead()
+    solo = leading(voters=3, learners=2)
     solo.propose(b"a")
     solo.persist()
     for learner in (4, 5):
@@ -247,8 +238,7 @@ def test_learners_acknowledgements_do_not_commit() -> None:
 
 def test_acknowledgement_of_another_term_is_dropped() -> None:
     """Trap 28: of an earlier leadership of this very replica, say."""
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     solo.receive(2, append(2, (1, 1), run(2, 2, b"theirs"), commit=1))
     solo.persist()
     solo.now_ms += 60_000
@@ -262,8 +252,7 @@ def test_acknowledgement_of_another_term_is_dropped() -> None:
 
 def test_unbelievable_acknowledgements_are_ignored() -> None:
     """Trap 29: beyond the log, falling, or from nobody."""
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     solo.propose(b"a", b"b")
     solo.receive(2, accept(1, 3))
     for peer, index in [(2, 9), (3, 9), (2, 1), (9, 3)]:
@@ -277,8 +266,7 @@ def test_unbelievable_acknowledgements_are_ignored() -> None:
 
 def test_commit_notice_leaves_at_once_when_nothing_else_does() -> None:
     """One empty append for each follower that has nothing in flight, at most one a step."""
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     solo.propose(b"a")
     solo.persist()
     effects = solo.receive(2, accept(1, 2, 1))
@@ -289,8 +277,7 @@ def test_commit_notice_leaves_at_once_when_nothing_else_does() -> None:
 
 def test_commit_index_rides_on_appends_under_load() -> None:
     """Paper 5.3: later messages tell what is committed. With appends in flight nobody gets a notice."""
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     solo.propose(b"a")
     solo.propose(b"b")
     solo.persist()
@@ -301,8 +288,7 @@ def test_commit_index_rides_on_appends_under_load() -> None:
 
 
 def test_lost_commit_notice_is_repeated() -> None:
-    cluster = Cluster(seed=1)
-    cluster.elect(1)
+    cluster = led_cluster(seed=1)
     lost: list[object] = []
 
     def dropped(sender: ReplicaId, receiver: ReplicaId, message: object) -> bool:

@@ -10,17 +10,9 @@ import pytest
 from cluster.ids import LogIndex, ReplicaId, Term
 from cluster.raft.core import Raft
 from cluster.raft.effects import Role
-from cluster.raft.events import (
-    Deadline,
-    LivenessChanged,
-    PeerAcked,
-    PeerUnreachable,
-    Propose,
-    Read,
-    Transfer,
-)
-from tests.raft.network import TEST_CONFIG, Cluster
-from tests.raft.solo import Solo, accept, append, appends, run, to, vote_request
+from cluster.raft.events import Deadline, LivenessChanged, PeerAcked, PeerUnreachable, Propose, Read, Transfer
+from tests.raft.network import TEST_CONFIG, Cluster, led_cluster
+from tests.raft.solo import Solo, accept, append, appends, campaigning, elected, leading, run, to, vote_request
 
 TIMEOUT_MS = TEST_CONFIG.election_timeout_ms_min
 
@@ -104,8 +96,7 @@ def test_a_follower_with_something_under_way_does_not_sleep(lacks: str) -> None:
 
 def test_a_leader_sleeps_only_when_everybody_who_is_there_has_everything_and_knows_it() -> None:
     """Trap 51."""
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     solo.core.applied_to(solo.core.last_index)
     hear(solo)
     solo.propose(b"a")
@@ -128,8 +119,7 @@ def test_a_leader_sleeps_only_when_everybody_who_is_there_has_everything_and_kno
 
 def test_a_leader_sleeps_beside_a_follower_that_is_away_and_asks_it_when_it_is_back() -> None:
     """Trap 51: otherwise one dead node keeps every group awake that has a replica there."""
-    solo = Solo()
-    solo.lead(match=False)
+    solo = elected()
     solo.persist()
     solo.receive(2, accept(1, 1, 0))
     solo.receive(2, accept(1, 1, 1))
@@ -154,8 +144,7 @@ def test_a_leader_sleeps_beside_a_follower_that_is_away_and_asks_it_when_it_is_b
 
 
 def test_a_leader_does_not_sleep_while_a_follower_that_is_there_lacks_something() -> None:
-    solo = Solo()
-    solo.lead(match=False)
+    solo = elected()
     solo.persist()
     solo.receive(2, accept(1, 1, 1))
     solo.core.applied_to(LogIndex(1))
@@ -304,8 +293,7 @@ def test_who_can_not_win_asks_nobody_and_sleeps() -> None:
 
 
 def test_a_candidate_whose_voters_vanish_gives_up_for_now() -> None:
-    solo = Solo()
-    solo.campaign()
+    solo = campaigning()
     solo.silent = {2, 3}
     solo.persist()
     solo.at_deadline()
@@ -333,8 +321,7 @@ def settled(cluster: Cluster, *away: int) -> None:
 @pytest.mark.parametrize("leases", [False, True])
 def test_sleepers_replace_a_leader_that_dies_in_silence(leases: bool) -> None:
     """Within the time in which they would if they were awake. With leases its promises are waited out (trap 39)."""
-    cluster = Cluster(seed=5, config=replace(TEST_CONFIG, lease_reads=leases))
-    cluster.elect(1)
+    cluster = led_cluster(seed=5, config=replace(TEST_CONFIG, lease_reads=leases))
     settled(cluster)
     died_ms = cluster.now_ms
     cluster.crash(1)
@@ -343,8 +330,7 @@ def test_sleepers_replace_a_leader_that_dies_in_silence(leases: bool) -> None:
 
 
 def test_a_sleeping_leader_that_is_cut_off_answers_no_read_and_is_replaced() -> None:
-    cluster = Cluster(seed=6)
-    cluster.elect(1)
+    cluster = led_cluster(seed=6)
     settled(cluster)
     cluster.isolate(1)
     context = cluster.read(1)
@@ -361,8 +347,7 @@ def test_a_sleeping_leader_that_is_cut_off_answers_no_read_and_is_replaced() -> 
 
 def test_a_follower_that_restarts_while_all_sleep_is_told_what_it_forgot() -> None:
     """Its commit index is gone, and nobody has anything new to say (trap 50, the replica that is not ready after a restart)."""
-    cluster = Cluster(seed=7)
-    cluster.elect(1)
+    cluster = led_cluster(seed=7)
     cluster.propose(b"a")
     cluster.settle()
     settled(cluster)
@@ -374,8 +359,7 @@ def test_a_follower_that_restarts_while_all_sleep_is_told_what_it_forgot() -> No
 
 
 def test_a_group_with_a_dead_follower_sleeps_and_wakes_for_its_return() -> None:
-    cluster = Cluster(seed=8)
-    cluster.elect(1)
+    cluster = led_cluster(seed=8)
     cluster.crash(3)
     cluster.propose(b"a")
     cluster.settle_without(3)

@@ -12,14 +12,13 @@ from cluster.raft.effects import Effects
 from cluster.raft.events import Compact, SnapshotFailed, SnapshotInstalled
 from cluster.raft.messages import AppendEntries, Configuration, SnapshotMeta, SnapshotOffer
 from tests.raft.disk import Write
-from tests.raft.network import TEST_CONFIG, Cluster
-from tests.raft.solo import Solo, accept, append, entry, reject, run, to
+from tests.raft.network import TEST_CONFIG, led_cluster
+from tests.raft.solo import Solo, accept, append, entry, leading, reject, run, to
 
 
 def compacted_leader() -> Solo:
     """A leader of term 1 with entries 1 to 11, compacted to 6; follower 3 has only entry 1."""
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     solo.propose(*[b"x"] * 10)
     solo.persist()
     solo.receive(2, accept(1, 11))
@@ -147,8 +146,7 @@ def test_log_is_kept_from_the_snapshot_in_flight_on() -> None:
 
 def test_entries_that_are_not_durable_here_are_not_compacted() -> None:
     """A majority of others may commit, and apply may run, before the own disk has them."""
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     solo.propose(b"a")
     for peer in (2, 3):
         solo.receive(peer, accept(1, 2))
@@ -221,8 +219,7 @@ def test_stale_installation_is_only_acknowledged() -> None:
 
 def test_leader_that_would_need_a_snapshot_is_reported_as_damage() -> None:
     """Leader completeness (paper 5.4.3): a leader has every committed entry."""
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     with pytest.raises(StorageDamaged):
         solo.step(SnapshotInstalled(ReplicaId(2), SnapshotMeta(LogIndex(9), Term(1), solo.configuration)))
 
@@ -247,8 +244,7 @@ def test_append_that_contradicts_the_snapshots_last_entry_is_reported_as_damage(
 
 def test_hint_inside_what_is_compacted_leads_to_a_snapshot() -> None:
     """The follower has an entry at the snapshot's index, but of an older term: the logs part below."""
-    cluster = Cluster(seed=11)
-    cluster.elect(1)
+    cluster = led_cluster(seed=11)
     cluster.isolate(1)
     cluster.propose(*[b"never committed"] * 5)
     cluster.run_until(lambda: cluster.leader is not None and cluster.leader.replica != 1)
@@ -264,8 +260,7 @@ def test_hint_inside_what_is_compacted_leads_to_a_snapshot() -> None:
 
 
 def test_cluster_carries_a_follower_across_compaction_by_snapshot() -> None:
-    cluster = Cluster(seed=10, config=replace(TEST_CONFIG, snapshot_retry_ms=100))
-    cluster.elect(1)
+    cluster = led_cluster(seed=10, config=replace(TEST_CONFIG, snapshot_retry_ms=100))
     cluster.isolate(3)
     for number in range(10):
         cluster.propose(b"%d" % number)

@@ -11,8 +11,8 @@ from cluster.ids import ReplicaId
 from cluster.raft.effects import Effects, Role
 from cluster.raft.events import Deadline, Transfer
 from cluster.raft.messages import TimeoutNow
-from tests.raft.network import TEST_CONFIG, Cluster
-from tests.raft.solo import Solo, accept, append, run, timeout_now, to, vote_reply, vote_request
+from tests.raft.network import TEST_CONFIG, led_cluster
+from tests.raft.solo import Solo, accept, append, campaigning, leading, run, timeout_now, to, vote_reply, vote_request
 
 
 def hand_over(solo: Solo, peer: int) -> Effects:
@@ -25,8 +25,7 @@ def told(effects: Effects, peer: int) -> list[TimeoutNow]:
 
 def test_successor_that_has_the_whole_log_is_told_to_campaign_at_once() -> None:
     """Thesis 3.10."""
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     effects = hand_over(solo, 2)
     assert effects.refusal is None
     assert told(effects, 2) == [timeout_now(1, 1)]
@@ -36,8 +35,7 @@ def test_successor_that_has_the_whole_log_is_told_to_campaign_at_once() -> None:
 
 def test_successor_that_lags_is_told_once_it_has_caught_up() -> None:
     """Thesis 3.10: the leader brings its successor up to date first."""
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     solo.propose(b"a")
     solo.persist()
     assert not told(hand_over(solo, 3), 3)
@@ -48,8 +46,7 @@ def test_successor_that_lags_is_told_once_it_has_caught_up() -> None:
 
 def test_proposals_are_refused_while_leadership_is_handed_over() -> None:
     """Thesis 3.10; trap 40: a leader that went on appending would never see its successor catch up."""
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     hand_over(solo, 2)
     effects = solo.propose(b"a")
     assert isinstance(effects.refusal, Transferring)
@@ -62,8 +59,7 @@ def test_proposals_are_refused_while_leadership_is_handed_over() -> None:
 
 def test_transfer_that_does_not_succeed_is_given_up_after_an_election_timeout() -> None:
     """Thesis 3.10; trap 40."""
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     solo.propose(b"a")
     solo.persist()
     hand_over(solo, 2)
@@ -78,8 +74,7 @@ def test_transfer_that_does_not_succeed_is_given_up_after_an_election_timeout() 
 
 
 def test_transfer_to_the_same_successor_may_be_tried_again() -> None:
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     for _ in range(2):
         assert told(hand_over(solo, 2), 2) == [timeout_now(1, 1)]
         while solo.core.transferring_to is not None:
@@ -89,8 +84,7 @@ def test_transfer_to_the_same_successor_may_be_tried_again() -> None:
 
 
 def test_another_transfer_is_refused_meanwhile_and_the_same_one_changes_nothing() -> None:
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     hand_over(solo, 2)
     assert isinstance(hand_over(solo, 3).refusal, Transferring)
     again = hand_over(solo, 2)
@@ -102,8 +96,7 @@ def test_another_transfer_is_refused_meanwhile_and_the_same_one_changes_nothing(
 @pytest.mark.parametrize("peer", [1, 4, 9])
 def test_leadership_is_handed_to_another_voter_only(peer: int) -> None:
     """Not to oneself, not to a learner, not to a stranger."""
-    solo = Solo(learners=1)
-    solo.lead()
+    solo = leading(learners=1)
     assert isinstance(hand_over(solo, peer).refusal, InvalidRequest)
     assert solo.core.transferring_to is None
     assert solo.propose(b"a").ticket is not None
@@ -156,8 +149,7 @@ def test_voters_that_hear_the_leader_vote_for_its_successor() -> None:
 
 
 def test_leader_votes_for_its_successor_and_steps_down() -> None:
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     hand_over(solo, 2)
     effects = solo.receive(2, vote_request(2, (1, 1), transfer=True))
     assert vote_reply(2, True) in to(effects, 2)
@@ -167,8 +159,7 @@ def test_leader_votes_for_its_successor_and_steps_down() -> None:
 
 
 def test_candidate_that_was_overtaken_ignores_timeout_now() -> None:
-    solo = Solo()
-    solo.campaign()
+    solo = campaigning()
     solo.receive(2, timeout_now(1, 0))
     assert solo.core.role is Role.CANDIDATE
     assert solo.core.term == 1
@@ -177,8 +168,7 @@ def test_candidate_that_was_overtaken_ignores_timeout_now() -> None:
 @pytest.mark.parametrize("successor", [2, 3])
 def test_group_is_handed_over_within_a_few_round_trips(successor: int) -> None:
     """No election timeout passes, and what was accepted before is kept."""
-    cluster = Cluster(seed=successor)
-    cluster.elect(1)
+    cluster = led_cluster(seed=successor)
     cluster.propose(b"before")
     began_ms = cluster.now_ms
     cluster.node(1).step(Transfer(ReplicaId(successor)))
@@ -193,8 +183,7 @@ def test_group_is_handed_over_within_a_few_round_trips(successor: int) -> None:
 
 def test_group_goes_on_when_the_successor_dies_meanwhile() -> None:
     """Trap 40."""
-    cluster = Cluster(seed=4)
-    cluster.elect(1)
+    cluster = led_cluster(seed=4)
     cluster.crash(2)
     cluster.propose(b"missed")
     leader = cluster.node(1)
@@ -222,8 +211,7 @@ def test_successor_that_waits_for_code_declines() -> None:
 
 
 def test_leader_goes_on_soon_if_its_successor_declines() -> None:
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     hand_over(solo, 2)
     solo.receive(3, vote_reply(1, False))
     assert solo.core.transferring_to == 2, "that came from somebody else"
@@ -238,8 +226,7 @@ def test_leader_goes_on_soon_if_its_successor_declines() -> None:
 
 def test_leadership_is_not_handed_to_a_dead_node() -> None:
     """Proposals would wait for it for an election timeout."""
-    solo = Solo()
-    solo.lead()
+    solo = leading()
     solo.silent = {2}
     solo.now_ms += TEST_CONFIG.resend_timeout_ms
     assert isinstance(hand_over(solo, 2).refusal, Unavailable)
