@@ -9,6 +9,7 @@ from cluster.session.client import ClientSession
 from cluster.session.client_events import (
     Answered,
     Connected,
+    Disconnected,
     Effects,
     Intent,
     Settings,
@@ -47,6 +48,11 @@ class Bench:
     def connect(self) -> list[Operation]:
         return sent(self.step(Connected(self.limits, self.client.session)))
 
+    def reconnect(self) -> list[Operation]:
+        """The stream breaks, and another one opens. Returns what is sent on that."""
+        self.step(Disconnected())
+        return self.connect()
+
     def after(self, ms: float) -> Effects:
         self.now_ms += ms
         return self.step(TimeReached())
@@ -61,6 +67,13 @@ class Bench:
     def read(self, key: str = "a", **options: int) -> Effects:
         self.tickets += 1
         return self.step(Submitted([Intent(self.tickets, Kind.READ.value, "text", key, **options)]))  # type: ignore[arg-type]
+
+
+def connected(settings: Settings = SETTINGS, limits: StreamLimits | None = None) -> Bench:
+    """A bench whose stream is open."""
+    bench = Bench(settings, limits)
+    bench.connect()
+    return bench
 
 
 def sent(effects: Effects) -> list[Operation]:

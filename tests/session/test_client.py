@@ -5,17 +5,12 @@ from __future__ import annotations
 import pytest
 
 from cluster.errors import InvalidRequest
-from cluster.session.client_events import (
-    Answered,
-    Connected,
-    Disconnected,
-    Received,
-    Settings,
-    StreamLimits,
-)
+from cluster.session.client_events import Answered, Connected, Disconnected, Received, Settings, StreamLimits
 from cluster.session.identity import check_identity, new_identity
 from cluster.session.operations import Consistency, Failure, Reply
-from tests.session.client_bench import STORAGE_FULL, UNAVAILABLE, Bench, answers, gap, numbers, ok, sent
+from tests.session.client_bench import STORAGE_FULL, UNAVAILABLE, Bench, answers, connected, gap, numbers, ok, sent
+
+FORGOTTEN = Failure("OUTCOME_UNKNOWN", "", False, "unknown", 0, {"expected": "0"})
 
 
 def test_nothing_is_sent_before_the_stream_is_open() -> None:
@@ -25,8 +20,7 @@ def test_nothing_is_sent_before_the_stream_is_open() -> None:
 
 
 def test_at_most_the_window_is_unacknowledged() -> None:
-    bench = Bench()
-    bench.connect()
+    bench = connected()
     first = sent(bench.send(b"1", b"2", b"3", b"4", b"5"))
     assert numbers(first) == [(1, b"1"), (2, b"2"), (3, b"3")]
     effects = bench.step(Received([ok(first[0]), ok(first[1])]))
@@ -35,8 +29,7 @@ def test_at_most_the_window_is_unacknowledged() -> None:
 
 
 def test_what_is_answered_is_reported_with_the_next_write() -> None:
-    bench = Bench()
-    bench.connect()
+    bench = connected()
     first = sent(bench.send(b"1", b"2"))
     assert [operation.acked_through for operation in first] == [0, 0]
     bench.step(Received([ok(first[0]), ok(first[1])]))
@@ -45,16 +38,14 @@ def test_what_is_answered_is_reported_with_the_next_write() -> None:
 
 
 def test_documents_are_numbered_apart() -> None:
-    bench = Bench()
-    bench.connect()
+    bench = connected()
     assert numbers(sent(bench.send(b"1", key="a"))) == [(1, b"1")]
     assert numbers(sent(bench.send(b"2", key="b"))) == [(1, b"2")]
     assert numbers(sent(bench.send(b"3", key="a"))) == [(2, b"3")]
 
 
 def test_frames_keep_the_bounds_that_the_server_announced() -> None:
-    bench = Bench(Settings(), StreamLimits(operations_max=10, frame_bytes_max=5000))
-    bench.connect()
+    bench = connected(Settings(), StreamLimits(operations_max=10, frame_bytes_max=5000))
     effects = bench.send(*[b"x"] * 25)
     assert [len(frame.operations) for frame in effects.frames] == [10, 10, 5]
     effects = bench.send(*[b"x" * 2000] * 5)
@@ -62,8 +53,7 @@ def test_frames_keep_the_bounds_that_the_server_announced() -> None:
 
 
 def test_no_more_operations_are_open_than_the_server_allows() -> None:
-    bench = Bench(Settings(), StreamLimits(open_operations_max=64 + 5))
-    bench.connect()
+    bench = connected(Settings(), StreamLimits(open_operations_max=64 + 5))
     first = sent(bench.send(*[b"x"] * 8))
     assert len(first) == 5
     assert len(sent(bench.step(Received([ok(operation) for operation in first[:2]])))) == 2
@@ -71,8 +61,7 @@ def test_no_more_operations_are_open_than_the_server_allows() -> None:
 
 def test_a_payload_beyond_the_servers_bound_is_refused_here() -> None:
     """A frame that the server cannot take would break the stream for all, again after every reconnect."""
-    bench = Bench(limits=StreamLimits(payload_bytes_max=10))
-    bench.connect()
+    bench = connected(limits=StreamLimits(payload_bytes_max=10))
     effects = bench.send(b"x" * 11, b"y")
     assert answers(effects) == [(1, "TOO_LARGE")]
     assert numbers(sent(effects)) == [(1, b"y")]
@@ -86,20 +75,17 @@ def test_the_queue_is_bounded_and_says_so() -> None:
 
 
 def test_after_a_reconnect_everything_unanswered_goes_again_in_order() -> None:
-    bench = Bench()
-    bench.connect()
+    bench = connected()
     first = sent(bench.send(b"1", b"2", b"3", b"4"))
     bench.step(Received([ok(first[0])]))
-    bench.step(Disconnected())
-    again = bench.connect()
+    again = bench.reconnect()
     assert numbers(again) == [(2, b"2"), (3, b"3"), (4, b"4")]
     assert {operation.id for operation in again}.isdisjoint(operation.id for operation in first)
 
 
 def test_a_pipeline_that_meets_a_full_disk_goes_on_in_order_when_there_is_room() -> None:
     """Told as final, it left a gap behind which writes that had certainly not run ended as OUTCOME_UNKNOWN."""
-    bench = Bench(Settings(operation_timeout_ms=10_000))
-    bench.connect()
+    bench = connected(Settings(operation_timeout_ms=10_000))
     first = sent(bench.send(b"1", b"2", b"3"))
     full = [Reply(operation.id, failure=STORAGE_FULL) for operation in first[1:]]
     effects = bench.step(Received([ok(first[0]), *full]))
@@ -112,8 +98,7 @@ def test_a_pipeline_that_meets_a_full_disk_goes_on_in_order_when_there_is_room()
 
 
 def test_a_write_that_a_full_disk_has_kept_out_to_its_end_is_told_why() -> None:
-    bench = Bench()
-    bench.connect()
+    bench = connected()
     first, second = sent(bench.send(b"1", b"2"))
     bench.step(Received([Reply(first.id, failure=STORAGE_FULL), gap(second, 1)]))
     bench.now_ms += 999
@@ -125,8 +110,7 @@ def test_a_write_that_a_full_disk_has_kept_out_to_its_end_is_told_why() -> None:
 
 
 def test_an_overloaded_cluster_is_asked_again_for_some_seconds_and_then_it_is_said_so() -> None:
-    bench = Bench(Settings(overloaded_ms=5_000))
-    bench.connect()
+    bench = connected(Settings(overloaded_ms=5_000))
     attempts = sent(bench.send(b"1", b"2"))
     overloaded = Failure("OVERLOADED", "", True, "no", 2_000)
     for _ in range(2):
@@ -147,8 +131,7 @@ def test_an_overloaded_cluster_is_asked_again_for_some_seconds_and_then_it_is_sa
 
 def test_writes_behind_a_refused_one_are_late_for_the_same_reason() -> None:
     """The first one is accepted later, and the others only met gaps."""
-    bench = Bench(Settings(overloaded_ms=5_000))
-    bench.connect()
+    bench = connected(Settings(overloaded_ms=5_000))
     first, second, third = sent(bench.send(b"1", b"2", b"3"))
     overloaded = Failure("OVERLOADED", "", True, "no", 2_000)
     bench.step(Received([ok(first), Reply(second.id, failure=overloaded), gap(third, 2)]))
@@ -159,8 +142,7 @@ def test_writes_behind_a_refused_one_are_late_for_the_same_reason() -> None:
 
 
 def test_a_read_that_an_overloaded_cluster_refuses_for_long_is_told_so() -> None:
-    bench = Bench(Settings(overloaded_ms=1_000))
-    bench.connect()
+    bench = connected(Settings(overloaded_ms=1_000))
     (first,) = sent(bench.read())
     overloaded = Failure("OVERLOADED", "", True, "no", 600)
     assert answers(bench.step(Received([Reply(first.id, failure=overloaded)]))) == []
@@ -169,18 +151,15 @@ def test_a_read_that_an_overloaded_cluster_refuses_for_long_is_told_so() -> None
 
 
 def test_a_late_answer_to_an_earlier_attempt_is_ignored() -> None:
-    bench = Bench()
-    bench.connect()
+    bench = connected()
     (first,) = sent(bench.send(b"1"))
-    bench.step(Disconnected())
-    (again,) = bench.connect()
+    (again,) = bench.reconnect()
     assert answers(bench.step(Received([ok(first)]))) == []
     assert answers(bench.step(Received([ok(again), ok(again)]))) == [(1, "")]
 
 
 def test_a_failure_that_passes_holds_back_the_document_and_no_other() -> None:
-    bench = Bench()
-    bench.connect()
+    bench = connected()
     first, second = sent(bench.send(b"1", b"2"))
     effects = bench.step(Received([Reply(first.id, failure=UNAVAILABLE)]))
     assert sent(effects) == []
@@ -192,8 +171,7 @@ def test_a_failure_that_passes_holds_back_the_document_and_no_other() -> None:
 
 
 def test_the_servers_hint_lengthens_the_pause() -> None:
-    bench = Bench()
-    bench.connect()
+    bench = connected()
     (first,) = sent(bench.send(b"1"))
     bench.step(Received([Reply(first.id, failure=Failure("OVERLOADED", "", True, "no", 250))]))
     assert sent(bench.after(249)) == []
@@ -201,8 +179,7 @@ def test_the_servers_hint_lengthens_the_pause() -> None:
 
 
 def test_pauses_double_up_to_their_bound() -> None:
-    bench = Bench(Settings(backoff_min_ms=10, backoff_max_ms=60))
-    bench.connect()
+    bench = connected(Settings(backoff_min_ms=10, backoff_max_ms=60))
     (operation,) = sent(bench.send(b"1"))
     pauses = []
     for _ in range(6):
@@ -215,8 +192,7 @@ def test_pauses_double_up_to_their_bound() -> None:
 
 
 def test_a_refusal_that_used_up_no_number_makes_the_rest_move_up_one() -> None:
-    bench = Bench()
-    bench.connect()
+    bench = connected()
     first, second, third = sent(bench.send(b"bad", b"2", b"3"))
     refused = Reply(first.id, failure=Failure("INVALID_PAYLOAD", "", False, "no"))
     effects = bench.step(Received([refused, gap(second, 1), gap(third, 1)]))
@@ -230,15 +206,13 @@ def test_a_refusal_that_used_up_no_number_makes_the_rest_move_up_one() -> None:
 
 def test_a_write_of_which_a_copy_may_be_on_its_way_never_gets_a_second_number_in_its_session() -> None:
     """The copy could run under the first number after the write ran under the second: twice in all."""
-    bench = Bench()
-    bench.connect()
+    bench = connected()
     old = bench.client.session
     (bad,) = sent(bench.send(b"bad"))
     bench.step(Received([Reply(bad.id, failure=Failure("INVALID_PAYLOAD", "", False, "no"))]))
     (lost,) = sent(bench.send(b"2"))
     assert lost.sequence == 2
-    bench.step(Disconnected())
-    (again,) = bench.connect()
+    (again,) = bench.reconnect()
     effects = bench.step(Received([gap(again, 1)]))
     assert answers(effects) == []
     assert effects.frames[0].session not in (b"", old)
@@ -246,11 +220,9 @@ def test_a_write_of_which_a_copy_may_be_on_its_way_never_gets_a_second_number_in
 
 
 def test_a_write_whose_gap_may_yet_be_filled_is_given_up() -> None:
-    bench = Bench()
-    bench.connect()
+    bench = connected()
     bench.send(b"absent", b"2")
-    bench.step(Disconnected())
-    first, second = bench.connect()
+    first, second = bench.reconnect()
     absent = Reply(first.id, failure=Failure("UNKNOWN_DOCUMENT", "", False, "no"))
     effects = bench.step(Received([absent, gap(second, 1)]))
     assert answers(effects) == [(1, "UNKNOWN_DOCUMENT"), (2, "OUTCOME_UNKNOWN")]
@@ -260,8 +232,7 @@ def test_a_write_whose_gap_may_yet_be_filled_is_given_up() -> None:
 
 def test_a_long_run_of_refusals_is_told_without_pauses() -> None:
     """A thousand writes to a document that was deleted: each is judged by itself, none waits for a clock."""
-    bench = Bench(Settings(operation_timeout_ms=10_000))
-    bench.connect()
+    bench = connected(Settings(operation_timeout_ms=10_000))
     outstanding = sent(bench.send(*[b"x"] * 200))
     told = 0
     while outstanding:
@@ -275,8 +246,7 @@ def test_a_long_run_of_refusals_is_told_without_pauses() -> None:
 
 
 def test_a_refusal_by_the_handler_uses_up_its_number() -> None:
-    bench = Bench()
-    bench.connect()
+    bench = connected()
     first, second = sent(bench.send(b"1", b"2"))
     refused = Reply(first.id, 1, 1, failure=Failure("HANDLER_REFUSED", "", False, "no"))
     assert answers(bench.step(Received([refused, ok(second)]))) == [(1, "HANDLER_REFUSED"), (2, "")]
@@ -284,8 +254,7 @@ def test_a_refusal_by_the_handler_uses_up_its_number() -> None:
 
 
 def test_a_number_that_a_late_copy_has_taken_is_not_used_again() -> None:
-    bench = Bench()
-    bench.connect()
+    bench = connected()
     first, second = sent(bench.send(b"bad", b"2"))
     refused = Reply(first.id, failure=Failure("INVALID_PAYLOAD", "", False, "no"))
     (probe,) = sent(bench.step(Received([refused, gap(second, 1)])))
@@ -296,14 +265,12 @@ def test_a_number_that_a_late_copy_has_taken_is_not_used_again() -> None:
 
 
 def test_a_forgotten_session_is_left_for_a_new_one_by_what_certainly_has_not_run() -> None:
-    bench = Bench()
-    bench.connect()
+    bench = connected()
     old = bench.client.session
     (first,) = sent(bench.send(b"1"))
     bench.step(Received([ok(first)]))
     (second,) = sent(bench.send(b"2"))
-    forgotten = Failure("OUTCOME_UNKNOWN", "", False, "unknown", 0, {"expected": "0"})
-    effects = bench.step(Received([Reply(second.id, failure=forgotten)]))
+    effects = bench.step(Received([Reply(second.id, failure=FORGOTTEN)]))
     (frame,) = effects.frames
     assert answers(effects) == []
     assert frame.session not in (b"", old)
@@ -313,38 +280,31 @@ def test_a_forgotten_session_is_left_for_a_new_one_by_what_certainly_has_not_run
 @pytest.mark.parametrize("others", [0, 2])
 def test_a_client_whose_sessions_all_look_too_old_asks_a_gateway_for_the_time(others: int) -> None:
     """The cluster's time went ahead of this client's since they connected. others: writes that wait for the first one."""
-    bench = Bench()
-    bench.connect()
-    forgotten = Failure("OUTCOME_UNKNOWN", "", False, "unknown", 0, {"expected": "0"})
+    bench = connected()
     (attempt,) = sent(bench.send(b"1"))
     more = [operation for number in range(others) for operation in sent(bench.send(b"%d" % (number + 2)))]
-    bench.step(Received([Reply(operation.id, failure=forgotten) for operation in more]))
-    (attempt,) = sent(bench.step(Received([Reply(attempt.id, failure=forgotten)])))
-    (attempt,) = sent(bench.step(Received([Reply(attempt.id, failure=forgotten)])))
-    effects = bench.step(Received([Reply(attempt.id, failure=forgotten)]))
+    bench.step(Received([Reply(operation.id, failure=FORGOTTEN) for operation in more]))
+    (attempt,) = sent(bench.step(Received([Reply(attempt.id, failure=FORGOTTEN)])))
+    (attempt,) = sent(bench.step(Received([Reply(attempt.id, failure=FORGOTTEN)])))
+    effects = bench.step(Received([Reply(attempt.id, failure=FORGOTTEN)]))
     assert (effects.disconnect, sent(effects)) == (True, [])
-    bench.step(Disconnected())
-    (attempt,) = bench.connect() or sent(bench.after(100))
+    (attempt,) = bench.reconnect() or sent(bench.after(100))
     assert answers(bench.step(Received([ok(attempt)]))) == [(1, "")]
 
 
 def test_a_write_that_may_have_run_in_a_forgotten_session_is_reported_and_not_repeated() -> None:
-    bench = Bench()
-    bench.connect()
+    bench = connected()
     bench.send(b"1")
-    bench.step(Disconnected())
-    (again,) = bench.connect()
+    (again,) = bench.reconnect()
     (second,) = sent(bench.send(b"2"))
-    forgotten = Failure("OUTCOME_UNKNOWN", "", False, "unknown", 0, {"expected": "0"})
-    effects = bench.step(Received([Reply(again.id, failure=forgotten), Reply(second.id, failure=forgotten)]))
+    effects = bench.step(Received([Reply(again.id, failure=FORGOTTEN), Reply(second.id, failure=FORGOTTEN)]))
     assert answers(effects) == [(1, "OUTCOME_UNKNOWN")]
     assert numbers(sent(effects)) == [(1, b"2")]
 
 
 def test_a_table_that_expects_what_it_has_acknowledged_is_another_table() -> None:
     """A document that was deleted and whose tombstone expired begins again at 1."""
-    bench = Bench()
-    bench.connect()
+    bench = connected()
     (first,) = sent(bench.send(b"1"))
     bench.step(Received([ok(first)]))
     (second,) = sent(bench.send(b"2"))
@@ -365,8 +325,7 @@ def test_a_write_that_was_never_sent_is_answered_as_unavailable_when_its_time_is
 
 
 def test_a_write_that_was_sent_is_answered_as_unknown_and_keeps_its_number() -> None:
-    bench = Bench(Settings(operation_timeout_ms=1000, reply_timeout_ms=10_000))
-    bench.connect()
+    bench = connected(Settings(operation_timeout_ms=1000, reply_timeout_ms=10_000))
     bench.send(b"1")
     bench.step(Disconnected())
     effects = bench.after(1000)
@@ -380,8 +339,7 @@ def test_a_write_that_was_sent_is_answered_as_unknown_and_keeps_its_number() -> 
 
 def test_writes_whose_fate_is_unknown_count_against_the_queue_until_it_is_known() -> None:
     """Otherwise a long outage would gather them without bound, each answered and each still to be sent."""
-    bench = Bench(Settings(queued_max=2, operation_timeout_ms=1000, reply_timeout_ms=10_000))
-    bench.connect()
+    bench = connected(Settings(queued_max=2, operation_timeout_ms=1000, reply_timeout_ms=10_000))
     bench.send(b"1", b"2")
     bench.step(Disconnected())
     assert answers(bench.after(1000)) == [(1, "OUTCOME_UNKNOWN"), (2, "OUTCOME_UNKNOWN")]
@@ -391,8 +349,7 @@ def test_writes_whose_fate_is_unknown_count_against_the_queue_until_it_is_known(
 
 
 def test_an_operation_that_stays_unanswered_keeps_no_memory_of_those_after_it() -> None:
-    bench = Bench(Settings())
-    bench.connect()
+    bench = connected(Settings())
     bench.send(b"stuck", key="stuck")
     for _ in range(40):
         bench.step(Received([ok(operation) for operation in sent(bench.send(*[b"x"] * 500))]))
@@ -400,8 +357,7 @@ def test_an_operation_that_stays_unanswered_keeps_no_memory_of_those_after_it() 
 
 
 def test_idle_documents_are_forgotten_and_their_numbers_never_come_again() -> None:
-    bench = Bench(Settings(documents_max=2))
-    bench.connect()
+    bench = connected(Settings(documents_max=2))
     for key in ("a", "b"):
         (operation,) = sent(bench.send(b"1", key=key))
         bench.step(Received([ok(operation)]))
@@ -430,8 +386,7 @@ def test_documents_of_two_sessions_never_share_a_frame() -> None:
 
 
 def test_reads_carry_the_last_position_seen_and_no_number() -> None:
-    bench = Bench()
-    bench.connect()
+    bench = connected()
     (first,) = sent(bench.read())
     assert (first.sequence, first.index) == (0, -1)
     bench.step(Received([Reply(first.id, 1, 7, b"{}")]))
@@ -442,13 +397,11 @@ def test_reads_carry_the_last_position_seen_and_no_number() -> None:
 
 
 def test_reads_are_asked_again_after_a_failure_that_passes_and_after_a_reconnect() -> None:
-    bench = Bench()
-    bench.connect()
+    bench = connected()
     (first,) = sent(bench.read())
     assert sent(bench.step(Received([Reply(first.id, failure=UNAVAILABLE)]))) == []
     (second,) = sent(bench.after(10))
-    bench.step(Disconnected())
-    (third,) = bench.connect()
+    (third,) = bench.reconnect()
     assert len({first.id, second.id, third.id}) == 3
     assert answers(bench.step(Received([Reply(third.id, 1, 1, b"{}")]))) == [(1, "")]
 

@@ -25,7 +25,7 @@ from cluster.session.client_events import (
 from cluster.session.client_liveness import HELD_UP_MS
 from cluster.session.identity import new_identity
 from cluster.session.operations import Kind, Operation, Reply
-from tests.session.client_bench import Bench, answers, numbers, ok, sent
+from tests.session.client_bench import Bench, answers, connected, numbers, ok, sent
 
 PATIENT = Settings(operation_timeout_ms=100_000, reply_timeout_ms=400, lost_reply_ms=30_000)
 
@@ -45,8 +45,7 @@ def doubt(bench: Bench, times: int = 1) -> None:
 
 
 def test_a_gateway_that_says_nothing_is_asked_then_doubted_and_then_left() -> None:
-    bench = Bench(PATIENT)
-    bench.connect()
+    bench = connected(PATIENT)
     bench.send(b"1")
     doubt(bench)
     assert bench.client.wake_at_ms == bench.now_ms + 3 * 400 - 160
@@ -57,16 +56,14 @@ def test_a_gateway_that_says_nothing_is_asked_then_doubted_and_then_left() -> No
 
 def test_any_word_ends_the_doubt_also_one_for_others_on_the_connection() -> None:
     for word in (Received([Reply(99)]), TimeReached(heard_ms=1_170.0)):
-        bench = Bench(PATIENT)
-        bench.connect()
+        bench = connected(PATIENT)
         bench.send(b"1")
         doubt(bench)
         bench.now_ms = 1_171.0
         bench.step(word)
         assert not bench.client.liveness.is_doubted
     before = TimeReached(heard_ms=1_000.0)
-    bench = Bench(PATIENT)
-    bench.connect()
+    bench = connected(PATIENT)
     bench.send(b"1")
     doubt(bench)
     bench.step(before)
@@ -74,8 +71,7 @@ def test_any_word_ends_the_doubt_also_one_for_others_on_the_connection() -> None
 
 
 def test_a_large_operation_has_time_to_leave_over_a_slow_network() -> None:
-    bench = Bench(PATIENT)
-    bench.connect()
+    bench = connected(PATIENT)
     bench.send(bytes(50_000))
     assert questions(bench.after(500 + 79)) == []
     assert len(questions(bench.after(1))) == 1
@@ -83,8 +79,7 @@ def test_a_large_operation_has_time_to_leave_over_a_slow_network() -> None:
 
 def test_who_waits_for_long_asks_less_often() -> None:
     """In a crowd that is served one after the other, questions must not become the work."""
-    bench = Bench(PATIENT)
-    bench.connect()
+    bench = connected(PATIENT)
     bench.send(b"1")
     asked = 0
     while bench.now_ms < 29_000:
@@ -98,8 +93,7 @@ def test_who_waits_for_long_asks_less_often() -> None:
 
 def test_a_gateway_that_answers_is_not_left_however_long_a_reply_takes() -> None:
     """All clients of a crowd left at the same time. Connecting anew took longer than the replies, so nobody got one."""
-    bench = Bench(PATIENT)
-    bench.connect()
+    bench = connected(PATIENT)
     (slow,) = sent(bench.send(b"1"))
     for _ in range(70):
         (question,) = questions(bench.after(400))
@@ -108,8 +102,7 @@ def test_a_gateway_that_answers_is_not_left_however_long_a_reply_takes() -> None
 
 
 def test_a_client_without_work_asks_nothing() -> None:
-    bench = Bench(PATIENT)
-    bench.connect()
+    bench = connected(PATIENT)
     (first,) = sent(bench.send(b"1"))
     bench.step(Received([ok(first)]))
     effects = bench.after(100_000)
@@ -120,8 +113,7 @@ def test_a_client_without_work_asks_nothing() -> None:
 
 def test_a_reply_that_must_be_lost_ends_the_connection_although_others_arrive() -> None:
     """Its number is still in use, so the writes after it would wait for ever."""
-    bench = Bench(PATIENT)
-    bench.connect()
+    bench = connected(PATIENT)
     bench.send(b"lost", key="a")
     for number in range(299):
         (other,) = sent(bench.send(b"%d" % number, key="b"))
@@ -133,8 +125,7 @@ def test_a_reply_that_must_be_lost_ends_the_connection_although_others_arrive() 
 
 def test_a_process_that_stood_still_reads_first_what_has_arrived_meanwhile() -> None:
     for looks in (1, 2):
-        bench = Bench(PATIENT)
-        bench.connect()
+        bench = connected(PATIENT)
         (slow,) = sent(bench.send(b"1"))
         for _ in range(looks):
             bench.after(80)
@@ -144,8 +135,7 @@ def test_a_process_that_stood_still_reads_first_what_has_arrived_meanwhile() -> 
 
 
 def test_a_process_that_is_always_late_still_doubts_and_leaves_a_dead_gateway() -> None:
-    bench = Bench(PATIENT)
-    bench.connect()
+    bench = connected(PATIENT)
     bench.send(b"1")
     looks = [bench.after(1_000 + HELD_UP_MS) for _ in range(5)]
     assert [each.doubt for each in looks] == [False, False, True, False, False]
@@ -190,8 +180,7 @@ def test_an_operation_has_its_whole_time_after_the_answer_to_the_one_before() ->
 )
 def test_whoever_hears_its_gateway_in_time_stays_and_whoever_hears_nothing_leaves(steps: list[tuple[str, int]]) -> None:
     """Each question is answered within `reply_timeout_ms`, also when this process was busy; operations when it suits."""
-    bench = Bench(PATIENT)
-    bench.connect()
+    bench = connected(PATIENT)
     waiting: list[Operation] = []
     asked: list[Operation] = []
 
@@ -225,7 +214,8 @@ def test_whoever_hears_its_gateway_in_time_stays_and_whoever_hears_nothing_leave
 class Crowd:
     """Many clients, and a node that does one thing after the other: what arrives on its sockets, and then the messages."""
 
-    OPEN_MS, FRAME_MS, MESSAGE_MS = 10.0, 0.1, 1.0
+    OPEN_MS, FRAME_MS, MESSAGE_MS = 100.0, 1.0, 10.0
+    """A slow node, so that few clients keep it busy for longer than they wait for a reply."""
 
     def __init__(self, clients: int) -> None:
         made = count(1)
@@ -291,7 +281,7 @@ class Crowd:
 
 def test_a_crowd_gets_its_replies_over_the_connections_that_it_has() -> None:
     """After five seconds all who still waited connected anew. That took longer than all the replies, so it began again."""
-    clients = 8_000
+    clients = 800
     crowd = Crowd(clients)
     for client in range(clients):
         crowd.connect(client)
