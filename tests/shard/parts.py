@@ -3,7 +3,7 @@ viewers."""
 
 from __future__ import annotations
 
-from typing import TypedDict, Unpack
+from typing import Any, TypedDict, Unpack
 
 import msgspec
 
@@ -158,3 +158,10 @@ class Parts:
 
     def operation(self, kind: Kind, key: str, channel: str = "", payload: bytes = b"{}", **more: object) -> Operation:
         return Operation(1, kind, "tally", key, "alice@acme", channel, payload, **more)  # type: ignore[arg-type]
+
+
+def with_tally(**options: Any) -> Parts:
+    """Parts whose first entry has created the tally `a`."""
+    parts = Parts(**options)
+    parts.apply(parts.create("a"))
+    return parts

@@ -14,7 +14,8 @@ from cluster.shard.apply.deliveries import ForgetOrder
 from cluster.shard.model.deduplication import Heard, HeardItems
 from cluster.shard.model.document import LiveDocument, decode_record
 from cluster.shard.model.entries import SUBSCRIBER, CommandKind, principal_of
-from tests.shard.parts import Parts
+from tests.pump.world import failure_of
+from tests.shard.parts import Parts, with_tally
 
 
 def test_what_came_of_an_item_of_a_deleted_document_needs_no_code() -> None:
@@ -36,15 +37,13 @@ def test_an_item_that_comes_late_does_not_create_its_target_again() -> None:
     late = parts.create("a", principal=principal_of("tally/b"))
     created, deleted, refused = parts.apply(late, parts.command(CommandKind.DELETE, "a"), late)
     assert (created.failure, deleted.failure) == (None, None)
-    assert refused.failure is not None
-    assert refused.failure.reason == DocumentDeleted.reason
+    assert failure_of(refused).reason == DocumentDeleted.reason
     assert not parts.live("a").alive
     assert parts.apply(parts.create("a"))[0].failure is None
 
 
 def test_a_document_that_forgets_somebody_is_not_written_for_that() -> None:
-    parts = Parts()
-    parts.apply(parts.create("a"))
+    parts = with_tally()
     live = parts.live("a")
     live.heard = HeardItems([Heard("tally/b", (1, 2, 1), 0, b"")])
     order = msgspec.json.encode(ForgetOrder((("tally/b", (1, 2, 1)),)))
@@ -53,8 +52,7 @@ def test_a_document_that_forgets_somebody_is_not_written_for_that() -> None:
 
 
 def test_a_document_cannot_be_deleted_again_while_too_much_is_left_of_earlier_times() -> None:
-    parts = Parts()
-    parts.apply(parts.create("a"))
+    parts = with_tally()
     live, most = parts.live("a"), Settings().outbox_bytes_max // (ITEM_BYTES + len(b"{}"))
     before = live.size_bytes()
     live.parting = tuple(Item((1, 2, number), "tally/b", "take", b"{}") for number in range(most + 1))

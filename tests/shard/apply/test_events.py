@@ -12,15 +12,14 @@ from cluster.session.operations import EMITTED_OVERHEAD_BYTES, Delta
 from cluster.shard.apply.events import EVENTS_BYTES_MAX, EVENTS_MAX, note_events
 from cluster.shard.messages.turn import Turn
 from tests.pump.tally import TallyInstance
-from tests.shard.parts import STREAM, Parts
+from tests.shard.parts import STREAM, Parts, with_tally
 
 ALICE, BOB = Principal("alice", "acme"), Principal("bob", "acme")
 
 
 def emitting(monkeypatch: pytest.MonkeyPatch, *emitted: Emission) -> Parts:
     """A document whose every message emits these."""
-    parts = Parts()
-    parts.apply(parts.create("a"))
+    parts = with_tally()
     run = TallyInstance.run
 
     def and_emit(self: TallyInstance, invocation: Invocation) -> Outcome:
@@ -95,8 +94,7 @@ def test_a_document_without_viewers_keeps_no_events(monkeypatch: pytest.MonkeyPa
 
 
 def test_events_are_bounded_in_number_and_bytes() -> None:
-    parts = Parts()
-    parts.apply(parts.create("a"))
+    parts = with_tally()
     live = parts.live("a")
     assert live.instance is not None
     for body, kept in ((b"{}", EVENTS_MAX), (b"x" * 1000, EVENTS_BYTES_MAX // 1000)):

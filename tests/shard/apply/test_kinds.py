@@ -8,7 +8,8 @@ from cluster.documents import runtime
 from cluster.session.operations import COMMAND_KINDS, Kind
 from cluster.shard.apply.kinds import ASKED, KINDS
 from cluster.shard.model.entries import CommandKind
-from tests.shard.parts import Parts
+from tests.pump.world import failure_of
+from tests.shard.parts import with_tally
 
 DELIVERY = b'{"item":[1,1,1],"fence":[1,0]}'
 REPAIR = b'{"patch":[],"reason":"test","thaw":true}'
@@ -29,22 +30,17 @@ REPAIR = b'{"patch":[],"reason":"test","thaw":true}'
 def test_a_document_without_the_part_takes_no_command_for_it(
     kind: CommandKind, channel: str, payload: bytes, reason: str
 ) -> None:
-    parts = Parts()
-    parts.apply(parts.create("a"))
+    parts = with_tally()
     before = parts.live("a").record()
     (reply,) = parts.apply(parts.command(kind, "a", channel, payload, principal="document:tally/b@moot"))
-    assert reply.failure is not None
-    assert reply.failure.reason == reason
+    assert failure_of(reply).reason == reason
     assert parts.live("a").record() == before
 
 
 @pytest.mark.parametrize(("channel", "reason"), [(runtime.HTTP_CHANNEL, "UNKNOWN_ROUTE"), ("0" * 64, "UNKNOWN_BLOB")])
 def test_a_document_without_the_part_answers_no_read_for_it(channel: str, reason: str) -> None:
-    parts = Parts()
-    parts.apply(parts.create("a"))
-    reply = parts.read(parts.operation(Kind.READ, "a", channel))
-    assert reply.failure is not None
-    assert reply.failure.reason == reason
+    parts = with_tally()
+    assert failure_of(parts.read(parts.operation(Kind.READ, "a", channel))).reason == reason
 
 
 def test_every_kind_of_command_has_a_row() -> None:

@@ -12,7 +12,7 @@ from cluster.ids import LogIndex
 from cluster.session.operations import Reply
 from cluster.shard.messages.turn import Turn
 from cluster.shard.model.entries import SEMANTICS, Command, Entry, encode_entry
-from tests.shard.parts import STREAM, Parts
+from tests.shard.parts import STREAM, Parts, with_tally
 
 USERS, REMEMBERED_BEFORE = 4_000, 1_024
 PER_ENTRY = 500
@@ -45,8 +45,7 @@ def refused(replies: list[Reply]) -> Counter[str]:
 
 
 def test_each_of_thousands_of_users_may_go_on() -> None:
-    parts = Parts()
-    parts.apply(parts.create("a"))
+    parts = with_tally()
     for sequence in (1, 2):
         assert not refused(commit(parts, sent(parts, range(USERS), sequence), SEMANTICS))
     assert parts.live("a").index == 1 + 2 * USERS
@@ -54,8 +53,7 @@ def test_each_of_thousands_of_users_may_go_on() -> None:
 
 @pytest.mark.parametrize("semantics", [1, 2])
 def test_entries_of_earlier_releases_keep_their_result(semantics: int) -> None:
-    parts = Parts()
-    parts.apply(parts.create("a"))
+    parts = with_tally()
     commit(parts, sent(parts, range(USERS), 1), semantics)
     again = refused(commit(parts, sent(parts, range(USERS), 2), semantics))
     assert again == {"OUTCOME_UNKNOWN": USERS - REMEMBERED_BEFORE}
@@ -65,8 +63,7 @@ def test_entries_of_earlier_releases_keep_their_result(semantics: int) -> None:
 
 def test_calls_with_a_key_each_fill_no_record() -> None:
     """Otherwise every document that is used for long would have a large one."""
-    parts = Parts()
-    parts.apply(parts.create("a"))
+    parts = with_tally()
     commit(parts, sent(parts, range(100), 1), SEMANTICS)
     commit(parts, sent(parts, range(100, USERS), 0), SEMANTICS)
     assert len(parts.live("a").sessions) == 100 + REMEMBERED_BEFORE
@@ -76,8 +73,7 @@ def test_calls_with_a_key_each_fill_no_record() -> None:
 
 def test_a_leader_that_does_not_know_the_newest_semantics_yet_makes_nobody_forgotten() -> None:
     """Its entries come after those of a leader that knows them."""
-    parts = Parts()
-    parts.apply(parts.create("a"))
+    parts = with_tally()
     commit(parts, sent(parts, range(USERS), 1), SEMANTICS)
     assert not refused(commit(parts, sent(parts, range(USERS), 2), 2))
     assert not refused(commit(parts, sent(parts, [USERS], 1), 2))

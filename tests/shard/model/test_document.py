@@ -18,13 +18,12 @@ from cluster.shard.messages.turn import Turn
 from cluster.shard.model.document import LiveDocument, Ran, decode_head, decode_record
 from cluster.shard.model.entries import SEMANTICS, SEMANTICS_MIN, CommandKind, Entry, encode_entry
 from tests.pump.tally import session_id
-from tests.shard.parts import Parts
+from tests.shard.parts import Parts, with_tally
 
 
 @given(st.lists(st.integers(0, 99), max_size=8), st.integers(0, 3), st.booleans())
 def test_a_record_read_back_gives_the_same_document_and_the_same_record(amounts: list[int], sends: int, deleted: bool) -> None:
-    parts = Parts()
-    parts.apply(parts.create("a"))
+    parts = with_tally()
     for amount in amounts:
         parts.apply(parts.add("a", amount))
     for sequence in range(1, sends + 1):
@@ -96,8 +95,7 @@ def test_remembered_answers_count_as_memory_and_as_bytes_of_the_record() -> None
 
 @pytest.mark.parametrize("decode", [decode_record, decode_head])
 def test_a_record_that_cannot_be_read_is_damaged(decode: Callable[[bytes], object]) -> None:
-    parts = Parts()
-    parts.apply(parts.create("a"))
+    parts = with_tally()
     parts.live("a").frozen = "!"
     record = parts.live("a").record()
     members = msgspec.structs.astuple(decode_record(record))
@@ -169,8 +167,7 @@ def test_the_chain_tells_the_commands_of_one_entry_apart() -> None:
 
 
 def test_bytes_that_are_no_record_are_damage() -> None:
-    parts = Parts()
-    parts.apply(parts.create("a"))
+    parts = with_tally()
     good = msgspec.msgpack.decode(parts.live("a").record())
     for bad in (b"", b"\xc1", msgspec.msgpack.encode([1, 2]), msgspec.msgpack.encode([9, *good[1:]])):
         with pytest.raises(StorageDamaged):

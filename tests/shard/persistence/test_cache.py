@@ -28,7 +28,7 @@ from cluster.shard.reads.waiting_watches import WaitingWatches
 from cluster.shardmap.hashing import key_hash
 from cluster.storage.engine import Batch, Family
 from tests.pump.tally import TallyLoader
-from tests.shard.parts import Parts
+from tests.shard.parts import Parts, with_tally
 
 A = DocumentId("tally", "a")
 
@@ -38,8 +38,7 @@ def stored(parts: Parts) -> bytes | None:
 
 
 def test_creation_and_deletion_are_written_at_once_and_a_message_is_not() -> None:
-    parts = Parts()
-    parts.apply(parts.create("a"))
+    parts = with_tally()
     created = stored(parts)
     assert created is not None
     parts.apply(parts.add("a", 1))
@@ -49,8 +48,7 @@ def test_creation_and_deletion_are_written_at_once_and_a_message_is_not() -> Non
 
 
 def test_a_record_is_written_when_the_commands_since_outweigh_it() -> None:
-    parts = Parts()
-    parts.apply(parts.create("a"))
+    parts = with_tally()
     live = parts.live("a")
     command_bytes = 0
     while not command_bytes or live.first_unsaved:
@@ -62,8 +60,7 @@ def test_a_record_is_written_when_the_commands_since_outweigh_it() -> None:
 
 
 def test_an_idle_document_is_written() -> None:
-    parts = Parts()
-    parts.apply(parts.create("a"))
+    parts = with_tally()
     parts.apply(parts.add("a", 1))
     parts.housekeep(parts.now_ms + IDLE_MS - 1)
     assert "tally" in {space for space, _ in parts.cache.unsaved}
@@ -77,8 +74,7 @@ def test_an_idle_document_is_written() -> None:
 
 def test_a_large_document_is_written_less_often() -> None:
     """Thousands of sessions are as much to write for one message as for many."""
-    parts = Parts()
-    parts.apply(parts.create("a"))
+    parts = with_tally()
     parts.apply(*[parts.add("a", 1, session=b"%16d" % number, sequence=1) for number in range(2_000)])
     parts.housekeep(parts.now_ms)
     parts.housekeep(parts.now_ms + IDLE_MS)
@@ -175,8 +171,7 @@ def test_a_small_document_takes_about_as_much_memory_as_it_is_counted_for() -> N
 
 
 def test_without_checkpoints_nothing_unsaved_is_written_or_dropped() -> None:
-    parts = Parts(bytes_max=1, checkpoints=False)
-    parts.apply(parts.create("a"))
+    parts = with_tally(bytes_max=1, checkpoints=False)
     first = stored(parts)
     parts.apply(parts.add("a", 1))
     parts.housekeep(parts.now_ms + 10 * IDLE_MS)
@@ -206,8 +201,7 @@ def test_a_name_without_a_document_leaves_no_trace() -> None:
 
 
 def test_a_document_without_its_code_is_not_loaded_and_the_code_is_asked_for() -> None:
-    parts = Parts()
-    parts.apply(parts.create("a"))
+    parts = with_tally()
     batch = Batch()
     for key, _ in parts.engine.scan(Family.BUNDLES, b"", b"\xff" * 33):
         batch.delete(Family.BUNDLES, key)
@@ -220,8 +214,7 @@ def test_a_document_without_its_code_is_not_loaded_and_the_code_is_asked_for() -
 
 
 def test_a_state_that_does_not_load_is_damage() -> None:
-    parts = Parts()
-    parts.apply(parts.create("a"))
+    parts = with_tally()
     batch = Batch()
     parts.records.put(batch, 0, A, parts.live("a").record().replace(b"\x91\x00", b"\xc1\x00"))
     parts.engine.write(batch)

@@ -17,7 +17,7 @@ from cluster.storage.engine import Batch
 from cluster.storage.log import ShardLog
 from tests.shard.apply.test_erasures import SECRET, A, erase, holds_secret, kept, told
 from tests.shard.apply.test_shelving import shelved
-from tests.shard.parts import SHARD, Parts
+from tests.shard.parts import SHARD, Parts, with_tally
 
 HEIR = ShardId(2)
 LATER_MS = 1 << 50
@@ -87,8 +87,7 @@ def test_so_can_one_that_the_archive_gives_back_in_the_turn_in_which_it_is_used(
 
 
 def test_a_history_never_begins_with_a_state_that_other_replicas_have_replaced() -> None:
-    parts = Parts()
-    parts.apply(parts.create("a"))
+    parts = with_tally()
     for _ in range(30):
         parts.apply(parts.add("a", 1))
     parts.save_all()

@@ -18,7 +18,7 @@ from cluster.shardmap.map import Split
 from cluster.storage import keys
 from cluster.storage.engine import Batch
 from cluster.storage.records import RecordStore
-from tests.shard.parts import SHARD, Parts
+from tests.shard.parts import SHARD, Parts, with_tally
 
 A = DocumentId("tally", "a")
 CHILD = ShardId(2)
@@ -26,8 +26,7 @@ CHILD = ShardId(2)
 
 def record(due_ms: int | None) -> bytes:
     """A document with an alarm, or without one."""
-    parts = Parts()
-    parts.apply(parts.create("a"))
+    parts = with_tally()
     alarms = {} if due_ms is None else {"ring": {"handler": "ring", "due": due_ms}}
     whole = decode_record(parts.live("a").record())
     return msgspec.msgpack.encode(msgspec.structs.replace(whole, state=msgspec.msgpack.encode({"-alarms": alarms})))

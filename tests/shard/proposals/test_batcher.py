@@ -29,13 +29,12 @@ from cluster.shard.system.program import OPERATOR, SYSTEM_CODE, bundle_hash
 from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE, bootstrap
 from cluster.storage.engine import Batch
 from tests.pump.tally import BUNDLE, TallyInstance, TallyLoader, TallyProgram, session_id
-from tests.shard.parts import STREAM, TALLY, Parts
+from tests.pump.world import failure_of
+from tests.shard.parts import STREAM, TALLY, Parts, with_tally
 
 
 def ready() -> Parts:
-    parts = Parts()
-    parts.apply(parts.create("a"))
-    return parts
+    return with_tally()
 
 
 def deployed(parts: Parts, bundle: bytes) -> None:
@@ -386,8 +385,7 @@ def test_who_is_shut_out_still_gets_the_answer_to_what_ran_before(monkeypatch: p
     refused, (commands,) = parts.make_entries(parts.operation(Kind.SEND, "a", "add", MANY, **sent))
     assert (refused, parts.apply(*commands)) == ([], first)
     ((reply,), _) = parts.make_entries(parts.operation(Kind.SEND, "a", "add", MANY, session=session_id(1), sequence=2))
-    assert reply.failure is not None
-    assert reply.failure.reason == "PERMISSION_DENIED"
+    assert failure_of(reply).reason == "PERMISSION_DENIED"
 
 
 def test_a_message_waits_for_what_its_client_sent_before_if_that_may_let_it_in(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -414,5 +412,4 @@ def test_a_large_payload_that_does_not_fit_is_decoded_once(decoded: list[int]) -
     """The refusal is repeated when it is certain that this leader may refuse for good."""
     parts = ready()
     ((reply,), _) = parts.make_entries(parts.operation(Kind.SEND, "a", "add", MANY.replace(b"}", b',"x":""}')))
-    assert reply.failure is not None
-    assert (reply.failure.reason, len(decoded)) == ("INVALID_PAYLOAD", 1)
+    assert (failure_of(reply).reason, len(decoded)) == ("INVALID_PAYLOAD", 1)

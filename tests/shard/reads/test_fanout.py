@@ -17,7 +17,8 @@ from cluster.shard.model.entries import CommandKind
 from cluster.shard.reads import fanout
 from cluster.shard.reads.fanout import Fanout
 from tests.pump.tally import TallyInstance
-from tests.shard.parts import STREAM, Parts
+from tests.pump.world import failure_of
+from tests.shard.parts import STREAM, Parts, with_tally
 
 ALICE, EVE = Principal("alice", "acme"), Principal("eve", "outside")
 
@@ -29,9 +30,7 @@ def opened(parts: Parts, watch: int, seen: tuple[int, int] | None = None, credit
 
 
 def watched() -> Parts:
-    parts = Parts()
-    parts.apply(parts.create("a"))
-    return parts
+    return with_tally()
 
 
 def test_a_viewer_gets_the_view_and_then_only_what_changes() -> None:
@@ -118,8 +117,7 @@ def test_a_deletion_ends_the_watch_and_a_refused_one_is_not_opened() -> None:
         parts.fanout.open(parts.live("a"), STREAM, 2, EVE, None, 0, Turn())
     parts.apply(parts.command(CommandKind.DELETE, "a"))
     (ended,) = parts.deltas
-    assert ended.failure is not None
-    assert ended.failure.reason == "DOCUMENT_DELETED"
+    assert failure_of(ended).reason == "DOCUMENT_DELETED"
     assert len(parts.fanout) == 0
     with pytest.raises(DocumentDeleted):
         opened(parts, 1)

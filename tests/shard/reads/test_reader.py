@@ -14,7 +14,8 @@ from cluster.shard.reads import reader as reading
 from cluster.shard.reads.reader import Unanswered, WaitingReads
 from cluster.shard.reads.waiting_watches import WaitingWatches
 from tests.pump.tally import TallyInstance
-from tests.shard.parts import STREAM, Parts
+from tests.pump.world import failure_of
+from tests.shard.parts import STREAM, Parts, with_tally
 
 
 def listed(parts: Parts, prefix: str = "", page: int = 3) -> list[list[str]]:
@@ -33,8 +34,7 @@ def listed(parts: Parts, prefix: str = "", page: int = 3) -> list[list[str]]:
 
 
 def test_a_view_that_takes_long_is_made_in_several_turns(monkeypatch: pytest.MonkeyPatch) -> None:
-    parts = Parts()
-    parts.apply(parts.create("a"))
+    parts = with_tally()
     answers = iter([False, False, True])
     monkeypatch.setattr(TallyInstance, "prepare", lambda instance, who: next(answers))
     waiting = WaitingReads(WaitingWatches())
@@ -111,13 +111,11 @@ def test_an_invalid_listing_is_refused(more: dict[str, object]) -> None:
     parts = Parts()
     fields = {"channel": "", "payload": b"", **more}
     reply = parts.read(parts.operation(Kind.LIST, "", **fields))  # type: ignore[arg-type]
-    assert reply.failure is not None
-    assert not reply.failure.retryable
+    assert not failure_of(reply).retryable
 
 
 def test_a_position_not_reached_yet_is_retryable_whatever_is_known_of_the_document() -> None:
-    parts = Parts()
-    parts.apply(parts.create("a"))
+    parts = with_tally()
     parts.apply(parts.command(CommandKind.DELETE, "a"))
 
     def at(key: str, epoch: int, index: int) -> str:
