@@ -13,15 +13,21 @@ import pytest
 
 from cluster.documents.deploy import bundle
 from cluster.documents.deploy.loader import BundleLoader
+from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.runtime import Code, Invocation, Outcome, Settings
 from cluster.ids import DocumentId, Principal
+
+
+def loaded(source: str, settings: Settings | None = None) -> DocumentProgram:
+    """The program of a source, as a node loads it."""
+    return BundleLoader(settings).load(bundle.from_source(source).encode())
 
 
 class Stage:
     """One document of a deployed source, and the log it was fed."""
 
     def __init__(self, source: str, settings: Settings | None = None) -> None:
-        self.program = BundleLoader(settings).load(bundle.from_source(textwrap.dedent(source)).encode())
+        self.program = loaded(textwrap.dedent(source), settings)
         self.instance = self.program.new(DocumentId("stage", "one"))
         self.index = 0
 
@@ -34,6 +40,12 @@ class Stage:
 
     def create(self, **arguments: Any) -> Outcome:
         return self.run("", **arguments)
+
+    def fire(self, channel: str, payload: bytes, sender: Principal, now_ms: int = 1_700_000_000_000) -> Outcome:
+        """What a shard does at apply with a command that no client sends. Raises what `expect` raises."""
+        self.instance.expect(channel, payload, sender, now_ms)
+        self.index += 1
+        return self.instance.fire(Invocation(channel, payload, sender, now_ms, self.index.to_bytes(32, "little"), self.index))
 
     def answer(self, channel: str, **arguments: Any) -> Any:
         """The answer of a command that must succeed."""

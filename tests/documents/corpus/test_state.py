@@ -17,11 +17,10 @@ from typing import Any
 
 import pytest
 
-from cluster.documents.deploy import bundle
-from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import Code, Invocation
 from cluster.errors import InvalidBundle
 from cluster.ids import DocumentId, Principal
+from tests.documents.conftest import loaded
 from tests.documents.corpus.test_corpus import REFERENCE
 
 
@@ -330,7 +329,7 @@ def in_documents(lines: list[str]) -> list[str]:
         f"\n    @on.message\n    def idiom{number}(self, ctx: Command) -> str:\n{textwrap.indent(body_of(line), ' ' * 8)}\n"
         for number, line in enumerate(lines)
     )
-    program = BundleLoader().load(bundle.from_source(TOP + handlers).encode())
+    program = loaded(TOP + handlers)
     told = []
     for number in range(len(lines)):
         instance = program.new(DocumentId("stage", "one"))

@@ -14,13 +14,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.documents.declaration.compatibility import carried, unreadable
-from cluster.documents.deploy import bundle
-from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.deploy.version_check import check_successor
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.state import OrderedSet, Record, StateType, state_type
 from cluster.errors import InvalidBundle
 from cluster.ids import Principal
+from tests.documents.conftest import loaded
 
 
 class Few(enum.Enum):
@@ -204,7 +203,7 @@ def test_messages_for_these_types_are_accepted_by_the_new_ones(old: Any, new: An
 def _notes(fields: str, version: int) -> DocumentProgram:
     lines = ["from cluster import Document, anyone, field", f"class Note(Document, version={version}):", "    gate = anyone"]
     lines += [f"    {one}".replace("was(", "field.public(0, was=") for one in fields.split("; ")]
-    return BundleLoader().load(bundle.from_source("\n".join(lines)).encode())
+    return loaded("\n".join(lines))
 
 
 @pytest.mark.parametrize(

@@ -5,12 +5,10 @@ from __future__ import annotations
 import pytest
 
 from cluster.documents.declaration.presence import PRESENCE_BYTES_MAX
-from cluster.documents.deploy import bundle
-from cluster.documents.deploy.loader import BundleLoader
-from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.runtime import Code, Invocation
 from cluster.errors import InvalidBundle, InvalidPayload, TooLarge
 from cluster.ids import DocumentId, Principal
+from tests.documents.conftest import loaded
 
 SOURCE = """
 from cluster import Command, Document, OrderedSet, Presence, Principal, Record, anyone, field, on, read
@@ -36,12 +34,8 @@ class Stage(Document):
 ALICE = Principal("alice", "acme")
 
 
-def load(source: str) -> DocumentProgram:
-    return BundleLoader().load(bundle.from_source(source).encode())
-
-
 def test_it_is_no_part_of_state_or_view_and_the_schema_tells_it() -> None:
-    program = load(SOURCE)
+    program = loaded(SOURCE)
     instance = program.new(DocumentId("stage", "one"))
     assert b"cursors" not in instance.dump()
     assert instance.view(ALICE) == b"{}"
@@ -51,7 +45,7 @@ def test_it_is_no_part_of_state_or_view_and_the_schema_tells_it() -> None:
 
 
 def test_who_sees_it_is_asked_of_the_state() -> None:
-    program = load(SOURCE)
+    program = loaded(SOURCE)
     instance = program.new(DocumentId("stage", "one"))
     assert instance.run(Invocation("", b"{}", ALICE, 0, bytes(32), 1)).code is Code.OK
     assert not instance.sees_presence(ALICE)
@@ -60,7 +54,7 @@ def test_who_sees_it_is_asked_of_the_state() -> None:
 
 
 def test_values_are_checked_against_the_type_and_made_canonical() -> None:
-    instance = load(SOURCE).new(DocumentId("stage", "one"))
+    instance = loaded(SOURCE).new(DocumentId("stage", "one"))
     assert instance.presented(b'{ "at" : 3 }') == b'{"at":3,"note":""}'
     for wrong in (b"3", b"{}", b'{"at": "x"}', b'{"at": 1, "more": 2}', b"\xff", b'{"at": 1'):
         with pytest.raises(InvalidPayload):
@@ -70,9 +64,9 @@ def test_values_are_checked_against_the_type_and_made_canonical() -> None:
 
 
 def test_only_documents_with_the_field_have_the_part() -> None:
-    plain = load("from cluster import Document, anyone\nclass Stage(Document):\n    gate = anyone\n")
+    plain = loaded("from cluster import Document, anyone\nclass Stage(Document):\n    gate = anyone\n")
     assert plain.new(DocumentId("stage", "one")).presence is None
-    assert load(SOURCE).new(DocumentId("stage", "one")).presence is not None
+    assert loaded(SOURCE).new(DocumentId("stage", "one")).presence is not None
 
 
 @pytest.mark.parametrize(
@@ -82,7 +76,7 @@ def test_only_documents_with_the_field_have_the_part() -> None:
 def test_code_that_reads_it_is_refused_at_deployment(handler: str, kind: str) -> None:
     """Handlers run on every replica and in replay, where nobody is connected; a view of it were no function of the state."""
     with pytest.raises(InvalidBundle, match="presence: cursors is what connections show each other, and is in no log"):
-        load(SOURCE + f"\n    @{handler}:\n        return len(self.cursors)\n")
+        loaded(SOURCE + f"\n    @{handler}:\n        return len(self.cursors)\n")
 
 
 def test_code_that_reads_it_by_another_way_fails_when_it_runs() -> None:
@@ -90,7 +84,7 @@ def test_code_that_reads_it_by_another_way_fails_when_it_runs() -> None:
         SOURCE
         + "\n    @on.message\n    def look(self, ctx: Command) -> int:\n        me = self\n        return len(me.cursors)\n"
     )
-    instance = load(source).new(DocumentId("stage", "one"))
+    instance = loaded(source).new(DocumentId("stage", "one"))
     instance.run(Invocation("", b"{}", ALICE, 0, bytes(32), 1))
     outcome = instance.run(Invocation("look", b"{}", ALICE, 0, bytes(32), 2))
     assert outcome.code is Code.FAILED
@@ -113,4 +107,4 @@ def test_what_can_not_be_declared(written: str, why: str) -> None:
     declared = "    cursors: Presence[Cursor] = field.visible(is_member)\n"
     source = SOURCE.replace(declared, "") + f"\n    cursors: {written}\n"
     with pytest.raises(InvalidBundle, match=why):
-        load(source)
+        loaded(source)

@@ -10,15 +10,13 @@ import msgspec
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from cluster.documents.deploy import bundle
-from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.runtime import Code
 from cluster.errors import UnknownBlob
 from cluster.ids import DocumentId, Principal
 from tests.documents.albums import ALBUM, kept, name_of, sent, shown
-from tests.documents.conftest import Stage
+from tests.documents.conftest import Stage, loaded
 
 CHANGES = (
     "cover",
@@ -114,7 +112,7 @@ commands = st.lists(
 @cache
 def albums() -> DocumentProgram:
     """Not compiled by workers that only collect this test."""
-    return BundleLoader().load(bundle.from_source(ALBUM).encode())
+    return loaded(ALBUM)
 
 
 @settings(max_examples=60, deadline=None)

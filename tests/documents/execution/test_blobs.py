@@ -11,15 +11,13 @@ from typing import Any
 import msgspec
 import pytest
 
-from cluster.documents.deploy import bundle
-from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.execution.blobs import BLOBS_FIELD
 from cluster.documents.runtime import ANSWER_CHANNEL, REPAIR_CHANNEL, UPGRADE_CHANNEL, Code, Invocation, Settings
 from cluster.documents.state.blob import BLOB_BYTES_MAX, Blob
 from cluster.errors import InvalidBundle, InvalidPatch, InvalidPayload, StorageDamaged, TooLarge, UnknownBlob
 from cluster.ids import DocumentId, Principal
 from tests.documents.albums import ALBUM, kept, name_of, sent, shown
-from tests.documents.conftest import Stage
+from tests.documents.conftest import Stage, loaded
 
 Staged = Callable[..., Stage]
 
@@ -226,7 +224,7 @@ def test_where_a_blob_can_not_stand_is_said_when_the_code_is_deployed(declaratio
         "class Row(Record):\n    picture: Blob\n\nclass Stage(Document):\n    gate = anyone\n    " + declaration + "\n"
     )
     with pytest.raises(InvalidBundle) as refused:
-        BundleLoader().load(bundle.from_source(source).encode())
+        loaded(source)
     assert reason in str(refused.value)
 
 
@@ -259,7 +257,7 @@ def test_blobs_survive_an_upgrade_and_those_of_dropped_fields_do_not(stage: Stag
         def change(self, ctx: Command) -> None:
             self.copied = self.front.data if self.front else b""
     """
-    later = BundleLoader().load(bundle.from_source(textwrap.dedent(after)).encode())
+    later = loaded(textwrap.dedent(after))
     invocation = Invocation(UPGRADE_CHANNEL, b"{}", Principal("system:upgrade", "moot"), 1_700_000_000_000, b"s" * 32, 9)
     instance, outcome = later.upgrade(DocumentId("stage", "one"), made.instance.dump(), made.program, invocation)
     assert outcome.code is Code.OK, outcome.error

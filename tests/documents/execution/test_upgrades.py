@@ -17,6 +17,7 @@ from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.runtime import UPGRADE_CHANNEL, Code, Instance, Invocation, Outcome, Settings
 from cluster.errors import InvalidBundle
 from cluster.ids import DocumentId, Principal
+from tests.documents.conftest import loaded
 
 PLACE = DocumentId("stage", "one")
 ALICE = Principal("alice", "acme")
@@ -27,7 +28,7 @@ NAMES = (
 
 
 def program(source: str, settings: Settings | None = None) -> DocumentProgram:
-    return BundleLoader(settings).load(bundle.from_source(NAMES + textwrap.dedent(source)).encode())
+    return loaded(NAMES + textwrap.dedent(source), settings)
 
 
 def filled(code: DocumentProgram, *messages: tuple[str, dict[str, Any]]) -> Instance:
@@ -43,6 +44,14 @@ def filled(code: DocumentProgram, *messages: tuple[str, dict[str, Any]]) -> Inst
 def upgraded(old: DocumentProgram, new: DocumentProgram, instance: Instance) -> tuple[Instance | None, Outcome]:
     order = Invocation(UPGRADE_CHANNEL, b"{}", Principal("upgrade", "moot"), 2_000, bytes(32), 9)
     return new.upgrade(PLACE, instance.dump(), old, order)
+
+
+def carried(old: DocumentProgram, new: DocumentProgram, instance: Instance) -> Instance:
+    """The document after an upgrade that must succeed."""
+    after, outcome = upgraded(old, new, instance)
+    assert outcome.code is Code.OK, outcome.error
+    assert after is not None
+    return after
 
 
 def view(instance: Instance | None) -> Any:
@@ -84,9 +93,7 @@ def test_what_is_on_its_way_is_kept_when_a_document_goes_back_to_code_of_format_
     sending = FIRST.replace("self.name, self.stars = name, stars", "ctx.send(Note.call, 'other', name)")
     sent = filled(program(sending), ("call", {"name": "x"}))
     before = bundle.Bundle("document", bundle.from_source(NAMES + FIRST).files, format=1).encode()
-    instance, outcome = upgraded(program(sending), BundleLoader().load(before), sent)
-    assert outcome.code is Code.OK, outcome.error
-    assert instance is not None
+    instance = carried(program(sending), BundleLoader().load(before), sent)
     assert instance.outbox is not None
     assert [item.to for item in instance.outbox.all()] == ["stage/other"]
 
@@ -111,8 +118,7 @@ def test_a_hook_sees_the_old_fields_and_what_carried_over() -> None:
                 return self.owner
         """
     )
-    instance, outcome = upgraded(old, new, filled(old, ("call", {"name": "ann lee", "stars": 3})))
-    assert outcome.code is Code.OK, outcome.error
+    instance = carried(old, new, filled(old, ("call", {"name": "ann lee", "stars": 3})))
     assert view(instance) == {"name": ["ann", "lee"], "stars": 3, "told": "7 by upgrade@moot at 9"}
 
 
@@ -136,8 +142,7 @@ def test_hooks_chain_from_the_documents_version_on() -> None:
             def second(self, ctx: Command) -> None:
                 self.path.append(2)
         """
-    instance, outcome = upgraded(old, program(source), filled(old))
-    assert outcome.code is Code.OK, outcome.error
+    instance = carried(old, program(source), filled(old))
     assert view(instance)["path"] == [7, 2, 3], "each hook that follows reads what the one before it made"
 
 
@@ -206,8 +211,7 @@ def test_rows_texts_and_records_with_new_defaulted_fields_carry_over() -> None:
     new = program(
         ROWS.replace("version=1", "version=2").replace("cents: int\n\nclass", "cents: int\n    note: str = 'none'\n\nclass")
     )
-    instance, outcome = upgraded(old, new, filled(old, ("bid", {"who": "ann", "cents": 5}), ("bid", {"who": "bo", "cents": 6})))
-    assert outcome.code is Code.OK, outcome.error
+    instance = carried(old, new, filled(old, ("bid", {"who": "ann", "cents": 5}), ("bid", {"who": "bo", "cents": 6})))
     assert view(instance)["bids"]["ann"] == {"who": "ann", "cents": 5, "note": "none"}
     assert view(instance)["text"] == "annbo"
 
@@ -230,8 +234,7 @@ def test_a_hook_makes_rows_of_the_new_class_from_old_ones() -> None:
                     self.offers.put(Offer(bid.who, bid.cents / 100))
         """
     )
-    instance, outcome = upgraded(old, new, filled(old, ("bid", {"who": "ann", "cents": 250})))
-    assert outcome.code is Code.OK, outcome.error
+    instance = carried(old, new, filled(old, ("bid", {"who": "ann", "cents": 250})))
     assert view(instance)["offers"] == {"ann": {"who": "ann", "euros": 2.5}}
 
 
@@ -308,8 +311,7 @@ def changed(source: str, changes: dict[str, str]) -> str:
 def test_what_loses_nothing_is_converted_wherever_it_stands() -> None:
     old, new = program(SHOP), program(changed(SHOP, RENAMED))
     document = filled(old, ("order", {"name": "tea", "cents": 5}), ("order", {"name": "ink", "cents": 6}))
-    instance, outcome = upgraded(old, new, document)
-    assert outcome.code is Code.OK, outcome.error
+    instance = carried(old, new, document)
     seen = view(instance)
 
     def order(name: str, price: str) -> dict[str, Any]:
@@ -359,8 +361,7 @@ def test_a_hook_makes_each_record_of_the_old_one_and_knows_the_new_enumeration()
     }
     old, new = program(SHOP), program(changed(SHOP, changes) + HOOKED)
     check_successor([old], new)
-    instance, outcome = upgraded(old, new, filled(old, ("order", {"name": "tea", "cents": 250})))
-    assert outcome.code is Code.OK, outcome.error
+    instance = carried(old, new, filled(old, ("order", {"name": "tea", "cents": 250})))
     seen = view(instance)
     tea = {"name": "tea", "euros": 2.5, "state": "paid", "place": {"row": 1}, "parts": [], "notes": ["?"]}
     assert (seen["orders"], list(seen["log"].values()), seen["best"]) == ({"tea": tea}, [tea], tea)
@@ -499,8 +500,7 @@ class Book(Document, version=2):
 def test_old_values_fit_new_classes_that_have_all_their_fields() -> None:
     old, new = program(OLD_BOOK), program(NEW_BOOK)
     document = filled(old)
-    instance, outcome = upgraded(old, new, document)
-    assert outcome.code is Code.OK, outcome.error
+    instance = carried(old, new, document)
 
     def level(price: int, *inner: Any) -> dict[str, Any]:
         return {"price": price, "orders": 7, "side": "buy", "inner": list(inner)}
@@ -559,8 +559,7 @@ def test_hooks_find_members_of_an_enum_by_name_when_its_values_have_changed() ->
         self.counts = {Phase.DONE: before.counts[Phase.DONE], Phase.PAUSED: before.counts.get(Phase.PAUSED, 0)}
 """
     old = program(PHASES)
-    instance, outcome = upgraded(old, program(new + hooks), filled(old, ("fill", {})))
-    assert outcome.code is Code.OK, outcome.error
+    instance = carried(old, program(new + hooks), filled(old, ("fill", {})))
     assert view(instance) == {"phase": 3, "jobs": [{"phase": 3, "cents": 5}], "counts": {"3": 7, "2": 0}}
 
 
@@ -597,7 +596,6 @@ def test_a_hook_for_a_record_passes_on_the_containers_of_the_old_one(made: str) 
 """
     new = changed(STROKES, {"version=1": "version=2", "color: str": "color: int", 'Stroke("3"': "Stroke(3"}) + hook
     old = program(STROKES)
-    instance, outcome = upgraded(old, program(new), filled(old, ("draw", {})))
-    assert outcome.code is Code.OK, outcome.error
+    instance = carried(old, program(new), filled(old, ("draw", {})))
     stroke = {"color": 3, "path": [1, 2], "names": {"a": 1}, "points": [{"x": 4}]}
     assert view(instance) == {"strokes": [stroke]}

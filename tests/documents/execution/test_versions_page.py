@@ -7,13 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from cluster.documents.deploy.bundle import from_source
-from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.deploy.version_check import check_successor
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.runtime import UPGRADE_CHANNEL, Code, Instance, Invocation
 from cluster.errors import InvalidBundle
 from cluster.ids import DocumentId, Principal
+from tests.documents.conftest import loaded
 
 PAGE = Path(__file__).parents[3] / "docs" / "authoring" / "versions.md"
 PLACE, ALICE = DocumentId("note", "one"), Principal("alice", "acme")
@@ -22,7 +21,7 @@ PLACE, ALICE = DocumentId("note", "one"), Principal("alice", "acme")
 def samples(name: str) -> list[DocumentProgram]:
     """The versions of a class."""
     sources = [block.removeprefix("python\n") for block in PAGE.read_text().split("```") if block.startswith("python\n")]
-    return [BundleLoader().load(from_source(source).encode()) for source in sources if f"class {name}(Document" in source]
+    return [loaded(source) for source in sources if f"class {name}(Document" in source]
 
 
 def filled(program: DocumentProgram, channel: str, payload: bytes) -> Instance:

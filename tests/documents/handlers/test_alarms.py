@@ -8,14 +8,12 @@ from collections.abc import Callable
 import pytest
 
 from cluster import Maybe
-from cluster.documents.deploy import bundle
-from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.handlers import alarms as armed
 from cluster.documents.handlers.alarms import waits_of
-from cluster.documents.runtime import ALARM_CHANNEL, ANSWER_CHANNEL, Code, Invocation, Outcome, Settings
+from cluster.documents.runtime import ALARM_CHANNEL, ANSWER_CHANNEL, Code, Outcome, Settings
 from cluster.errors import AskClosed, InvalidBundle, InvalidPayload, NotArmed
 from cluster.ids import DocumentId, Principal
-from tests.documents.conftest import Stage
+from tests.documents.conftest import Stage, loaded
 
 NOW = 1_700_000_000_000
 TIME = Principal("system:time", "moot")
@@ -138,10 +136,7 @@ def clock(stage: Staged) -> Stage:
 def fire(stage: Stage, channel: str, payload: object, now_ms: int, sender: Principal = TIME) -> Outcome:
     """What a shard does at apply."""
     encoded = payload if isinstance(payload, bytes) else json.dumps(payload).encode()
-    stage.instance.expect(channel, encoded, sender, now_ms)
-    stage.index += 1
-    seed = stage.index.to_bytes(32, "little")
-    return stage.instance.fire(Invocation(channel, encoded, sender, now_ms, seed, stage.index))
+    return stage.fire(channel, encoded, sender, now_ms)
 
 
 def ring(stage: Stage, now_ms: int) -> list[Outcome]:
@@ -545,7 +540,7 @@ def test_an_answer_handler_of_another_shape_is_refused_when_deployed(handler: st
     top = "from cluster import Command, Document, Maybe, anyone, on\nclass A(Document):\n    gate = anyone\n"
     source = f"{top}    @on.answer\n    {handler}\n"
     with pytest.raises(InvalidBundle):
-        BundleLoader().load(bundle.from_source(source).encode())
+        loaded(source)
 
 
 def test_nobody_can_send_to_an_alarm_or_an_answer_handler(clock: Stage) -> None:

@@ -7,22 +7,12 @@ from collections.abc import Callable
 
 import pytest
 
-from cluster.documents.deploy import bundle
-from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.handlers.alarms import waits_of
 from cluster.documents.handlers.connections import connection_payload
-from cluster.documents.runtime import (
-    CONNECT_CHANNEL,
-    DISCONNECT_CHANNEL,
-    UPGRADE_CHANNEL,
-    Code,
-    Invocation,
-    Outcome,
-    Settings,
-)
+from cluster.documents.runtime import CONNECT_CHANNEL, DISCONNECT_CHANNEL, UPGRADE_CHANNEL, Code, Invocation, Outcome, Settings
 from cluster.errors import ConnectionUnchanged, InvalidBundle, UnknownChannel
 from cluster.ids import DocumentId, Principal
-from tests.documents.conftest import Stage
+from tests.documents.conftest import Stage, loaded
 
 SOURCE = '''
 from cluster import Command, Document, Principal, Refused, anyone, field, on, read
@@ -66,12 +56,7 @@ Staged = Callable[..., Stage]
 def tell(stage: Stage, channel: str, connection: str) -> Outcome:
     """What apply does with a connect or a disconnect."""
     who = Principal.parse(connection.partition("#")[0])
-    payload = connection_payload(connection)
-    stage.instance.expect(channel, payload, who, 0)
-    stage.index += 1
-    return stage.instance.fire(
-        Invocation(channel, payload, who, 1_700_000_000_000, stage.index.to_bytes(32, "little"), stage.index)
-    )
+    return stage.fire(channel, connection_payload(connection), who)
 
 
 def come(stage: Stage, connection: str) -> Outcome:
@@ -206,7 +191,7 @@ def test_an_upgrade_keeps_connections_and_code_without_handlers_forgets_them(sta
     order = Invocation(UPGRADE_CHANNEL, b"{}", Principal("upgrade", "moot"), 0, bytes(32), 9)
 
     def compiled(source: str) -> object:
-        return BundleLoader().load(bundle.from_source(source.replace("Stage(Document)", "Stage(Document, version=2)")).encode())
+        return loaded(source.replace("Stage(Document)", "Stage(Document, version=2)"))
 
     renamed = compiled(SOURCE.replace("def leave", "def left"))
     instance, outcome = renamed.upgrade(DocumentId("stage", "one"), made.instance.dump(), made.program, order)  # type: ignore[attr-defined]
@@ -236,4 +221,4 @@ def test_handlers_of_another_form_are_refused_when_deployed(body: str, code: str
     lines = "".join(f"    {line}\n" for line in body.splitlines())
     source = f"from cluster import Command, Document, anyone, on\nclass Stage(Document):\n    gate = anyone\n{lines}"
     with pytest.raises(InvalidBundle, match=f": {code}: "):
-        BundleLoader().load(bundle.from_source(source).encode())
+        loaded(source)

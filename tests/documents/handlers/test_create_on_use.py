@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.documents.deploy import bundle
-from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.runtime import MISSING_CHANNEL, Code, Invocation
 from cluster.errors import InvalidBundle, InvalidPayload, UnknownChannel
 from cluster.ids import DocumentId, Principal
+from tests.documents.conftest import loaded
 
 SOURCE = """
 from cluster import Command, Document, Principal, anyone, field, on, read
@@ -29,10 +28,6 @@ class Stage(Document, on_missing="create"):
 ALICE, EVE = Principal("alice", "acme"), Principal("eve", "outside")
 
 
-def load(source: str) -> DocumentProgram:
-    return BundleLoader().load(bundle.from_source(source).encode())
-
-
 def come(program: DocumentProgram, who: Principal) -> tuple[Code, bytes, bytes]:
     instance = program.new(DocumentId("stage", "one"))
     before = instance.dump()
@@ -42,7 +37,7 @@ def come(program: DocumentProgram, who: Principal) -> tuple[Code, bytes, bytes]:
 
 
 def test_the_constructor_runs_with_its_defaults_and_the_gate_is_asked_of_what_it_made() -> None:
-    program = load(SOURCE)
+    program = loaded(SOURCE)
     assert come(program, ALICE)[:2] == (Code.OK, b"3")
     assert come(program, EVE) == (Code.DENIED, b"{}", b"")
     assert program.creates_missing
@@ -51,23 +46,23 @@ def test_the_constructor_runs_with_its_defaults_and_the_gate_is_asked_of_what_it
 
 def test_a_constructor_that_needs_a_parameter_is_refused_at_deployment() -> None:
     with pytest.raises(InvalidBundle, match=r"on-missing: who comes to a missing document brings no size"):
-        load(SOURCE.replace("size: int = 3", "size: int"))
+        loaded(SOURCE.replace("size: int = 3", "size: int"))
 
 
 def test_a_class_without_a_constructor_creates_too_if_its_fields_have_defaults() -> None:
     source = (
         'from cluster import Document, anyone\nclass Stage(Document, on_missing="create"):\n    gate = anyone\n    n: int = 0\n'
     )
-    assert come(load(source), EVE)[0] is Code.OK
+    assert come(loaded(source), EVE)[0] is Code.OK
 
 
 def test_only_create_and_refuse_are_words() -> None:
     with pytest.raises(InvalidBundle, match=r"on_missing of Stage"):
-        load(SOURCE.replace('"create"', '"invent"'))
+        loaded(SOURCE.replace('"create"', '"invent"'))
 
 
 def test_an_ordinary_class_has_no_such_channel_and_it_takes_no_parameters() -> None:
     with pytest.raises(UnknownChannel):
-        load(SOURCE.replace(', on_missing="create"', "")).check(MISSING_CHANNEL, b"{}")
+        loaded(SOURCE.replace(', on_missing="create"', "")).check(MISSING_CHANNEL, b"{}")
     with pytest.raises(InvalidPayload):
-        load(SOURCE).check(MISSING_CHANNEL, b'{"size": 4}')
+        loaded(SOURCE).check(MISSING_CHANNEL, b'{"size": 4}')

@@ -8,13 +8,12 @@ from typing import Any
 
 import pytest
 
-from cluster.documents.deploy import bundle
-from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.handlers.events import EVENTS_BYTES_MAX, EVENTS_MAX
 from cluster.documents.meter import METER
 from cluster.documents.runtime import Code
 from cluster.errors import InvalidBundle
 from cluster.ids import Principal
+from tests.documents.conftest import loaded
 
 SOURCE = """
 from cluster import Command, Document, Event, OrderedSet, Principal, Record, Refused, anyone, field, on, read
@@ -223,4 +222,4 @@ def test_an_event_that_hides_something_of_itself_is_refused_at_deployment() -> N
     """Everybody who is told of an event is told all of it; a field that says otherwise would be a promise that is not kept."""
     hiding = SOURCE.replace("    face: int\n", "    face: int\n    seed: int = field.private(0)\n", 1)
     with pytest.raises(InvalidBundle, match=r"event: Rolled hides something of itself"):
-        BundleLoader().load(bundle.from_source(hiding).encode())
+        loaded(hiding)

@@ -13,7 +13,7 @@ from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.handlers.alarms import waits_of
-from cluster.documents.runtime import LINK_CHANNEL, Code, Invocation, Outcome, Settings
+from cluster.documents.runtime import LINK_CHANNEL, Code, Outcome, Settings
 from cluster.errors import InvalidBundle, InvalidPayload, NotArmed
 from cluster.ids import DocumentId, Position, Principal
 from cluster.shard.apply.forks import disarmed
@@ -114,11 +114,7 @@ class Linked(Stage):
     def update(self, link: str, epoch: int, index: int, value: Any = None, *, gone: bool = False, hops: int = 0) -> Outcome:
         """An update as a leader logs it. Raises what `expect` raises."""
         told = {"link": link, "epoch": epoch, "index": index, "hops": hops, "present": not gone, "value": value}
-        payload = json.dumps(told).encode()
-        sender = Principal("documents", "moot")
-        self.instance.expect(LINK_CHANNEL, payload, sender, 0)
-        self.index += 1
-        return self.instance.fire(Invocation(LINK_CHANNEL, payload, sender, 0, bytes(32), self.index))
+        return self.fire(LINK_CHANNEL, json.dumps(told).encode(), Principal("documents", "moot"), 0)
 
 
 TOLD = SOURCE.replace(

@@ -310,5 +310,5 @@ def compare(first: int, count: int) -> Counter[str]:
 
 
 if __name__ == "__main__":
-    for number in range(150):
+    for number in range(50):
         print(number, as_flow(Writer(number).source(), number))

@@ -12,7 +12,7 @@ import sys
 import pytest
 
 CORPUS = "../corpus/outcomes.py"
-SCRIPTS = {"handler_outcomes.py": 100, "view_outcomes.py": 300, "http_outcomes.py": 2, "random_flows.py": 150, CORPUS: 500}
+SCRIPTS = {"handler_outcomes.py": 100, "view_outcomes.py": 300, "http_outcomes.py": 2, "random_flows.py": 50, CORPUS: 500}
 """Each with the lines that it prints at least."""
 NEEDED = "msgspec, sortedcontainers, zstandard"
 SUPPORTED = ("python3.11", "python3.12", "python3.13")

@@ -11,10 +11,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.documents.canonical_json import parse_loosely
-from cluster.documents.deploy import bundle
-from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import Program
 from cluster.errors import InvalidPayload
+from tests.documents.conftest import loaded
 
 SOURCE = """
 from dataclasses import dataclass
@@ -65,7 +64,7 @@ CHANNELS = ("number", "count", "at", "lasts", "keep", "show", "name", "say", "pa
 
 @functools.cache
 def compiled() -> Program:
-    return BundleLoader().load(bundle.from_source(SOURCE).encode())
+    return loaded(SOURCE)
 
 
 READ = {

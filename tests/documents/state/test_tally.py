@@ -7,10 +7,9 @@ from typing import Any
 
 import pytest
 
-from cluster.documents.deploy import bundle
-from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import Code
 from cluster.errors import InvalidBundle, InvalidPayload, UnknownChannel
+from tests.documents.conftest import loaded
 
 SOURCE = """
 from cluster import Command, Document, Principal, Refused, Tally, anyone, field, on, read
@@ -103,10 +102,10 @@ class Stage(Document):
     {declaration}
 """
     with pytest.raises(InvalidBundle, match=code):
-        BundleLoader().load(bundle.from_source(source).encode())
+        loaded(source)
 
 
 def test_the_schema_shows_the_channel_of_a_tally() -> None:
-    schema = BundleLoader().load(bundle.from_source(SOURCE).encode()).schema()
+    schema = loaded(SOURCE).schema()
     by = schema["channels"]["likes"]["parameters"]["properties"]["by"]
     assert by == {"type": "integer", "minimum": 1, "maximum": 2**31 - 1, "default": 1}

@@ -15,6 +15,7 @@ from cluster.documents.state import Blob, OrderedSet, apply_patch, state_type
 from cluster.documents.views.record_redaction import public_part
 from cluster.errors import InvalidArguments, InvalidBundle
 from cluster.ids import Principal
+from tests.documents.conftest import loaded
 
 ROWS = """
 from cluster import Command, Document, Principal, Record, Table, anyone, field, latest, on, read
@@ -131,7 +132,7 @@ class Stage(Document):
     rows: Table[Row] = {table}
 """
     with pytest.raises(InvalidBundle, match=re.escape(said)):
-        BundleLoader().load(bundle.from_source(source).encode())
+        loaded(source)
     BundleLoader().load(bundle.Bundle("document", (("document.py", source.encode()),), 1).encode())
 
 
@@ -309,7 +310,7 @@ def test_a_change_of_a_hidden_field_is_a_position_and_nothing_else(stage: Callab
 
 
 def test_exports_are_declared_and_shown_in_the_schema() -> None:
-    schema = BundleLoader().load(bundle.from_source(CARDS).encode()).schema()
+    schema = loaded(CARDS).schema()
     assert {name: export["to"] for name, export in schema["exports"].items()} == {"best": "owners", "count": "by policy"}
     assert "best" not in schema["views"]
 

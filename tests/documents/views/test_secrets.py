@@ -11,12 +11,11 @@ from typing import Any
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from cluster.documents.deploy import bundle
-from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.runtime import Code, Invocation
 from cluster.documents.state import apply_patch
 from cluster.ids import DocumentId, Principal
+from tests.documents.conftest import loaded
 from tests.documents.secrets_model import PEOPLE, SOURCE, allowed
 
 who = st.sampled_from(PEOPLE).map(lambda name: f"{name}@x")
@@ -109,7 +108,7 @@ class Viewer:
 @cache
 def compiled() -> DocumentProgram:
     """Not compiled by workers that only collect this test."""
-    return BundleLoader().load(bundle.from_source(SOURCE).encode())
+    return loaded(SOURCE)
 
 
 @settings(max_examples=50, deadline=None)

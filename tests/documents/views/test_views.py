@@ -10,12 +10,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from cluster.documents.deploy import bundle
-from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import DELETE_CHANNEL, Code, Invocation, Settings
 from cluster.documents.state import apply_patch
 from cluster.errors import UnknownChannel
 from cluster.ids import DocumentId, Principal
+from tests.documents.conftest import loaded
 
 SOURCE = """
 from cluster import Command, Document, OrderedSet, Principal, Record, Table, Text, anyone, field, on, read
@@ -145,7 +144,7 @@ def without_errors(view: dict[str, Any]) -> dict[str, Any]:
 @settings(max_examples=60, deadline=None)
 @given(st.lists(st.tuples(commands, st.booleans()), max_size=25))
 def test_patches_lead_to_the_view_and_the_view_is_what_the_policies_allow(steps: list[tuple[tuple[str, Any], bool]]) -> None:
-    program = BundleLoader().load(bundle.from_source(SOURCE).encode())
+    program = loaded(SOURCE)
     instance = program.new(DocumentId("stage", "one"))
     seed = bytes(32)
     instance.run(Invocation("", b"{}", Principal("a", "x"), 0, seed, 1))
