@@ -14,7 +14,7 @@ from cluster.gossip.effects import Awake, Datagram, DataPath, Effects, Stalled, 
 from cluster.gossip.messages import Ack, Address, Message, Nack, Path, Ping, PingRequest, Refusal, State, Suspect
 from cluster.gossip.probe import RELAYS_MAX, ProbeSchedule
 from cluster.ids import NodeId
-from tests.gossip.cores import Core, alive, dead, endpoint, node, packet, read, sent, suspect
+from tests.gossip.cores import Core, alive, dead, endpoint, node, packet, read, sent, state_of, suspect
 
 CONFIG = GossipConfig()
 
@@ -120,9 +120,7 @@ def test_an_answer_through_a_helper_or_a_stream_saves_the_member() -> None:
             for message in sent(core.tick()):
                 if isinstance(message, Ping):
                     core.hear(int(message.node[1:]), Ack(message.sequence, message.node, message.generation))
-        member = core.gossip.member(node(1))
-        assert member is not None
-        assert member.state is State.ALIVE
+        assert state_of(core, 1) is State.ALIVE
         assert Refusal.UNEXPECTED_ACK not in core.gossip.refusals
 
 
@@ -254,9 +252,7 @@ def test_a_process_that_stood_still_reads_its_mail_before_it_judges() -> None:
     ping = until_ping(core, 1)
     core.now_ms += 5_000
     core.tick()
-    member = core.gossip.member(node(1))
-    assert member is not None
-    assert member.state is State.ALIVE
+    assert state_of(core, 1) is State.ALIVE
     assert core.gossip.health == 1
     core.hear(1, Ack(ping.sequence, ping.node, ping.generation))
     assert core.gossip.failed_probes == 0
@@ -301,9 +297,7 @@ def test_a_data_path_that_works_saves_a_member_and_one_that_does_not_is_told_apa
         core.step(DataPath(node(1), 7, True))  # another process: says nothing about this one
         core.step(DataPath(node(1), 1, works))
         core.pass_time(CONFIG.probe_interval_ms * (core.gossip.health + 1))
-        member = core.gossip.member(node(1))
-        assert member is not None
-        assert member.state is (State.ALIVE if works else State.SUSPECT)
+        assert state_of(core, 1) is (State.ALIVE if works else State.SUSPECT)
         paths, history = core.gossip.why(node(1))  # type: ignore[misc]
         assert (paths.datagram, paths.data) == (False, works)
         if not works:
@@ -316,9 +310,7 @@ def test_a_stall_postpones_running_suspicions() -> None:
     core.hear(2, suspect(1, 2))
     core.now_ms += 60_000
     core.tick()
-    member = core.gossip.member(node(1))
-    assert member is not None
-    assert member.state is State.SUSPECT
+    assert state_of(core, 1) is State.SUSPECT
 
 
 def test_the_dead_and_the_departed_are_not_probed() -> None:

@@ -293,6 +293,9 @@ def told(use):
     except Exception as error:
         return type(error).__name__
     return "nothing"
+def crash():
+    sys.stdout.flush()
+    os._exit(0)
 put(b"a")
 engine.sync()
 """
@@ -334,8 +337,7 @@ Path(switch + ".sync").touch()
 print(told(engine.sync))
 Path(switch + ".sync").unlink()
 print(told(engine.sync), told(lambda: put(b"c")), told(lambda: engine.get(Family.RECORDS, b"a")))
-sys.stdout.flush()
-os._exit(0)
+crash()
 """,
     )
     assert said == ["SyncFailed"] * 4
@@ -376,8 +378,7 @@ Path(switch + ".space").touch()
 print(told(lambda: put(b"b")))
 Path(switch + ".space").unlink()
 print(told(lambda: put(b"c")), engine.get(Family.RECORDS, b"a").decode(), engine.get(Family.RECORDS, b"b"))
-sys.stdout.flush()
-os._exit(0)
+crash()
 """,
     )
     assert said == ["StorageFull", "StorageFull", "v", "None"]
@@ -406,8 +407,7 @@ def test_while_the_disk_is_full_the_engine_writes_to_its_reserve(shim: Path, tmp
 print(told(lambda: put(b"b")), told(lambda: put(b"c")), told(engine.sync))
 print(*[engine.get(Family.RECORDS, key).decode() for key in (b"a", b"unsynced", b"b", b"c")])
 print(len(list(engine.scan(Family.RECORDS, b"a", b"z"))), RESERVE_FILE in os.listdir(path))
-sys.stdout.flush()
-os._exit(0)
+crash()
 """,
     )
     assert said == ["nothing"] * 3 + ["v"] * 4 + ["4", "False"]
@@ -447,8 +447,7 @@ Path(switch + ".sync").touch()
 print(told(engine.sync))
 Path(switch + ".sync").unlink()
 print(told(engine.sync), told(lambda: put(b"c")), told(lambda: engine.get(Family.RECORDS, b"b")))
-sys.stdout.flush()
-os._exit(0)
+crash()
 """,
     )
     assert said == ["SyncFailed"] * 4
@@ -463,8 +462,7 @@ def test_without_its_reserve_a_full_engine_refuses_writes(shim: Path, tmp_path: 
         + """
 (path / RESERVE_FILE).unlink()
 print(told(lambda: put(b"b")), told(lambda: put(b"c")), engine.get(Family.RECORDS, b"a").decode())
-sys.stdout.flush()
-os._exit(0)
+crash()
 """,
     )
     assert said == ["StorageFull", "StorageFull", "v"]
@@ -478,8 +476,7 @@ def test_a_sync_beside_a_write_that_did_not_fit_is_not_final(shim: Path, tmp_pat
 engine._database.cancel_all_background(False)  # RocksDB would soon try to go on by itself, and a later sync could succeed
 Path(switch + ".space").touch()
 print(told(lambda: put(b"b")), told(engine.sync), told(engine.sync), engine.get(Family.RECORDS, b"a").decode())
-sys.stdout.flush()
-os._exit(0)
+crash()
 """,
     )
     assert said == ["StorageFull"] * 3 + ["v"]
