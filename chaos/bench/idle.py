@@ -24,7 +24,7 @@ from typing import Any, Final
 import psutil
 
 from chaos.bench.send import Say
-from chaos.live.processes import LiveCluster, NotReached
+from chaos.live.processes import LiveCluster, NotReached, until
 from cluster.cli.local_commands import example, exited
 from cluster.cli.output import CommandFailed
 from cluster.errors import ClusterError
@@ -159,7 +159,7 @@ async def _leaderless(live: LiveCluster) -> str:
 
 async def _uneven(live: LiveCluster) -> str:
     """Placement balances leaders some time after the start. The measurement must wait for that."""
-    placement = await live.ask(live.nodes[0], "ExplainPlacement", timeout_s=STATUS_TIMEOUT_S)
+    placement = await until(lambda: live.ask(live.nodes[0], "ExplainPlacement", timeout_s=STATUS_TIMEOUT_S), "a controller")
     leads = [node.leads for node in placement.nodes]
     if sum(leads) and max(leads) - min(leads) < 2:
         return ""

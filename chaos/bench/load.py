@@ -161,13 +161,13 @@ async def _measure(job: Job, loop: _Loop, running: asyncio.Future[Any]) -> Repor
     before, began = _cpu(processes), time.perf_counter()
     loop.measuring = True
     await _run_for(running, job.seconds)
+    while not loop.times:  # a short run may fall into one pause
+        await _run_for(running, job.seconds)
     loop.measuring = False
     wall_s, after = time.perf_counter() - began, _cpu(processes)
     loop.stop = True
     await running
     times = sorted(loop.times)
-    if not times:
-        raise SystemExit("no message was acknowledged in the measured time")
     return Report(
         job.mode,
         job.in_flight,

@@ -217,7 +217,7 @@ async def _run(services: Services, in_flight: int, seconds: float) -> dict[str, 
     times: list[float] = []
 
     async def order(place: Place, until_s: float) -> None:
-        while (began_s := time.perf_counter()) < until_s:
+        while (began_s := time.perf_counter()) < until_s or not times:
             await place()
             times.append(1000 * (time.perf_counter() - began_s))
 

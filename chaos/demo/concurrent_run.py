@@ -20,6 +20,7 @@ from typing import Any, Final
 from chaos.demo.concurrent_recording import AUTHORS, Characters, ConcurrentRecording, Stroke
 from chaos.demo.run import KEY, PATIENT, SPACE, Spectator, Victim
 from chaos.live.processes import LiveCluster
+from cluster.cli.local import LocalNode
 from cluster.cli.local_commands import example
 from cluster.client import Client, Consistency, TextEditor
 from cluster.client.local_text import Splice
@@ -181,6 +182,7 @@ async def _type(
     """Let both authors type, and kill the document's leader meanwhile. Returns the text that each author sees at the end."""
     authors = [Author(number, recording) for number in range(AUTHORS)]
     total = Typed(spectator)
+    leader = await live.leader_of(SPACE, KEY)  # now: the authors may be through before a slow node has answered
     began = time.monotonic()
     async with (
         clients[0].document(SPACE, KEY).edit_text(FIELD, on_change=authors[0].others) as first,
@@ -192,7 +194,7 @@ async def _type(
             for author, editor in zip(authors, editors, strict=True):
                 group.create_task(author.write(editor, total))
             if result.nodes >= 3:
-                group.create_task(_kill(live, editors, total, result, spectator))
+                group.create_task(_kill(live, leader, editors, total, result, spectator))
         spectator.phase("until the document has everything")
         await first.settled()
         await second.settled()
@@ -205,10 +207,14 @@ async def _type(
 
 
 async def _kill(
-    live: LiveCluster, editors: Iterable[TextEditor], total: Typed, result: ConcurrentResult, spectator: Spectator
+    live: LiveCluster,
+    leader: LocalNode,
+    editors: Iterable[TextEditor],
+    total: Typed,
+    result: ConcurrentResult,
+    spectator: Spectator,
 ) -> None:
     """Kill the document's leader once, at a random moment in the middle, and start it again."""
-    leader = await live.leader_of(SPACE, KEY)
     share = random.Random(result.seed).uniform(0.3, 0.6)
     await total.reached(int(share * result.strokes))
     victim = Victim(leader.node_id, total.count, time.monotonic())

@@ -31,6 +31,8 @@ from cluster.session.client_events import Settings
 HEALTHY_TIMEOUT_S: Final = 60.0
 WITHIN_S: Final = 60.0
 """Default time limit for waiting. It is long, so that tests do not fail only because the machine is busy."""
+ASK_TIMEOUT_S: Final = 15.0
+"""For one call. On a busy machine a node may stand still for seconds."""
 PROBE_INTERVAL_S: Final = 0.03
 PROBE_INTERVAL_S_MAX: Final = 0.3
 PRINCIPAL: Final = "tester@chaos"
@@ -180,7 +182,7 @@ class LiveCluster:
         """Where calls to this node go."""
         return self._way.at(node.address)
 
-    async def ask(self, node: LocalNode, method: str, *, timeout_s: float = 2.0, **fields: Any) -> Any:
+    async def ask(self, node: LocalNode, method: str, *, timeout_s: float = ASK_TIMEOUT_S, **fields: Any) -> Any:
         """An admin call to exactly this node, see `ask_one`."""
         return await ask_one(self.place(node), method, timeout_s=timeout_s, **fields)
 

@@ -12,10 +12,17 @@ from cluster.cli.local_commands import EXAMPLES, example
 from tests.end_to_end.clusters import kept_running
 
 
+@pytest.fixture(autouse=True)
+def _for_a_busy_machine(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Commands wait for a node that stands still for some seconds, and writers leave most of the processor to the cluster."""
+    monkeypatch.setattr("cluster.cli.reach.OPEN_TIMEOUT_MS", 20_000)
+    monkeypatch.setattr("chaos.live.load.PACE_S", 0.2)
+
+
 @pytest.fixture(scope="session")
 def shared_cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[LiveCluster]:
-    """Three nodes with the example document types."""
-    live = LiveCluster(tmp_path_factory.mktemp("shared") / "cluster", shards=4, http=True)
+    """Three nodes with the example document types. No controller gives shards to other leaders in the middle of a test."""
+    live = LiveCluster(tmp_path_factory.mktemp("shared") / "cluster", shards=4, http=True, settings={"placement": "off"})
     request.config.pluginmanager.register(EndAfterLastUse(live, request.session.items))
     yield from kept_running(live, {name: example(name) for name in EXAMPLES})
 

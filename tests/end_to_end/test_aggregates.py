@@ -39,29 +39,29 @@ async def test_a_leaderboard_has_the_games_of_all_shards_also_after_a_leader_was
 
 
 async def test_pages_of_an_index_have_the_documents_of_all_shards_in_order(live: LiveCluster) -> None:
-    await live.deploy("auctions", Path(cluster.examples.market.__file__))
+    await live.deploy("offers", Path(cluster.examples.market.__file__))
 
     async def offer(number: int) -> None:
-        await client.create("auctions", f"a{number:02d}", {"title": f"thing {number}"})
-        await client.send("auctions", f"a{number:02d}", "bid", {"cents": 100 - number})
+        await client.create("offers", f"a{number:02d}", {"title": f"thing {number}"})
+        await client.send("offers", f"a{number:02d}", "bid", {"cents": 100 - number})
 
     async with live.client(principal="ann@acme") as client, live.client(principal="bob@acme") as bob:
         await asyncio.gather(*(offer(number) for number in range(GAMES)))
-        await bob.send("auctions", "a07", "bid", {"cents": 200})
+        await bob.send("offers", "a07", "bid", {"cents": 200})
         keys, after = [], ""
         while len(keys) < GAMES:
-            page = await client.find("auctions", "Market.listed", {"closed": False}, limit=10, after=after)
+            page = await client.find("offers", "Market.listed", {"closed": False}, limit=10, after=after)
             keys += [row["document"] for row in page.rows]
             assert (page.complete, bool(page.next)) == (True, len(keys) < GAMES)
             after = page.next
         assert keys == [f"a{number:02d}" for number in reversed(range(GAMES)) if number != 7] + ["a07"]
-        assert [row["document"] for row in (await bob.find("auctions", "Market.mine")).rows] == ["a07"]
-        shown = await run_moot(live, "space", "find", "auctions", "Market.listed", "closed=false", "--start", "200")
+        assert [row["document"] for row in (await bob.find("offers", "Market.mine")).rows] == ["a07"]
+        shown = await run_moot(live, "space", "find", "offers", "Market.listed", "closed=false", "--start", "200")
         assert (shown.code, [row["document"] for row in shown.json["rows"]]) == (Exit.DONE, ["a07"])
         with pytest.raises(InvalidRequest, match=r"Market has no index 'list', but listed, titles, mine"):
-            await client.find("auctions", "Market.list")
+            await client.find("offers", "Market.list")
         with pytest.raises(InvalidRequest, match=r"cents: expected an integer"):
-            await client.find("auctions", "Market.listed", {"closed": False}, start="cheap")
+            await client.find("offers", "Market.listed", {"closed": False}, start="cheap")
 
 
 async def test_a_watched_page_goes_on_after_a_leader_was_killed(live: LiveCluster) -> None:

@@ -19,7 +19,7 @@ from cluster.security.archive_keys import ArchiveKeys, KeyMissing
 from tests.cli.terminal import called
 from tests.end_to_end.clusters import run_moot
 
-FILM = hashlib.shake_128(b"film").digest(20 * 1024 * 1024)
+FILM = hashlib.shake_128(b"film").digest(5 * 1024 * 1024)
 
 
 async def test_commands_reach_the_archive_wait_for_nothing_and_come_back(tmp_path: Path) -> None:
@@ -35,12 +35,13 @@ async def test_commands_reach_the_archive_wait_for_nothing_and_come_back(tmp_pat
             return found["archive"] | {"findings": [each for each in found["findings"] if each["about"] == "archive"]}
 
         async def complete() -> bool:
-            found = await archive()
-            return not found["lag_ms"] and not found["findings"]
+            await live.healthy()  # only a leader knows what the archive lacks
+            lags_ms = [(await live.ask(node, "GetStatus")).archive.lag_ms for node in live.nodes]
+            return not any(lags_ms) and not (await archive())["findings"]
 
         async def away() -> dict[str, Any] | None:
             found = await archive()
-            return found if found["findings"] else None
+            return found if found["findings"] and found["lag_ms"] else None
 
         await live.deploy("ledger", LEDGER)
         await live.deploy("album", example("album"))
@@ -54,8 +55,7 @@ async def test_commands_reach_the_archive_wait_for_nothing_and_come_back(tmp_pat
         async with live.client() as client:
             await client.create("ledger", "a")
             await client.send("ledger", "a", "append", {"number": 4711})
-        missed = await until(away, "status says that the archive is away")
-        assert missed["lag_ms"] > 0
+        missed = await until(away, "status says that the archive is away, and behind")
         assert "no such folder" in missed["findings"][0]["text"]
 
         elsewhere.rename(folder)

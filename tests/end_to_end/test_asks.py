@@ -50,7 +50,7 @@ async def test_an_answer_given_while_the_leader_is_killed_is_applied_once(live: 
             await live.kill(leader)
             killed.set()
             await until(lambda: _reached(alice, "".join(WORDS)), "the answer")
-            await until(lambda: _true(len(answered) >= 1), "the worker's end")
+            await until(lambda: _true(any(answered)), "a worker hears that its answer counts")
             view = (await alice.read("assistant", "talk")).value
             assert [turn["text"] for turn in view["turns"]] in [["is it?", "It depends." + end] for end in (" One", " Other")]
             assert answered.count(True) == 1
@@ -97,7 +97,7 @@ async def test_workers_share_asks_and_a_client_can_answer_one_by_hand(live: Live
                     ask.release()
                     await asyncio.sleep(0.5)
                 else:
-                    assert await ask.answer(f"{ask.request['prompt']}!")
+                    await ask.answer(f"{ask.request['prompt']}!")  # after a new leader, the other one may have it too
 
         workers = [asyncio.ensure_future(work(name, client)) for name, client in (("one", one), ("other", other))]
         try:

@@ -78,8 +78,8 @@ def existing_document(live: LiveCluster) -> str:
 
 
 async def position_and_chain(live: LiveCluster) -> tuple[int, bytes]:
-    leader = await live.leader_of("counter", KEY)
-    answer = await live.inspect(leader, "counter", KEY)
+    """As all replicas have them. The one that has answered the last command is among them."""
+    answer = (await live.converged("counter", KEY, 1))["n1"]
     return answer.position.index, answer.chain
 
 

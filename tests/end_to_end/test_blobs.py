@@ -14,7 +14,7 @@ from cluster.errors import InvalidRequest, TooLarge, UnknownBlob
 from cluster.session.client_events import Settings
 from cluster.session.operations import Consistency
 from cluster.v1 import documents_pb2 as wire
-from tests.cli.terminal import moot
+from tests.end_to_end.clusters import run_moot
 from tests.end_to_end.wire_calls import Refusal, call
 
 PATIENT = Settings(operation_timeout_ms=20_000)
@@ -70,8 +70,8 @@ async def test_a_picture_survives_its_leader_and_is_readable_only_where_it_is_vi
     assert isinstance(refused, Refusal)
     assert (refused.code, refused.reason, refused.applied) == (grpc.StatusCode.NOT_FOUND, "UNKNOWN_BLOB", "no")
     saved = tmp_path / "saved.png"
-    options = ("--output", str(saved), "--as", "bob@acme", "--address", survivor)
-    done = moot("doc", "blob", "album/wall", PICTURE.hash, *options, "--json", cwd=tmp_path)
+    options = ("--output", str(saved), "--as", "bob@acme")
+    done = await run_moot(live, "doc", "blob", "album/wall", PICTURE.hash, *options)
     assert done.json == {
         "document": "album/wall",
         "hash": PICTURE.hash,

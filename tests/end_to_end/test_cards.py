@@ -6,19 +6,22 @@ import asyncio
 import contextlib
 import json
 from collections.abc import AsyncIterator
+from operator import itemgetter
 from pathlib import Path
 from typing import Any
 
-from chaos.live.processes import WITHIN_S, LiveCluster
+from chaos.live.processes import WITHIN_S, LiveCluster, until
 from cluster.cli.local_commands import example
 from cluster.client import Client, Watch
 from cluster.ids import Position
 from cluster.session.client_events import Settings
 
 NAMES = ("ann@acme", "ben@acme", "cleo@acme", "dan@acme")
-SPACE, KEY = "cards", "table"
+SPACE, KEY = "stacked", "table"
 PATIENT = Settings(operation_timeout_ms=60_000)
-MOVES_MAX = 400
+STACKED = "pack = [pack[place * 7 % 52] for place in range(52)]"
+"""Instead of shuffling: some deals end with an empty stock and no card that fits."""
+MOVES = 33
 
 
 class Player:
@@ -45,6 +48,10 @@ class Player:
         first = self._number % len(nodes)
         opened = self._live.client(*nodes[first:], *nodes[:first], principal=self.name, settings=PATIENT)
         self._client = await self._stack.enter_async_context(opened)
+
+    async def has_second_version(self) -> bool:
+        """A document is upgraded when it is used, but only after a quorum has compiled the code."""
+        return "drawn" in (await self._client.read(SPACE, KEY)).value
 
     async def sit(self) -> None:
         await self._client.send(SPACE, KEY, "sit")
@@ -74,7 +81,7 @@ class Player:
 
     async def move(self) -> Position:
         """Play a card that fits, or draw one."""
-        hand = [held["card"] for held in self.view["hands"].values()]
+        hand = sorted((held["card"] for held in self.view["hands"].values()), key=itemgetter("rank", "suit"))
         top, suit = self.view["top"], self.view["suit"]
         card = next((card for card in hand if card["rank"] in ("8", top["rank"]) or card["suit"] == suit), None)
         if card is None:
@@ -102,9 +109,16 @@ async def table(live: LiveCluster) -> AsyncIterator[list[Player]]:
             await player.leave()
 
 
+def first_version(folder: Path) -> Path:
+    """The example, with the same deal in every run."""
+    path = folder / "cards.py"
+    path.write_text(example("cards").read_text().replace("ctx.random.shuffle(pack)", STACKED))
+    return path
+
+
 def second_version(folder: Path) -> Path:
     """The same game with a new public field. This upgrade needs no hook."""
-    source = example(SPACE).read_text()
+    source = first_version(folder).read_text()
     source = source.replace("class Cards(Document, version=1):", "class Cards(Document, version=2):")
     source = source.replace(
         "    turn: int = field.public(0)\n", "    turn: int = field.public(0)\n    drawn: int = field.public(0)\n"
@@ -118,11 +132,9 @@ def second_version(folder: Path) -> Path:
 async def test_four_players_finish_a_game_across_a_dead_leader_an_upgrade_and_lost_connections(
     live: LiveCluster, tmp_path: Path
 ) -> None:
+    await live.deploy(SPACE, first_version(tmp_path))
     async with table(live) as players:
-        number = 0
-        upgraded_at = None
-        while players[0].view["winner"] is None:
-            assert number < MOVES_MAX
+        for number in range(MOVES):
             if number == 5:
                 leader = await live.leader_of(SPACE, KEY)
                 await live.kill(leader)
@@ -130,7 +142,7 @@ async def test_four_players_finish_a_game_across_a_dead_leader_an_upgrade_and_lo
                 live.local.start(leader)
                 await live.healthy()
                 await live.deploy(SPACE, second_version(tmp_path))
-                upgraded_at = number
+                await until(players[0].has_second_version, "the game is upgraded")
             if 12 <= number < 16:
                 await players[number - 12].leave()
                 await players[number - 12].arrive()
@@ -138,15 +150,12 @@ async def test_four_players_finish_a_game_across_a_dead_leader_an_upgrade_and_lo
             position = await players[number % 4].move()
             for player in players:
                 await player.caught_up(position)
-            number += 1
-        assert upgraded_at is not None
-        winner = players[0].view["winner"]
-        assert winner == NAMES[(number - 1) % 4]
-        assert all("drawn" in player.view for player in players), "the game continues with the second version"
+        assert players[0].view["winner"] == NAMES[(MOVES - 1) % 4]
+        assert all(player.view["drawn"] for player in players), "the game continues with the second version"
         for player in players:
             public = {name: value for name, value in player.view.items() if name != "hands"}
             assert public == {name: value for name, value in players[0].view.items() if name != "hands"}
-            assert public["turn"] == number, "every move was made once"
+            assert public["turn"] == MOVES, "every move was made once"
             assert public["counts"][player.name] == len(player.view["hands"])
             others = [name for name in NAMES if name != player.name]
             assert not any(f'"owner": "{name}"' in shown for name in others for shown in player.shown)

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import os
+from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from chaos.live.processes import LiveCluster, until
-from cluster.cli import launcher
+from cluster.cli.launcher import Launcher
 from cluster.cli.local import LocalNode
 from cluster.cli.local_commands import example
 from cluster.cli.output import Exit
@@ -36,10 +38,12 @@ time.time = lambda: time_ns() / 1e9
 
 
 @pytest.fixture(autouse=True)
-def _settable_clocks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def _settable_clocks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     (tmp_path / "sitecustomize.py").write_text(SETTABLE_CLOCK)
     monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=os.pathsep)
-    monkeypatch.setattr(launcher, "SUPPORTED", False)  # copies of the launcher would have its clock
+    with closing(Launcher()) as own:  # the usual one has the true clock, and so have its copies
+        monkeypatch.setattr("cluster.cli.local.LAUNCHER", own)
+        yield
 
 
 def set_clock(live: LiveCluster, node: LocalNode, ahead_s: int) -> None:
@@ -51,7 +55,7 @@ async def moot(live: LiveCluster, *arguments: str) -> Finished:
 
 
 async def finding(live: LiveCluster, words: str) -> dict[str, str] | None:
-    found = (await moot(live, "status")).json["findings"]
+    found = (await moot(live, "status")).json.get("findings", ())
     return next((each for each in found if words in each["text"]), None)
 
 

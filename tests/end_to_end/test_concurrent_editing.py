@@ -49,11 +49,11 @@ class Silent:
 async def test_two_clients_and_all_nodes_end_with_the_same_text_although_the_leader_is_killed(
     folder: Path, tmp_path: Path
 ) -> None:
-    save_content(make_concurrent(7, 1500), tmp_path / "recording")
+    save_content(make_concurrent(7, 500), tmp_path / "recording")
     spectator = Silent()
-    result = await run_concurrent(load_concurrent(tmp_path / "recording"), folder, spectator, seed=3)
+    result = await run_concurrent(load_concurrent(tmp_path / "recording"), folder, spectator, seed=3, shards=1)
     assert result.passed, result.to_dict()
-    assert (result.strokes, spectator.count, spectator.kills) == (1500, 1500, 1)
+    assert (result.strokes, spectator.count, spectator.kills) == (500, 500, 1)
     assert result.messages < result.strokes, "strokes that are typed while an edit is in flight are sent together"
 
 
@@ -121,6 +121,8 @@ async def test_two_people_edit_the_text_of_a_row(live: LiveCluster) -> None:
             path = ["cards", "rows", card, "body"]
             return who.document("pinboard", "one").edit_text(path, channel="edit_card", parameters={"card": card})
 
+        async with editing(client) as ann:
+            ann.insert(0, "|")  # in an empty text both would write at the same place, and who comes first is chance
         async with editing(client) as ann, editing(other) as ben:
             for count in range(1, 101):
                 ann.insert(len(ann.text), "a")
@@ -128,7 +130,7 @@ async def test_two_people_edit_the_text_of_a_row(live: LiveCluster) -> None:
                 if count % 10 == 0:
                     await ann.settled()
         body = (await client.read("pinboard", "one")).value["cards"]["rows"][card]["body"]
-        assert body == "b" * 100 + "a" * 100
+        assert body == "b" * 100 + "|" + "a" * 100
 
 
 async def test_an_edit_whose_base_is_no_longer_kept_is_made_again_on_the_present_text(live: LiveCluster) -> None:

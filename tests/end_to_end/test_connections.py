@@ -12,9 +12,10 @@ from cluster.cli.local_commands import example
 from cluster.client import Watch, connect
 from cluster.examples.lobby import Full
 from cluster.session.client_events import Settings
-from tests.end_to_end.clusters import run_moot
+from tests.end_to_end.clusters import moot_tells
 
-PATIENT = Settings(operation_timeout_ms=20_000)
+PATIENT = Settings(operation_timeout_ms=60_000, reply_timeout_ms=50_000)
+"""A client does not leave a gateway that stands still for a moment. That would be one more connection."""
 
 
 async def until_here(watch: Watch, *wanted: str) -> Any:
@@ -39,7 +40,9 @@ async def test_each_connection_is_reported_once_although_the_leader_is_killed(li
     async with (
         live.client(others[0], principal="bob@acme", settings=PATIENT) as bob,
         live.client(leader, *others, principal="eve@acme", settings=PATIENT) as eve,
-        connect(*[node.address for node in others], principal="late@acme", settings=PATIENT, refusals=[Full]) as late,
+        connect(
+            *[node.address for node in others], principal="late@acme", settings=PATIENT, refusals=[Full], open_timeout_ms=20_000
+        ) as late,
     ):
         his = bob.watch("lobby", "door")
         await until_here(his, "bob@acme")
@@ -64,7 +67,7 @@ async def test_each_connection_is_reported_once_although_the_leader_is_killed(li
         hers.close()
         await until_here(his, "bob@acme")
 
-        log = await run_moot(live, "doc", "log", "lobby/door")
+        log = await moot_tells(live, "doc", "log", "lobby/door", that=lambda log: len(log["commands"]) >= 9)
         logged = [(row["kind"], row["sender"].partition("@")[0]) for row in log.json["commands"]]
         assert [logged.count(("connect", who)) for who in ("bob", "eve", "late")] == [1, 2, 2], "one of them was refused"
         assert [logged.count(("disconnect", who)) for who in ("bob", "eve", "late")] == [0, 2, 1]

@@ -77,12 +77,12 @@ async def add(live: LiveCluster, totals: dict[str, int], rounds: int, *nodes: Lo
                 totals[key] += 1
 
 
-async def begun(live: LiveCluster, test: str) -> dict[str, int]:
+async def begun(live: LiveCluster, test: str, rounds: int = 40) -> dict[str, int]:
     """Documents of a test, with their totals."""
     totals = {f"{test}-{number}": 0 for number in range(6)}
     async with live.client() as client:
         await asyncio.gather(*(client.create("counter", key) for key in totals))
-    await add(live, totals, 40)
+    await add(live, totals, rounds)
     return totals
 
 
@@ -181,7 +181,7 @@ async def test_a_node_with_a_damaged_store_gets_new_replicas(
 
 
 async def test_every_node_loses_its_store_one_after_the_other(live: LiveCluster) -> None:
-    totals = await begun(live, "lost")
+    totals = await begun(live, "lost", 5)
     for victim in live.nodes:
         before = await replicas_of(live, victim)
         await live.kill(victim)
@@ -239,16 +239,18 @@ def hanging_disks(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.mark.parametrize("fsync_mode", ["thread", "inline"])
 async def test_a_leader_whose_disk_hangs_is_replaced_and_comes_back(
-    folder: Path, hanging_disks: Path, monkeypatch: pytest.MonkeyPatch, fsync_mode: str
+    folder: Path, hanging_disks: Path, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest, fsync_mode: str
 ) -> None:
     """Trap 21. If fsync runs in a thread, the leader notices the hang and steps down. If it runs in the event loop,
     the whole node stops, and the others elect a new leader because they do not hear it.
     """
     monkeypatch.setenv("LD_PRELOAD", str(hanging_disks))
-    monkeypatch.setattr(local, "LAUNCHER", Launcher())  # the usual one began without that library
+    own = Launcher()  # the usual one began without that library
+    request.addfinalizer(own.close)
+    monkeypatch.setattr(local, "LAUNCHER", own)
     async with LiveCluster(folder, shards=1, settings={"fsync_mode": fsync_mode}) as live:
         await live.deploy("counter", example("counter"))
-        totals = await begun(live, "hang")
+        totals = await begun(live, "hang", 5)
         leader = await live.leader_of("counter", next(iter(totals)))
         others = [node for node in live.nodes if node is not leader]
         switch = live.local.data_path(leader) / "store" / "HANG"

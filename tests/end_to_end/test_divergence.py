@@ -19,6 +19,7 @@ from cluster.errors import DocumentFrozen
 from cluster.ids import Position
 from cluster.session.client_events import Settings
 from tests.cli.terminal import called
+from tests.end_to_end.clusters import moot_tells
 
 MARKER = "the-host"
 VICTIM = "n2"
@@ -38,8 +39,8 @@ async def test_documents_that_diverge_on_one_node_are_reported_and_repaired(fold
         shards = {key: (await live.ask(live.nodes[0], "Where", document=named(key))).shard.shard_id for key in keys}
         led = keys[0]
         followed = next(key for key in keys if shards[key] != shards[led])
-        await _lead(live, shards[led], VICTIM)
-        await _lead(live, shards[followed], "n1")
+        await live.transfer(shards[led], VICTIM)
+        await live.transfer(shards[followed], "n1")
         chosen = [led, followed]
 
         async with live.client(settings=PATIENT) as client:
@@ -68,7 +69,7 @@ async def test_documents_that_diverge_on_one_node_are_reported_and_repaired(fold
                 read = await client.read("counter", key)
                 assert read.value == {"total": SENDS, "value": MARKER if key in chosen else ""}
 
-        told = await asyncio.to_thread(called, "doc", "divergences", "--json", "--address", live.addresses[0], cwd=folder)
+        told = await moot_tells(live, "doc", "divergences", that=lambda told: told["divergences"])
         assert told.code == Exit.DONE
         assert {row["document"] for row in told.json["divergences"]} == {f"counter/{key}" for key in chosen}
         logs = "\n".join(live.local.log_path(node).read_text() for node in live.nodes)
@@ -122,12 +123,6 @@ async def test_a_document_without_a_majority_state_is_frozen_until_an_operator_c
 
 def named(key: str) -> dict[str, str]:
     return {"space": "counter", "key": key}
-
-
-async def _lead(live: LiveCluster, shard: int, node: str) -> None:
-    command = ["shards", "transfer", str(shard), "--to", node, "--address", live.addresses[0]]
-    done = await asyncio.to_thread(called, *command, cwd=live.local.folder)
-    assert done.code == 0, done.err
 
 
 async def _healed(live: LiveCluster, key: str) -> Any:

@@ -2,50 +2,43 @@
 
 from __future__ import annotations
 
-import asyncio
-
 import pytest
 
 from chaos.live.processes import LiveCluster
 from cluster.cli.output import Exit
-from cluster.client import connect
 from cluster.errors import DocumentDeleted
-from tests.cli.terminal import Finished, called
-
-
-async def _moot(live: LiveCluster, *arguments: str) -> Finished:
-    return await asyncio.to_thread(called, *arguments, "--address", live.addresses[0], cwd=live.local.folder)
+from tests.end_to_end.clusters import moot_prints
 
 
 async def test_a_document_loses_its_past_and_then_everything(live: LiveCluster) -> None:
     key = "chat/erased"
-    async with connect(*live.addresses, principal="ann@acme") as ann:
+    async with live.client(principal="ann@acme") as ann:
         room = ann.document("chat", "erased")
         await room.create({"title": "my number is 555"})
         async with room.watch() as watch:
             await anext(watch)
-            await _moot(
+            await moot_prints(
                 live, "doc", "repair", key, "--patch", '[{"op": "replace", "path": "/title", "value": "-"}]', "--reason", "x"
             )
             assert (await anext(watch)).position.index == 2
-            done = await _moot(live, "doc", "erase", key, "--history", "--reason", "#12", "--as", "root@acme", "--json")
+            done = await moot_prints(live, "doc", "erase", key, "--history", "--reason", "#12", "--as", "root@acme", "--json")
             assert (done.code, done.json["position"]) == (Exit.DONE, {"epoch": 1, "index": 3}), done.err
             assert (await anext(watch)).position.index == 3, "viewers go on"
             await room.send("say", {"text": "still here"})
             assert (await anext(watch)).position.index == 4
-            log = (await _moot(live, "doc", "log", key)).out
+            log = (await moot_prints(live, "doc", "log", key)).out
             assert "555" not in log
             assert "erase: #12" in log
             assert "root@acme" in log
-            shown = await _moot(live, "doc", "show", key, "--json")
+            shown = await moot_prints(live, "doc", "show", key, "--json")
             assert shown.json["value"]["title"] == "-", shown.err
-            gone = await _moot(live, "doc", "erase", key, "--reason", "all of it")
+            gone = await moot_prints(live, "doc", "erase", key, "--reason", "all of it")
             assert "chat/erased is erased at 1.5" in gone.out
             with pytest.raises(DocumentDeleted):
                 await anext(watch)
         await room.create({"title": "new"})
         assert (await room.read()).position.epoch == 2
-    shown = await _moot(live, "doc", "show", key, "--json")
+    shown = await moot_prints(live, "doc", "show", key, "--json")
     assert shown.json["value"]["title"] == "new", shown.err
-    never = await _moot(live, "doc", "erase", "chat/nobody", "--reason", "typo", "--json")
+    never = await moot_prints(live, "doc", "erase", "chat/nobody", "--reason", "typo", "--json")
     assert (never.code, never.json["error"]["reason"]) == (Exit.REFUSED, "UNKNOWN_DOCUMENT")

@@ -49,5 +49,8 @@ async def _pay(client: Client, number: int) -> None:
 
 async def _settled(client: Client) -> list[dict[str, Any]] | None:
     """The views of all purses once nothing is on its way."""
-    views = [(await client.read("purse", key)).value for key in PURSES]
-    return None if any(view["away"] for view in views) else views
+    for _ in range(2):  # in the first round, coins may reach a purse after it was read
+        views = [(await client.read("purse", key)).value for key in PURSES]
+        if any(view["away"] for view in views):
+            return None
+    return views

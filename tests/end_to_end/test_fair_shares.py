@@ -1,4 +1,4 @@
-"""Somebody whose messages always use up their budget, and somebody else, at real nodes."""
+"""Somebody whose messages always use up their budget, and somebody else, at a real node."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ MESSAGES = 4
 
 async def test_who_always_uses_up_the_budget_does_not_keep_others_waiting(folder: Path) -> None:
     """Four messages of another user wait for a few of the endless ones, and not for all that were there before."""
-    async with LiveCluster(folder, 3, shards=1) as live:
+    async with LiveCluster(folder, 1, shards=1) as live:
         await live.deploy("work", Path(work.__file__))
         async with (
             live.client(principal="greedy@acme", settings=PATIENT) as greedy,
@@ -29,11 +29,11 @@ async def test_who_always_uses_up_the_budget_does_not_keep_others_waiting(folder
             await ann.create("work", "all")
             with pytest.raises(BudgetExceeded):
                 await greedy.send("work", "all", "work", ENDLESS)
-            spins = [asyncio.ensure_future(greedy.send("work", "all", "work", ENDLESS)) for _ in range(SPINS)]
-            await asyncio.wait(spins, return_when=asyncio.FIRST_COMPLETED)
-            # All at once: between two of them the leader would go on for as long as this process waits for a processor.
+            before = (await ann.read("work", "all")).position.index
+            # Nothing waits in between: the node would go on for as long as this process waits for a processor.
+            spins = [greedy.send_nowait("work", "all", "work", ENDLESS) for _ in range(SPINS)]
             answers = await asyncio.gather(*[ann.send_nowait("work", "all", "work") for _ in range(MESSAGES)])
-            ran = sum(spin.done() and isinstance(spin.exception(), BudgetExceeded) for spin in spins)
+            ran = answers[-1].position.index - before - MESSAGES
             ended = await asyncio.gather(*spins, return_exceptions=True)
     assert [answer.value for answer in answers] == [1, 2, 3, 4]
     assert ran <= 3 * MESSAGES

@@ -64,12 +64,14 @@ async def test_words_are_found_in_a_copy_of_the_titles(live: LiveCluster) -> Non
         following = asyncio.create_task(names["follow_titles"](client, titles))
         await asyncio.sleep(0)  # it makes the table
         await eventually(
-            lambda: {*names["auctions_with"](titles, "vas"), *names["auctions_with"](titles, "door")} == {"a1", "a2", "a3"}
+            lambda: {*names["auctions_with"](titles, "vas"), *names["auctions_with"](titles, "door")} == {"a1", "a2", "a3"},
+            60_000,
         )
         before = titles.total_changes
         await client.send("auctions", "a1", "bid", {"cents": 5})
-        await eventually(lambda: titles.total_changes > before)
+        await eventually(lambda: titles.total_changes > before, 60_000)
         following.cancel()
+        await asyncio.wait([following])
     assert sorted(names["auctions_with"](titles, "vas")) == ["a1", "a2"]
     assert names["auctions_with"](titles, 'the "gr') == ["a3"]
     assert names["auctions_with"](titles, "reen") == []

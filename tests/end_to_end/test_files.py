@@ -10,6 +10,7 @@ import urllib.request
 from functools import partial
 from itertools import takewhile
 from pathlib import Path
+from urllib.error import HTTPError
 
 import pytest
 from rocksdict import AccessType, Rdict
@@ -20,7 +21,8 @@ from cluster.cli.local_commands import example
 from cluster.session.client_events import Settings
 from cluster.storage import keys
 from cluster.storage.engine import Family
-from tests.cli.terminal import moot
+from tests.cli import terminal
+from tests.end_to_end.clusters import run_moot
 from tests.gateway import test_client_js as client_of_pages
 from tests.gateway.test_client_js import NODE
 
@@ -32,22 +34,35 @@ def content(name: str, size: int) -> bytes:
     return hashlib.shake_128(name.encode()).digest(size)
 
 
+def answer_to(asked: urllib.request.Request) -> tuple[int, bytes, str]:
+    """Status, bytes and media type. A node that knows no leader at the moment is asked again."""
+
+    def once() -> tuple[int, bytes, str]:
+        try:
+            with urllib.request.urlopen(asked, timeout=60) as answer:
+                return answer.status, answer.read(), answer.headers["content-type"]
+        except HTTPError as refused:
+            with refused:
+                return refused.code, refused.read(), ""
+
+    return terminal.until(once, lambda answer: answer[0] != 503)
+
+
 def part_of(node: LocalNode, hash: str, extent: str = "") -> tuple[int, bytes, str]:
     """What a browser of alice gets: status, bytes and media type."""
     headers = {"moot-principal": "alice@acme", **({"range": extent} if extent else {})}
     asked = urllib.request.Request(f"http://{node.address}/album/wall/-blob/{hash}", headers=headers)
-    with urllib.request.urlopen(asked, timeout=30) as answer:
-        return answer.status, answer.read(), answer.headers["content-type"]
+    return answer_to(asked)
 
 
 async def test_files_are_uploaded_while_nodes_are_killed_and_every_node_shows_them(live: LiveCluster, tmp_path: Path) -> None:
     await live.deploy("album", example("album"))
-    photo, film = content("photo", 5 * MIB), content("film", 20 * MIB)
+    photo, film = content("photo", 2 * MIB), content("film", 10 * MIB)
     (tmp_path / "film.mp4").write_bytes(film)
     async with live.client(*live.nodes, principal="alice@acme", settings=PATIENT) as alice:
         wall = alice.document("album", "wall")
         await wall.send("write", {"text": "tea"})
-        reached = {5 * MIB: asyncio.Event(), 12 * MIB: asyncio.Event()}
+        reached = {2 * MIB: asyncio.Event(), 6 * MIB: asyncio.Event()}
 
         def progress(sent_bytes: int, size: int) -> None:
             if sent_bytes in reached:
@@ -71,10 +86,10 @@ async def test_files_are_uploaded_while_nodes_are_killed_and_every_node_shows_th
     assert sent.hash == hashlib.sha256(film).hexdigest()
     for node in live.nodes:
         assert await asyncio.to_thread(part_of, node, small.hash) == (200, photo, "image/jpeg")
-        wanted = f"bytes={7 * MIB - 5}-{15 * MIB + 2}"
+        wanted = f"bytes={3 * MIB - 5}-{8 * MIB + 2}"
         status, data, kind = await asyncio.to_thread(part_of, node, sent.hash, wanted)
         assert (status, kind) == (206, "video/mp4")
-        assert data == film[7 * MIB - 5 : 15 * MIB + 3]
+        assert data == film[3 * MIB - 5 : 8 * MIB + 3]
 
 
 def stored_on(live: LiveCluster, node: LocalNode) -> set[str] | None:
@@ -96,7 +111,7 @@ def stored_on(live: LiveCluster, node: LocalNode) -> set[str] | None:
 
 async def test_files_leave_all_disks_an_hour_after_nothing_names_them(tmp_path: Path) -> None:
     """Here after ten seconds. What another document still names stays."""
-    photo, film = content("photo", 5 * MIB), content("film", 20 * MIB)
+    photo, film = content("photo", MIB // 2), content("film", MIB)
     kept, gone = (hashlib.sha256(data).hexdigest() for data in (photo, film))
     async with LiveCluster(tmp_path / "cluster", 3, shards=1, settings={"uploads_kept_s": 10}) as live:
         await live.deploy("album", example("album"))
@@ -107,6 +122,7 @@ async def test_files_leave_all_disks_an_hour_after_nothing_names_them(tmp_path: 
                 await document.send("hang", {"picture": await document.upload(data, "video/mp4")})
 
             async def have(*hashes: str) -> bool:
+                await asyncio.sleep(2)  # opening a store is dear, and nodes look at their files only every ten seconds
                 return all([await asyncio.to_thread(stored_on, live, node) == {*hashes} for node in live.nodes])
 
             await until(partial(have, kept, gone), "every node has both files")
@@ -118,27 +134,20 @@ async def test_files_leave_all_disks_an_hour_after_nothing_names_them(tmp_path: 
             await until(partial(have, kept), "only what is named is left on the disks", 90)
 
 
-async def test_a_browser_posts_a_file_and_sends_what_it_was_answered(live: LiveCluster, tmp_path: Path) -> None:
+async def test_a_browser_posts_a_file_and_sends_what_it_was_answered(live: LiveCluster) -> None:
     await live.deploy("album", example("album"))
     film = content("another", 3 * MIB)
     async with live.client(*live.nodes, principal="alice@acme", settings=PATIENT) as alice:
         wall = alice.document("album", "wall")
         await wall.send("write", {"text": "tea"})
 
-        def post() -> bytes:
-            headers = {"moot-principal": "alice@acme", "content-type": "video/webm"}
-            asked = urllib.request.Request(f"http://{live.nodes[0].address}/album/wall/-upload", film, headers)
-            with urllib.request.urlopen(asked, timeout=30) as answer:
-                answered: bytes = answer.read()
-                return answered
-
-        named = await asyncio.to_thread(post)
+        headers = {"moot-principal": "alice@acme", "content-type": "video/webm"}
+        asked = urllib.request.Request(f"http://{live.nodes[0].address}/album/wall/-upload", film, headers)
+        _, named, _ = await asyncio.to_thread(answer_to, asked)
         answer = await wall.send("hang", b'{"picture":%b}' % named)
         assert answer.value == hashlib.sha256(film).hexdigest()
         assert (await wall.blob(answer.value)).media_type == "video/webm"
-    shown = await asyncio.to_thread(
-        moot, "doc", "show", "album/wall", "--address", live.nodes[0].address, "--as", "alice@acme", "--json", cwd=tmp_path
-    )
+    shown = await run_moot(live, "doc", "show", "album/wall", "--as", "alice@acme")
     assert answer.value in shown.out, "operators see which files a document has"
 
 

@@ -12,6 +12,7 @@ import pytest
 
 from chaos.live.full_disks import fill_disks
 from chaos.live.processes import LiveCluster, until
+from chaos.live.small_disks import SmallDisk
 from cluster.cli.local_commands import example
 from cluster.cli.output import CommandFailed, Exit
 from cluster.session.client_events import Settings
@@ -21,7 +22,7 @@ from tests.end_to_end.clusters import run_moot
 
 MIB = 1 << 20
 DISK_MIB = 64
-PATIENT = Settings(operation_timeout_ms=60_000)
+PATIENT = Settings(operation_timeout_ms=120_000)
 
 
 @pytest.fixture
@@ -63,7 +64,9 @@ async def test_full_disks_stop_writes_alone_and_the_cluster_comes_back(small_dis
 
     async def all_take_no_commands() -> bool:
         said = (await run_moot(live, "status")).json
-        return sum(finding["about"] == "disk" and finding["severity"] == "error" for finding in said["findings"]) == len(disks)
+        return sum(
+            finding["about"] == "disk" and finding["severity"] == "error" for finding in said.get("findings", ())
+        ) == len(disks)
 
     async def have_reserves() -> bool:
         return all((disk / "store" / RESERVE_FILE).exists() for disk in disks)
@@ -78,12 +81,17 @@ async def test_full_disks_stop_writes_alone_and_the_cluster_comes_back(small_dis
         await live.deploy("counter", example("counter"))
         await client.create("counter", "a")
         assert (await client.send("counter", "a", "add", {"amount": 1})).value == 1
+        await until(have_reserves, "all nodes have a reserve")
         for disk in disks:
-            fill(disk)
+            SmallDisk(disk, DISK_MIB * MIB).leave(MIB)  # for votes: there may be an election at any moment
         await until(all_take_no_commands, "all disks are full")
         refused = asyncio.ensure_future(client.send("counter", "a", "add", {"amount": 1}))
         await check_total(1)
         assert await have_reserves(), "nothing needs them yet"
+        for disk in disks:
+            fill(disk)
+        await check_total(1)
+
         await live.kill_all()
         live.start_all()
         await check_total(1)
@@ -103,8 +111,9 @@ async def test_full_disks_stop_writes_alone_and_the_cluster_comes_back(small_dis
         await check_total(2)
 
 
-async def test_writers_and_another_program_fill_the_disks_in_turn(folder: Path) -> None:
+async def test_writers_and_another_program_fill_the_disks_in_turn(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """One round of `moot chaos disks`. It also judges how long reads stood still, which depends on the machine."""
+    monkeypatch.setattr("chaos.live.full_disks.FULL_S", 2.0)
     try:
         found = await fill_disks(folder, 200 * MIB, 0.0, lambda: None)
     except CommandFailed as refused:

@@ -22,6 +22,9 @@ ENVIRONMENT = {
     "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
     "PYTHONPATH": str(ROOT),
     "LANG": "C.UTF-8",
+    # `--wait-healthy` also waits for the replicas to be balanced, and gives up after a minute.
+    "MOOT_PLACEMENT_WARM_UP_MS": "2000",
+    "MOOT_PLACEMENT_BALANCE_AFTER_MS": "2000",
 }
 
 pytestmark = pytest.mark.skipif(bool(why_not()), reason=why_not())
@@ -58,6 +61,8 @@ def test_the_commands_of_the_manual_make_a_secure_cluster(machines: Hosts, tmp_p
         for name, value in place.items():
             printed = printed.replace(name, value)
         machines.start(f"n{number}", ["sh", "-c", printed], tmp_path, home)
+    for number in (2, 3, 4):
+        wait_until_it_serves(tmp_path / f"n{number}.log")
     run("n1", "moot --node-data n1 status --wait-healthy")
     run("n1", "moot new tally")
     run("n1", "moot --node-data n1 space deploy tally tally/tally.py")
@@ -100,7 +105,8 @@ def test_the_containers_find_each_other_and_know_their_health(machines: Hosts, t
     }
     machines.start("n4", command, tmp_path, {**ENVIRONMENT, **services["n1"]["environment"], **own})
     wait_until_it_serves(tmp_path / "n4.log")
-    nodes = json.loads(
-        machines.run("n1", ["moot", "--node-data", str(tmp_path / "n1"), "nodes", "--json"], tmp_path, ENVIRONMENT)
+    listing = ["moot", "--node-data", str(tmp_path / "n1"), "nodes", "--json"]
+    until(
+        lambda: [each["node_id"] for each in json.loads(machines.run("n1", listing, tmp_path, ENVIRONMENT))["nodes"]],
+        lambda names: names == ["n1", "n2", "n3", "n4"],
     )
-    assert [each["node_id"] for each in nodes["nodes"]] == ["n1", "n2", "n3", "n4"]

@@ -12,6 +12,7 @@ from urllib.parse import urlencode
 from chaos.live.processes import WITHIN_S, LiveCluster, until
 from cluster.cli.local import LocalNode
 from cluster.errors import ClusterError, Unavailable
+from tests.end_to_end.clusters import soon
 
 BOOK = "/visitors/lobby"
 KEYS = 24
@@ -49,8 +50,19 @@ async def sign(nodes: Iterator[LocalNode], key: str) -> None:
     await until(signed, f"{key} is signed")
 
 
+async def get(node: LocalNode, path: str) -> tuple[int, dict[str, str], bytes]:
+    """The first answer after which a client does not ask again."""
+
+    async def check() -> tuple[int, dict[str, str], bytes]:
+        answer = await asyncio.to_thread(call, node, "GET", path)
+        assert answer[0] not in RETRIED, answer
+        return answer
+
+    return await soon(check)
+
+
 async def entries(node: LocalNode) -> list[str]:
-    status, _, body = await asyncio.to_thread(call, node, "GET", f"{BOOK}/feed")
+    status, _, body = await get(node, f"{BOOK}/feed")
     if status != 200:
         raise ClusterError(f"{status}: {body!r}")
     return [entry["text"] for entry in json.loads(body)]
@@ -86,12 +98,12 @@ async def test_any_node_serves_pages_and_files_and_survives_garbage(live: LiveCl
         with socket.create_connection(("127.0.0.1", node.http_port), timeout=WITHIN_S) as garbage:
             garbage.sendall(b"\x16\x03\x01\x02\x00\x01\x00\r\n\r\n\xff" * 100)
             assert await asyncio.to_thread(garbage.recv, 12) == b"HTTP/1.1 400"
-        status, headers, page = await asyncio.to_thread(call, node, "GET", f"{BOOK}/")
+        status, headers, page = await get(node, f"{BOOK}/")
         assert (status, headers["content-type"]) == (200, "text/html; charset=utf-8")
         assert b"You are <b>ann@acme</b>" in page
-        status, headers, _ = await asyncio.to_thread(call, node, "GET", f"{BOOK}/static/page.css")
+        status, headers, _ = await get(node, f"{BOOK}/static/page.css")
         assert (status, headers["content-type"]) == (200, "text/css; charset=utf-8")
         tags.add(headers["etag"])
-        status, _, said = await asyncio.to_thread(call, node, "GET", "/visitors/lobby/none")
+        status, _, said = await get(node, "/visitors/lobby/none")
         assert (status, json.loads(said)["error"]["reason"]) == (404, "NOT_FOUND")
     assert len(tags) == 1

@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import shlex
-import subprocess
-import sys
+import signal
 import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import pytest
 
-from tests.cli.terminal import called, environment, own_ports, until
+from tests.cli.terminal import COMMANDS, called, environment, own_ports, until
 
 WITHIN_S = 60
 MORE = ["--disk-free-bytes-min", "0"]
@@ -22,23 +22,15 @@ MORE = ["--disk-free-bytes-min", "0"]
 def node(folder: Path, arguments: Sequence[str], stdin: str = "") -> Iterator[Path]:
     """Run `moot ARGUMENTS`, which starts a node, and stop it at the end. Its log is in the file that is returned."""
     log = folder / f"{time.monotonic_ns()}.log"
-    with log.open("wb") as output:
-        process = subprocess.Popen(
-            [sys.executable, "-m", "cluster", *arguments],
-            cwd=folder,
-            env=environment(),
-            stdin=subprocess.PIPE,
-            stdout=output,
-            stderr=subprocess.STDOUT,
-        )
-    assert process.stdin is not None
-    process.stdin.write(stdin.encode())
-    process.stdin.close()
+    given = log.with_suffix(".stdin")
+    given.write_text(stdin)
+    with given.open() as read, log.open("wb") as output:
+        child = COMMANDS.start(arguments, folder, environment(), read.fileno(), output.fileno(), output.fileno())
     try:
         yield log
     finally:
-        process.terminate()
-        process.wait(WITHIN_S)
+        os.kill(child.pid, signal.SIGTERM)
+        until(child.poll, lambda code: code is not None, WITHIN_S)
 
 
 @pytest.fixture(name="first")

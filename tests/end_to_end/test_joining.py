@@ -10,7 +10,6 @@ import asyncio
 import contextlib
 import shutil
 from collections.abc import Iterator
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -22,7 +21,7 @@ from cluster.cli.local import LocalCluster, LocalNode
 from cluster.cli.output import Exit
 from cluster.errors import ClusterError
 from tests.cli.terminal import called
-from tests.end_to_end.clusters import kept_running, run_moot
+from tests.end_to_end.clusters import kept_running, moot_tells, run_moot, soon
 
 SHARDS = 2
 
@@ -61,14 +60,11 @@ async def evacuate(live: LiveCluster, node: LocalNode, to: list[LocalNode]) -> N
                 break
 
 
-async def standing(live: LiveCluster, node: str) -> str:
-    listed = await run_moot(live, "nodes")
-    found: list[str] = [row["standing"] for row in listed.json["nodes"] if row["node_id"] == node]
-    return found[0] if found else "gone"
-
-
-async def is_gone(live: LiveCluster, node: str) -> bool:
-    return await standing(live, node) == "gone"
+async def stands(live: LiveCluster, node: str, standing: str | None) -> None:
+    """Wait until `moot nodes` shows a node so. None: not at all."""
+    await moot_tells(
+        live, "nodes", that=lambda told: {row["node_id"]: row["standing"] for row in told["nodes"]}.get(node) == standing
+    )
 
 
 async def ends(live: LiveCluster, node: LocalNode) -> tuple[int, str]:
@@ -86,9 +82,10 @@ async def test_three_become_five_and_three_again_and_nothing_is_lost(live: LiveC
     """Two nodes are added, and then the first two are removed. The system shard moves too. Clients write all the time."""
     n1, n2, n3 = live.nodes
     keys = [f"grown-{number}" for number in range(3)]
-    async with Load(live, keys) as load:
+    async with Load(live, keys, clients=2) as load:
         n4, n5 = await live.add(), await live.add()
-        assert {await standing(live, node.node_id) for node in live.nodes} == {"active"}
+        for node in live.nodes:
+            await stands(live, node.node_id, "active")
         for shard in range(1, SHARDS + 1):
             await move(live, shard, n1, n4)
         await load.flows()
@@ -97,7 +94,7 @@ async def test_three_become_five_and_three_again_and_nothing_is_lost(live: LiveC
         for node, others in ((n1, [n4, n5]), (n2, [n5, n4])):
             dry = await run_moot(live, "node", "decommission", node.node_id, "--dry-run")
             assert dry.code == Exit.DONE, dry.out
-            assert await standing(live, node.node_id) == "active"
+            await stands(live, node.node_id, "active")
             begun = await run_moot(live, "node", "decommission", node.node_id, "--timeout", "0")
             assert (begun.code, begun.json["standing"]) == (Exit.NO, "decommissioning"), begun.out
             await evacuate(live, node, others)
@@ -107,7 +104,7 @@ async def test_three_become_five_and_three_again_and_nothing_is_lost(live: LiveC
             code, words = await ends(live, node)
             assert code == Exit.OPERATOR
             assert "NODE_REMOVED" in words
-            await until(partial(is_gone, live, node.node_id), f"every node knows that {node.node_id} is removed")
+            await stands(live, node.node_id, None)
             live.local.forget(node)
         assert [node.node_id for node in live.nodes] == ["n3", "n4", "n5"]
         await load.flows()
@@ -150,9 +147,13 @@ async def test_a_node_restarts_with_a_new_address_and_without_join_addresses(liv
     live.local.start(node)
     await live.healthy()
     assert node.address != before
-    for other in live.running():
-        listed = await live.ask(other, "ListNodes")
-        assert {each.gateway_address for each in listed.nodes if each.node_id == "n4"} == {node.address}
+
+    async def all_know_it() -> None:
+        for other in live.running():
+            listed = await live.ask(other, "ListNodes")
+            assert {each.gateway_address for each in listed.nodes if each.node_id == "n4"} == {node.address}
+
+    await soon(all_know_it)
     async with Load(live, ["readdressed"]) as load:
         await load.flows()
         await load.settle()
@@ -165,7 +166,7 @@ async def test_a_drained_node_leads_nothing_until_the_drain_is_undone(live: Live
     node = next(node for node in live.nodes if node.node_id == "n3")
     drained = await run_moot(live, "node", "drain", "n3")
     assert (drained.code, drained.json["shards_led"]) == (Exit.DONE, []), drained.out
-    assert await standing(live, "n3") == "draining"
+    await stands(live, "n3", "draining")
     held = await shards_of(live, node)
     assert held, "a drained node keeps its replicas"
     undone = await run_moot(live, "node", "drain", "n3", "--undo")
@@ -201,7 +202,7 @@ async def test_a_wiped_node_cannot_rejoin_under_its_old_name(live: LiveCluster) 
     live.local.forget(node)
     again = await live.add()
     assert again.node_id != node.node_id
-    assert await standing(live, again.node_id) == "active"
+    await stands(live, again.node_id, "active")
 
 
 async def test_a_node_of_another_cluster_is_refused_and_nothing_changes_on_either_side(live: LiveCluster) -> None:

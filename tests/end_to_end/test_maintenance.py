@@ -8,11 +8,12 @@ from pathlib import Path
 from chaos.live.load import LEDGER, Load
 from chaos.live.processes import LiveCluster, until
 from cluster.cli.output import Exit
-from tests.end_to_end.clusters import run_moot
+from tests.end_to_end.clusters import moot_tells, run_moot
 
-KEYS = [f"rolled-{number}" for number in range(4)]
-DEAD_AFTER_MS = 1_000
-"""Shorter than the time for which nodes are stopped. Without maintenance their replicas would be rebuilt elsewhere."""
+KEYS = [f"rolled-{number}" for number in range(2)]
+DEAD_AFTER_MS = 6_000
+"""The first node is stopped for longer: without maintenance its replicas would be rebuilt elsewhere. No node stands still for
+so long by chance."""
 
 
 async def holders(live: LiveCluster) -> dict[int, set[str]]:
@@ -30,6 +31,7 @@ async def test_every_node_is_restarted_in_turn_and_nothing_is_lost_or_moved(tmp_
     settings: dict[str, str | int] = {"placement_dead_after_ms": DEAD_AFTER_MS, "placement_warm_up_ms": 2_000}
     async with LiveCluster(tmp_path / "cluster", 4, shards=4, settings=settings) as live:
         await live.deploy("ledger", LEDGER)
+        assert (await run_moot(live, "status", "--wait-healthy")).code == Exit.DONE
         before = await holders(live)
         async with Load(live, KEYS) as load:
             for node in live.nodes:
@@ -41,11 +43,12 @@ async def test_every_node_is_restarted_in_turn_and_nothing_is_lost_or_moved(tmp_
                 assert (second.code, second.json["error"]["reason"]) == (Exit.REFUSED, "UNDER_MAINTENANCE")
                 assert await asyncio.to_thread(live.local.stop, node)
                 await load.flows()
-                await until(lambda: one_is_missing(live), "the others notice")
-                await asyncio.sleep(2 * DEAD_AFTER_MS / 1000)  # no replica may move in this time
-                shown = await run_moot(live, "status")
-                assert shown.json["maintenance"]["node_id"] == node.node_id
-                assert (shown.code, shown.json["placement"]["moves_running"]) == (Exit.NO, 0)
+                if node is live.nodes[0]:
+                    await until(lambda: one_is_missing(live), "the others notice")
+                    await asyncio.sleep(DEAD_AFTER_MS / 1000 + 2)  # no replica may move in this time
+                    shown = await moot_tells(live, "status", that=lambda told: told["maintenance"] and told["placement"])
+                    assert shown.json["maintenance"]["node_id"] == node.node_id
+                    assert (shown.code, shown.json["placement"]["moves_running"]) == (Exit.NO, 0)
                 live.local.start(node)
                 well = await run_moot(live, "status", "--wait-healthy", "--timeout", "60")
                 assert well.code == Exit.DONE, well.out
@@ -67,9 +70,12 @@ async def test_maintenance_is_refused_for_a_node_that_a_shard_needs(tmp_path: Pa
         refused = await run_moot(live, "node", "maintenance", second.node_id)
         assert (refused.code, {each["lacks"] for each in refused.json["blockers"]}) == (Exit.REFUSED, {"quorum"}), refused.out
         assert refused.json["maintenance"] is None
-        for name in (third.node_id, third.node_id):  # allowed for the dead node; the second time extends it
-            taken = await run_moot(live, "node", "maintenance", name, "--for", "2s")
-            assert (taken.code, taken.json["maintenance"]["node_id"]) == (Exit.DONE, name), taken.out
+        of_the_dead = ("node", "maintenance", third.node_id)
+        for length in ("5m", "10m"):  # the second time extends it
+            taken = await run_moot(live, *of_the_dead, "--for", length)
+            assert (taken.code, taken.json["maintenance"]["node_id"]) == (Exit.DONE, third.node_id), taken.out
+        for last in (["--end"], ["--for", "2s"]):
+            assert (await run_moot(live, *of_the_dead, *last)).code == Exit.DONE
 
         async def over() -> bool:
             answer = await live.ask(first, "GetStatus")

@@ -16,7 +16,7 @@ from cluster.cli.output import Exit
 from cluster.client.context_file import Context
 from cluster.errors import HandlerRefused, PermissionDenied
 from tests.cli.terminal import environment
-from tests.end_to_end.clusters import run_moot
+from tests.end_to_end.clusters import run_moot, soon
 
 DOCS = Path(__file__).parents[2] / "docs"
 
@@ -88,7 +88,11 @@ async def test_reading_a_document_gives_it_the_new_version(live: LiveCluster, he
         )
         (here / "items.py").write_text(code.replace('space="items"', 'space="items", version=2'))
         await live.deploy("upgraded", here / "items.py")
-        assert (await client.read("upgraded", "tea")).position.index == created.index + 1
+
+        async def upgraded() -> None:  # as soon as a quorum has compiled the code
+            assert (await client.read("upgraded", "tea")).position.index == created.index + 1
+
+        await soon(upgraded)
 
 
 async def test_exported_documents_are_imported_once_and_only_by_the_importer(live: LiveCluster, here: Path) -> None:

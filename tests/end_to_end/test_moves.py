@@ -23,7 +23,7 @@ from cluster.storage.engine import Family
 from cluster.storage.rocks import RocksEngine, RocksSettings
 from cluster.v1 import admin_pb2
 from tests.cli.terminal import Finished, called
-from tests.end_to_end.clusters import kept_running, run_moot
+from tests.end_to_end.clusters import kept_running, run_moot, soon
 
 SHARD = 1
 
@@ -81,6 +81,18 @@ async def move(live: LiveCluster, leaving: LocalNode, joining: LocalNode, *more:
     return await run_moot(live, "shards", "move", str(SHARD), "--from", leaving.node_id, "--to", joining.node_id, *more)
 
 
+async def move_half_way(live: LiveCluster, leaving: LocalNode, joining: LocalNode) -> Finished:
+    """Force a move to a node that does not answer, until the command gives up with that node as a learner."""
+
+    async def check() -> Finished:
+        late = await move(live, leaving, joining, "--force", "--timeout", "1")
+        assert (late.code, late.json["error"]["reason"]) == (Exit.NO, "NOT_DONE"), late.out
+        assert (await shard_of(live)).learners == [joining]
+        return late
+
+    return await soon(check)
+
+
 async def step(live: LiveCluster, leader: LocalNode, leaving: LocalNode, joining: LocalNode) -> Any:
     """Ask the leader for one step of a move. Returns None if it says to try again."""
     names = {"from_node": leaving.node_id, "to_node": joining.node_id}
@@ -98,9 +110,13 @@ async def check_moved(live: LiveCluster, load: Load, keys_written: list[str], le
     assert joining in shard.voters
     assert leaving not in shard.voters
     assert (len(shard.voters), shard.learners) == (3, [])
-    for node in live.running():
-        where = await live.ask(node, "Where", document={"space": "ledger", "key": keys_written[0]})
-        assert {replica.node_id for replica in where.shard.replicas} == {voter.node_id for voter in shard.voters}
+
+    async def all_maps_have_it() -> None:
+        for node in live.running():
+            where = await live.ask(node, "Where", document={"space": "ledger", "key": keys_written[0]})
+            assert {replica.node_id for replica in where.shard.replicas} == {voter.node_id for voter in shard.voters}
+
+    await soon(all_maps_have_it)
     for key in keys_written[:2]:
         inspected = await live.converged("ledger", key, 1)
         assert set(inspected) == {voter.node_id for voter in shard.voters}
@@ -139,7 +155,7 @@ def stored_of_shard(live: LiveCluster, node: LocalNode) -> list[tuple[Family, by
 
 async def test_a_voter_is_replaced_under_load_and_its_data_is_erased(live: LiveCluster) -> None:
     written = await documents(live, "replace")
-    async with Load(live, written) as load:
+    async with Load(live, written, clients=2) as load:
         shard = await shard_of(live)
         leaving, joining = shard.followers[0], shard.others[0]
         done = await move(live, leaving, joining)
@@ -165,7 +181,7 @@ async def test_a_voter_is_replaced_under_load_and_its_data_is_erased(live: LiveC
 
 async def test_the_leaders_replica_moves_and_leadership_is_transferred_under_load(live: LiveCluster) -> None:
     written = await documents(live, "leader")
-    async with Load(live, written) as load:
+    async with Load(live, written, clients=2) as load:
         shard = await shard_of(live)
         leaving, joining = shard.leader, shard.others[0]
         done = await move(live, leaving, joining)
@@ -183,18 +199,19 @@ async def test_the_leaders_replica_moves_and_leadership_is_transferred_under_loa
 
 async def test_a_move_goes_on_when_the_leader_dies_before_the_learner_has_a_vote(live: LiveCluster) -> None:
     written = await documents(live, "learner")
-    async with Load(live, written) as load:
+    async with Load(live, written, clients=2) as load:
         shard = await shard_of(live)
-        leader, leaving, joining = shard.leader, shard.followers[0], shard.others[0]
+        leaving, (joining, other) = shard.followers[0], shard.others
         live.local.pause(joining)
-        late = await move(live, leaving, joining, "--force", "--timeout", "2")
-        assert (late.code, late.json["error"]["reason"]) == (Exit.NO, "NOT_DONE"), late.out
-        half_way = await shard_of(live)
-        assert half_way.learners == [joining]
-        status = await live.ask(leader, "GetStatus")
-        assert list(status.shards_changing) == [SHARD]
-        other = next(node for node in half_way.others if node is not joining)
-        refused = await move(live, leader, other)
+        await move_half_way(live, leaving, joining)
+
+        async def leader_that_tells_it() -> LocalNode:
+            leader = (await shard_of(live)).leader
+            assert list((await live.ask(leader, "GetStatus")).shards_changing) == [SHARD]
+            return leader
+
+        leader = await soon(leader_that_tells_it)
+        refused = await move(live, shard.leader, other)
         assert (refused.code, refused.json["error"]["reason"]) == (Exit.REFUSED, "INVALID_MOVE"), refused.out
 
         await live.kill(leader)
@@ -212,7 +229,7 @@ async def test_a_move_goes_on_when_the_leader_dies_inside_the_joint_configuratio
     leader dies.
     """
     written = await documents(live, "joint")
-    async with Load(live, written) as load:
+    async with Load(live, written, clients=2) as load:
         shard = await shard_of(live)
         leader, leaving, joining = shard.leader, shard.followers[0], shard.others[0]
         joint = await until(lambda: _exchanges_alone(live, shard, leaving, joining), "the leader exchanges the voters alone")
@@ -254,6 +271,9 @@ async def _learns(live: LiveCluster, leader: LocalNode, leaving: LocalNode, join
     voters.
     """
     answer = await live.ask(leader, "GetShardConfiguration", shard_id=SHARD)
+    if answer.leader != leader.node_id:
+        await _leads(live, leader)
+        return False
     learner = next((member for member in answer.members if member.node_id == joining.node_id), None)
     if learner is None:
         await step(live, leader, leaving, joining)
@@ -263,7 +283,7 @@ async def _learns(live: LiveCluster, leader: LocalNode, leaving: LocalNode, join
 
 async def test_the_replica_of_a_dead_leader_moves_and_is_erased_after_a_restart(live: LiveCluster) -> None:
     written = await documents(live, "dead")
-    async with Load(live, written) as load:
+    async with Load(live, written, clients=2) as load:
         shard = await shard_of(live)
         leaving, joining = shard.leader, shard.others[0]
         await live.kill(leaving)
@@ -280,9 +300,14 @@ async def test_invalid_moves_are_refused_with_a_reason(live: LiveCluster) -> Non
     holder, stranger = shard.followers[0].node_id, shard.others[0].node_id
 
     async def refusal(method: str, **fields: Any) -> str:
-        with pytest.raises(RejectedError) as raised:
-            await live.ask(shard.others[0], method, **fields)  # a node without a replica, which forwards the call
-        return raised.value.reason
+        async def probe() -> str:
+            try:
+                await live.ask(shard.others[0], method, **fields)  # a node without a replica, which forwards the call
+            except RejectedError as error:
+                return error.reason
+            return "accepted"
+
+        return await until(probe, f"a leader judges {method}")
 
     for number, leaving, joining, reason in [
         (99, holder, stranger, "UNKNOWN_SHARD"),
@@ -307,10 +332,11 @@ async def test_a_dead_node_gets_a_replica_only_with_force_and_the_move_can_be_re
     refused = await move(live, leaving, joining)
     assert (refused.code, refused.json["error"]["reason"]) == (Exit.REFUSED, "NODE_DOWN")
     assert (await shard_of(live)).learners == []
-    begun = await move(live, leaving, joining, "--force", "--timeout", "1")
-    assert begun.code == Exit.NO
-    assert "looks dead" in begun.json["error"]["message"]
-    assert (await shard_of(live)).learners == [joining]
+
+    async def begun() -> None:
+        assert "looks dead" in (await move_half_way(live, leaving, joining)).json["error"]["message"]
+
+    await soon(begun)
     taken_back = await move(live, joining, leaving)
     assert taken_back.code == Exit.DONE, taken_back.out
     assert (await shard_of(live)).learners == []

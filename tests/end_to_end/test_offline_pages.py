@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from chaos.live.processes import LiveCluster
+from tests.end_to_end.clusters import soon
 from tests.web.browser import CHROMIUM, browsing
 from tests.web.test_live_page import NOTES
 
@@ -49,8 +50,11 @@ async def test_a_page_opens_without_a_network_and_each_message_runs_once(folder:
             await page.run(DEAF)
             await page.run("void notes.send('say', { text: 'two' })")
             async with live.client() as client:
-                while (await client.read("notes", "main")).value["said"] != ["one", "two"]:
-                    pass
+
+                async def has_run() -> None:
+                    assert (await client.read("notes", "main")).value["said"] == ["one", "two"]
+
+                await soon(has_run)
             await live.kill_all()
             await page.run("void notes.send('say', { text: 'three' })")
             await page.until("client.outbox.length === 2")

@@ -13,7 +13,7 @@ from chaos.live.processes import LiveCluster, until
 from cluster.cli.output import Exit
 from cluster.errors import ClusterError
 from cluster.session.client_events import Settings
-from tests.end_to_end.clusters import run_moot
+from tests.end_to_end.clusters import moot_tells, run_moot, soon
 
 DEAD_AFTER_MS = 3_000
 SETTINGS: dict[str, str | int] = {"placement_dead_after_ms": DEAD_AFTER_MS, "placement_balance_after_ms": 3_000}
@@ -37,12 +37,12 @@ async def settled(live: LiveCluster) -> bool:
 async def test_replicas_of_a_dead_node_are_rebuilt_while_clients_write(tmp_path: Path) -> None:
     async with LiveCluster(tmp_path / "cluster", 5, shards=4, settings=SETTINGS) as live:
         await live.deploy("ledger", LEDGER)
-        async with Load(live, [f"rebuilt-{number}" for number in range(4)]) as load:
+        async with Load(live, [f"rebuilt-{number}" for number in range(3)]) as load:
             await until(lambda: settled(live), "the replicas are where they should be")
-            answer = await placement(live)
+            answer = await until(lambda: placement(live), "a controller")
             dead = next(node for node in live.nodes if node.node_id != answer.node_id)
-            await live.kill(dead)
             killed = time.monotonic()
+            await live.kill(dead)
             await until(lambda: _left(live, dead.node_id), f"nothing is on {dead.node_id} any more", 90)
             took_s = time.monotonic() - killed
             assert took_s > DEAD_AFTER_MS / 1000
@@ -51,14 +51,17 @@ async def test_replicas_of_a_dead_node_are_rebuilt_while_clients_write(tmp_path:
             await load.settle()
             assert await load.verify() > 0
         print(f"\n  rebuilt {took_s - DEAD_AFTER_MS / 1000:.1f} s after the node counted as dead")
-        listed = await run_moot(live, "shards", "list")
-        for row in listed.json["shards"]:
-            assert dead.node_id not in row["replicas"]
-            assert len(row["replicas"]) == (3 if row["shard"] else 4)
-            assert set(row["roles"].values()) == {"leader", "voter"}
-        status = await run_moot(live, "status")
-        assert not status.json["shards_under_replicated"]
-        assert status.json["failures_tolerated"] >= 1
+
+        async def commands_show_it() -> None:
+            listed = await moot_tells(live, "shards", "list", that=bool)
+            for row in listed.json["shards"]:
+                assert dead.node_id not in row["replicas"]
+                assert len(row["replicas"]) == (3 if row["shard"] else 4)
+                assert set(row["roles"].values()) == {"leader", "voter"}
+
+        await soon(commands_show_it)
+        await moot_tells(live, "status", that=lambda told: told["failures_tolerated"] and not told["shards_under_replicated"])
+
         live.local.start(dead)
         waited = await run_moot(live, "status", "--wait-healthy", "--timeout", "90")
         assert waited.code == Exit.DONE, waited.out
@@ -84,7 +87,7 @@ async def test_frozen_shards_do_not_move_and_shards_why_says_so(tmp_path: Path) 
         frozen = await run_moot(live, "shards", "freeze")
         assert frozen.json == {"frozen": True, "frozen_shards": [], "changed": True}
         assert not (await run_moot(live, "shards", "freeze")).json["changed"]
-        answer = await placement(live)
+        answer = await until(lambda: placement(live), "a controller")
         listed = await live.ask(live.nodes[0], "ListShards")
         held = {replica.node_id for shard in listed.shards if shard.shard_id == 1 for replica in shard.replicas}
         dead = next(node for node in live.nodes if node.node_id != answer.node_id and node.node_id in held)
@@ -97,9 +100,10 @@ async def test_frozen_shards_do_not_move_and_shards_why_says_so(tmp_path: Path) 
         thawed = await run_moot(live, "shards", "thaw")
         assert thawed.json == {"frozen": False, "frozen_shards": [1], "changed": True}
         await until(lambda: _holds_only(live, dead.node_id, 1), "all but the frozen shard have left", 60)
-        why = await run_moot(live, "shards", "why", "1")
+        why = await moot_tells(
+            live, "shards", "why", "1", that=lambda told: [row["state"] for row in told["shards"]] == ["frozen"]
+        )
         assert why.code == Exit.NO
-        assert why.json["shards"][0]["state"] == "frozen"
         unknown = await run_moot(live, "shards", "freeze", "99")
         assert (unknown.code, unknown.json["error"]["reason"]) == (Exit.REFUSED, "UNKNOWN_SHARD")
 

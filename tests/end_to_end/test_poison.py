@@ -50,6 +50,7 @@ async def test_poison_halts_its_shard_until_an_operator_isolates_the_command(fol
             with pytest.raises(DocumentFrozen):
                 await client.send("counter", victim, "add", b'{"amount":1}')
             assert (await client.read("counter", victim)).value["value"] == "", "the poisoned command wrote nothing"
+            await live.converged("counter", victim, 2)  # any replica may answer
             log: Any = await client.admin("ReadHistory", document={"space": "counter", "key": victim})
             assert [command.code for command in log.commands] == ["OK", "POISONED"]
         inspected = await live.converged("counter", victim, 2)

@@ -7,7 +7,7 @@ from grpc_health.v1 import health_pb2
 
 from chaos.live.processes import LiveCluster, until
 from cluster.v1 import documents_pb2 as wire
-from tests.end_to_end.wire_calls import Refusal, call
+from tests.end_to_end.wire_calls import Refusal, call_once
 
 SERVING = health_pb2.HealthCheckResponse.SERVING
 
@@ -28,14 +28,18 @@ async def test_an_isolated_gateway_names_the_others_and_is_not_healthy(live: Liv
     try:
 
         async def refused() -> Refusal | None:
-            answer = await call(alone.address, "Read", wire.ReadRequest(document=document))
+            answer = await call_once(alone.address, "Read", wire.ReadRequest(document=document))
             return answer if isinstance(answer, Refusal) and answer.reason == "LEADER_OUT_OF_REACH" else None
 
         refusal = await until(refused, "the gateway redirects its clients")
         assert refusal is not None
         assert refusal.metadata["retryable"] == "true"
         assert set(refusal.metadata["gateways"].split(",")) == {node.address for node in others}
-        assert await health_of(alone.address) != SERVING
+
+        async def says_so() -> bool:
+            return bool(await health_of(alone.address) != SERVING)
+
+        await until(says_so, "the gateway is not healthy")
     finally:
         for node in others:
             live.local.resume(node)

@@ -13,7 +13,7 @@ from cluster.cli.local_commands import example
 from cluster.cli.output import Exit
 from cluster.session.client_events import Settings
 from cluster.shard.model.epochs import EPOCHS_SKIPPED
-from tests.end_to_end.clusters import run_moot
+from tests.end_to_end.clusters import moot_tells, run_moot
 
 SETTINGS: dict[str, str | int] = {"placement_dead_after_ms": 3_000, "placement_balance_after_ms": 3_000}
 LOST = ("--lost", "n2,n3", "--reason", "two disks died")
@@ -32,11 +32,10 @@ async def ends(live: LiveCluster, node: LocalNode) -> str:
 async def dead(live: LiveCluster, *nodes: LocalNode) -> None:
     """Wait until the other nodes have declared these nodes dead."""
 
-    async def noticed() -> bool:
-        rows = (await run_moot(live, "nodes")).json["nodes"]
-        return {row["node_id"] for row in rows if row["state"] == "dead"} == {node.node_id for node in nodes}
-
-    await until(noticed, "the others notice")
+    names = {node.node_id for node in nodes}
+    await moot_tells(
+        live, "nodes", that=lambda told: {row["node_id"] for row in told["nodes"] if row["state"] == "dead"} == names
+    )
 
 
 async def lose_all_but(live: LiveCluster, survivor: LocalNode, keys: list[str]) -> None:
@@ -72,8 +71,8 @@ async def test_one_of_three_nodes_recovers_all_shards_and_gets_new_replicas(tmp_
                 await live.converged("counter", key, 2)
             await lose_all_but(live, n1, keys)
             await dead(live, n2, n3)
-            listed = await run_moot(live, "shards", "list")
-            assert listed.json["without_quorum"] == [{"shard": shard, "missing": ["n2", "n3"]} for shard in range(4)]
+            stuck = [{"shard": shard, "missing": ["n2", "n3"]} for shard in range(4)]
+            await moot_tells(live, "shards", "list", that=lambda told: told["without_quorum"] == stuck)
             refused = await run_moot(live, "shards", "recover", "--unsafe", "--lost", "n2", "--reason", "one disk died")
             assert (refused.code, refused.json["error"]["reason"]) == (Exit.REFUSED, "LOSS_INCOMPLETE")
             planned = await run_moot(live, "shards", "recover", *LOST, "--dry-run")
@@ -111,7 +110,7 @@ async def replace_lost_nodes(live: LiveCluster, *gone: LocalNode) -> None:
         live.local.start(node)
 
     async def settled() -> bool:
-        rows = (await run_moot(live, "shards", "list")).json["shards"]
+        rows = (await moot_tells(live, "shards", "list", that=bool)).json["shards"]
         return all(sorted(row["roles"].values()) == ["leader", "voter", "voter"] for row in rows)
 
     await until(settled, "three replicas of everything", 90)

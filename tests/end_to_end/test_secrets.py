@@ -31,6 +31,7 @@ async def test_a_user_goes_on_after_a_rotation_and_needs_a_new_file_after_a_thef
         for number in itertools.count(1):
             await client.send("ledger", "a", "append", {"number": number})
             acknowledged.append(number)
+            await asyncio.sleep(0.02)  # leaves the processor to the cluster
 
     async def goes_on() -> None:
         enough = len(acknowledged) + 10

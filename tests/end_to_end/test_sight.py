@@ -7,7 +7,6 @@ from pathlib import Path
 import pytest
 
 from chaos.live.processes import LiveCluster
-from cluster.client import connect
 from cluster.errors import InvalidArguments
 
 SOURCE = """
@@ -47,8 +46,7 @@ async def test_a_viewer_changes_its_arguments_on_an_open_watch_and_operators_fin
     source = tmp_path / "room.py"
     source.write_text(SOURCE)
     await live.deploy("room", source)
-    addresses = [node.address for node in live.running()]
-    async with connect(*addresses, principal="ann@acme") as ann, connect(*addresses, principal="bob@acme") as bob:
+    async with live.client(principal="ann@acme") as ann, live.client(live.nodes[1], principal="bob@acme") as bob:
         room = ann.document("room", "r")
         await room.create()
         empty = (await room.read()).value
@@ -77,7 +75,7 @@ async def test_a_viewer_changes_its_arguments_on_an_open_watch_and_operators_fin
             await room.read(arguments={"lines": {"latest": 0}})
         found = []
         for node in live.running():
-            async with connect(node.address, principal="ann@acme") as one:
+            async with live.client(node, principal="ann@acme") as one:
                 listed = await one.admin("ListSpaceErrors", space="room", error_id=error_id)
                 found += listed.errors  # type: ignore[attr-defined]
     assert found

@@ -26,12 +26,12 @@ class Burn(Document, on_missing="create"):
             self.done += 1
 """
 STEPS_MAX = 200_000
-SENDERS = 8
+SENDERS = 24
 HOT = {"space": "burn", "key": "hot"}
 
 
 async def test_status_names_who_makes_answers_slow_until_it_is_over(tmp_path: Path) -> None:
-    async with LiveCluster(tmp_path / "cluster", 3, shards=2) as live:
+    async with LiveCluster(tmp_path / "cluster", 1, shards=2) as live:
         await live.deploy_bundle("burn", from_source(BURN).encode())
         limits = ("--set", f"steps_max={STEPS_MAX}", "--reason", "so that a test can be quick")
         assert (await run_moot(live, "space", "settings", "burn", *limits)).code == 0
@@ -54,7 +54,7 @@ async def test_status_names_who_makes_answers_slow_until_it_is_over(tmp_path: Pa
 
         async def blamed() -> dict[str, Any] | None:
             found = await status()
-            return found if any(each["about"] == "slow" for each in found.get("findings", ())) else None
+            return found if any(each["text"].startswith("answers are slow") for each in found.get("findings", ())) else None
 
         async with live.client(principal="eve@acme") as eve:
             senders = [asyncio.create_task(burn(eve)) for _ in range(SENDERS)]
@@ -62,8 +62,8 @@ async def test_status_names_who_makes_answers_slow_until_it_is_over(tmp_path: Pa
             greedy = False
             await asyncio.gather(*senders)
         assert (found["state"], found["healthy"]) == ("degraded", False)
-        (slow,) = [each for each in found["findings"] if each["about"] == "slow"]
-        assert slow["severity"] == "error"
+        (slow,) = [each for each in found["findings"] if each["text"].startswith("answers are slow")]
+        assert (slow["about"], slow["severity"]) == ("slow", "error")
         assert "goes to burn/hot, sent by eve@acme" in slow["text"]
         assert "moot space settings burn" in slow["next"]
         most = max(found["recent_work"], key=lambda row: row["busy_ms"])

@@ -10,7 +10,7 @@ from chaos.live.load import LEDGER, SPACE, Load
 from chaos.live.processes import LiveCluster, until
 from cluster.cli.output import Exit
 from cluster.errors import ClusterError
-from tests.end_to_end.clusters import run_moot
+from tests.end_to_end.clusters import moot_tells, run_moot, soon
 
 KEYS = [f"ledger-{number}" for number in range(6)]
 DOCUMENTS = 150
@@ -34,13 +34,17 @@ async def settled(live: LiveCluster) -> bool:
 async def test_an_operator_splits_a_shard_while_clients_write_and_its_leader_is_killed(tmp_path: Path) -> None:
     async with LiveCluster(tmp_path / "cluster", 3, shards=1, settings={"placement": "off"}) as live:
         await live.deploy(SPACE, LEDGER)
-        async with Load(live, KEYS) as load:
+        async with Load(live, KEYS, clients=2) as load:
             first = await run_moot(live, "shards", "split", "1", "--timeout", "60")
             assert first.code == Exit.DONE, first.out
             assert (first.json["child"], first.json["divided"], first.json["changed"]) == (2, True, True)
-            for key in KEYS:
-                found = await where(live, key)
-                assert found.shard.shard_id == (2 if found.hash >= first.json["at"] else 1)
+
+            async def the_map_has_it() -> None:
+                for key in KEYS:
+                    found = await where(live, key)
+                    assert found.shard.shard_id == (2 if found.hash >= first.json["at"] else 1)
+
+            await soon(the_map_has_it)
             await load.flows()
             print(f"\n  split in {first.json['took_ms']:.0f} ms; longest pause of a ledger {load.longest_pause_ms:.0f} ms")
             again = await run_moot(live, "shards", "split", "1", "--at", f"{first.json['at']:08x}")
@@ -59,7 +63,7 @@ async def test_an_operator_splits_a_shard_while_clients_write_and_its_leader_is_
         for key in KEYS:
             inspected = await live.converged(SPACE, key, 1)
             assert len({each.record_hash for each in inspected.values()}) == 1
-        listed = await run_moot(live, "shards", "list")
+        listed = await moot_tells(live, "shards", "list", that=lambda told: len(told["shards"]) == 4)
         ends = sorted((row["hash_begin"], row["hash_end"]) for row in listed.json["shards"] if row["shard"])
         assert [begin for begin, _ in ends] == [0, *(end for _, end in ends[:-1])], "every hash has one owner"
 
@@ -85,7 +89,8 @@ async def halves_are_spread(live: LiveCluster) -> bool:
     gets its part later."""
     if not await settled(live):
         return False
-    halves = [row for row in (await run_moot(live, "shards", "list")).json["shards"] if row["shard"]]
+    listed = await moot_tells(live, "shards", "list", that=lambda told: len(told["shards"]) > 2)
+    halves = [row for row in listed.json["shards"] if row["shard"]]
     assert len(halves) == 2
     held = [sum(node.node_id in row["replicas"] for row in halves) for node in live.nodes]
     return max(held) - min(held) <= 1 and len({row["leader"] for row in halves}) == 2

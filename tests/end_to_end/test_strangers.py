@@ -91,7 +91,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
 
 
 def as_user(cluster: Path, who: str) -> Client:
-    return connect(context=cluster / f"{who}.toml")
+    return connect(context=cluster / f"{who}.toml", open_timeout_ms=20_000, call_timeout_ms=30_000)
 
 
 def refusal(call: Callable[[], object]) -> ClusterError | None:

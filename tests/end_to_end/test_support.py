@@ -12,6 +12,7 @@ from chaos.live.processes import LiveCluster
 from cluster.documents.deploy.bundle import from_source
 from cluster.errors import HandlerFailed
 from tests.cli.terminal import called
+from tests.end_to_end.clusters import soon
 
 CONTENTS = "the-diary-of-ann"
 DIARY = """
@@ -50,16 +51,22 @@ async def test_a_bundle_has_neither_secrets_nor_contents(tmp_path):
         seen = await asyncio.to_thread(called, "space", "errors", "diary", *data, cwd=tmp_path)
         assert CONTENTS in seen.out, "an operator sees what the bundle leaves out"
         written = tmp_path / "bundle.zip"
-        told = (await asyncio.to_thread(called, "support", "bundle", str(written), *data, cwd=tmp_path)).json
-        assert told["nodes_missing"] == []
+
+        async def of_both_nodes() -> dict[str, str]:
+            written.unlink(missing_ok=True)
+            told = (await asyncio.to_thread(called, "support", "bundle", str(written), *data, cwd=tmp_path)).json
+            assert told["nodes_missing"] == []
+            with zipfile.ZipFile(written) as bundle:
+                files = {name: bundle.read(name).decode() for name in bundle.namelist()}
+            assert all("moot_nodes_alive 2" in files[f"{node.node_id}/metrics.txt"] for node in live.nodes)
+            return files
+
+        files = await soon(of_both_nodes)
         assert written.stat().st_mode & 0o777 == 0o600, "it has names of people"
-        with zipfile.ZipFile(written) as bundle:
-            files = {name: bundle.read(name).decode() for name in bundle.namelist()}
         for node in live.nodes:
             events = [json.loads(line)["event"] for line in files[f"{node.node_id}/log.jsonl"].splitlines()]
             assert "node_started" in events
             assert json.loads(files[f"{node.node_id}/settings.json"])["node_id"] == node.node_id
-            assert "moot_nodes_alive 2" in files[f"{node.node_id}/metrics.txt"]
         failures = [each for node in live.nodes for each in json.loads(files[f"{node.node_id}/failures.json"])]
         assert {(each["space"], each["channel"], each["error"]) for each in failures} == {("diary", "stumble", "ValueError")}
         assert json.loads(files["status.json"])["nodes_total"] == 2

@@ -16,7 +16,7 @@ BOT = "bot@acme"
 
 def program(addresses: list[str], counter: Path) -> None:
     Counter = loaded(counter).Counter
-    with connect(*addresses, principal="ann@acme") as client:
+    with connect(*addresses, principal="ann@acme", open_timeout_ms=20_000, call_timeout_ms=30_000) as client:
         count = Counter(client.document("counter", "sync"))
         count.create()
         assert count.add(amount=3) == 3

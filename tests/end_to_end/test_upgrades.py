@@ -17,7 +17,7 @@ from cluster.cli.output import Exit
 from cluster.documents.deploy.bundle import code_hash, from_path
 from cluster.shard.model.entries import CommandKind
 from tests.cli.terminal import called
-from tests.end_to_end.clusters import run_moot
+from tests.end_to_end.clusters import moot_tells, run_moot
 
 BELL = """
 from datetime import timedelta
@@ -129,10 +129,10 @@ def test_nodes_are_killed_while_code_is_deployed(folder: Path) -> None:
 
 
 async def check_history_across_upgrades(live: LiveCluster) -> None:
-    shown = await run_moot(live, "space", "show", SPACE)
-    versions: list[dict[str, Any]] = shown.json["versions"]
-    assert [row["version"] for row in versions] == [1, 2, 3]
-    assert [row["documents_in_memory"] for row in versions] == [0, 0, 1]
+    def in_memory(told: dict[str, Any]) -> dict[int, int]:
+        return {row["version"]: row["documents_in_memory"] for row in told["versions"]}
+
+    shown = await moot_tells(live, "space", "show", SPACE, that=lambda told: in_memory(told) == {1: 0, 2: 0, 3: 1})
     assert shown.json["failed_upgrades"] == []
     async with live.client() as client:
         entries = (await client.read(SPACE, "a")).value
@@ -170,9 +170,9 @@ def test_a_version_without_a_needed_hook_is_refused_and_failed_upgrades_are_list
                 await upgrade_fails(live, "a")
                 for number in (1, 2, 3):
                     assert (await client.send(SPACE, "a", "append", {"number": number})).value == number + 1
-                shown = (await run_moot(live, "space", "show", SPACE)).json
+                shown = (await moot_tells(live, "space", "show", SPACE, that=lambda told: told["failed_upgrades"])).json
                 assert [row["document"] for row in shown["failed_upgrades"]] == [f"{SPACE}/a"]
-                errors = (await run_moot(live, "space", "errors", SPACE)).json["errors"]
+                errors = (await moot_tells(live, "space", "errors", SPACE, that=lambda told: told["errors"])).json["errors"]
                 assert [row["channel"] for row in errors] == ["-upgrade"], "the failed upgrade is not repeated at every use"
                 assert "self.entries[99] = 1" in errors[0]["traceback"]
 

@@ -13,9 +13,14 @@ from grpc import aio
 
 from cluster.session.identity import RANDOM_BYTES, new_identity
 from cluster.v1 import documents_pb2 as wire
+from tests.end_to_end.clusters import soon
 
 PRINCIPAL = (("moot-principal", "mallory@acme"),)
 TIMEOUT_S = 60
+PASSING = frozenset(
+    ("NOT_LEADER", "STALE_ROUTE", "UNAVAILABLE", "LEADER_OUT_OF_REACH", "TRANSFERRING", "CODE_MISSING", "OUTCOME_UNKNOWN")
+)
+"""Reasons that say nothing about a request, only that the cluster is between two leaders or has just started."""
 
 
 @dataclass(slots=True)
@@ -29,6 +34,17 @@ class Refusal:
 
 
 async def call(address: str, method: str, request: Any, metadata: Any = PRINCIPAL) -> bytes | Refusal:
+    """Make a call as `call_once` does, and again while the cluster cannot judge it."""
+
+    async def check() -> bytes | Refusal:
+        answer = await call_once(address, method, request, metadata)
+        assert not isinstance(answer, Refusal) or answer.reason not in PASSING, answer
+        return answer
+
+    return await soon(check)
+
+
+async def call_once(address: str, method: str, request: Any, metadata: Any = PRINCIPAL) -> bytes | Refusal:
     """Make a unary call to DocumentService. request: a message, or raw bytes."""
     body = request if isinstance(request, bytes) else request.SerializeToString()
     async with aio.insecure_channel(address) as channel:
@@ -88,7 +104,16 @@ class Conversation:
         await self._channel.close(None)
 
     async def put(self, key: str, sequence: int, value: str) -> wire.Reply:
-        """Send `put` to a counter with a sequence number. Returns the reply."""
+        """Send `put` to a counter with a sequence number. Returns the first reply that judges it."""
+
+        async def check() -> wire.Reply:
+            reply = await self._put_once(key, sequence, value)
+            assert reply.error.reason not in PASSING, reply
+            return reply
+
+        return await soon(check)
+
+    async def _put_once(self, key: str, sequence: int, value: str) -> wire.Reply:
         self._last_id += 1
         operation = wire.Operation(
             id=self._last_id,

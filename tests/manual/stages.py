@@ -96,7 +96,24 @@ SECURE: Final = dict.fromkeys(
 )
 """Commands for the secure cluster, which also has an archive."""
 BUSY: Final = {"moot status\nerror  answers are slow": True}
-"""Commands that need busy nodes. These move shards for some minutes after that, so the pages are through then."""
+"""Commands that need busy nodes. They get a new cluster of one node: that is busy in most of its time at once."""
+
+LOOKS: Final = dict.fromkeys(
+    (
+        "moot status",
+        "moot nodes",
+        "moot top",
+        "moot shards list",
+        "moot shards show",
+        "moot shards why",
+        "moot space usage",
+        "moot space errors",
+        "moot space show",
+        "moot doc log",
+    ),
+    True,
+)
+"""Commands that change nothing, and ask nodes that may be silent or behind for a moment. A reader would type them again."""
 LAST: Final = dict.fromkeys(("moot node decommission", "moot shards recover", "moot node distrust"), True)
 """Commands that take nodes away for good. They run when all pages are through."""
 ANSWERS_NO: Final = dict.fromkeys(
@@ -248,7 +265,7 @@ class Greedy:
                     except Overloaded as busy:
                         await asyncio.sleep(busy.retry_after_ms / 1000)
 
-            await asyncio.gather(*[spin() for _ in range(8)])
+            await asyncio.gather(*[spin() for _ in range(24)])
 
     def end(self, _reader: Reader) -> None:
         assert self._senders is not None

@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import asyncio
 import re
+import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import pytest
@@ -26,6 +27,7 @@ from tests.manual.reader import Reader
 from tests.manual.stages import entry
 
 TYPED = {page: found for page in PAGES if (found := list(commands(page)))}
+LOOK_AGAIN_S = 30
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,8 +72,9 @@ def clusters(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Clusters]:
 
 
 @pytest.fixture
-def reader(clusters: Clusters, tmp_path: Path) -> Iterator[Reader]:
+def reader(clusters: Clusters, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Reader]:
     """Somebody with an empty folder. What is followed there ends afterwards."""
+    monkeypatch.setattr("cluster.cli.reach.OPEN_TIMEOUT_MS", 20_000)  # a node may stand still for seconds
     made = Reader(tmp_path / "here", clusters.plain, clusters.places)
     yield made
     for following in made.following:
@@ -88,8 +91,14 @@ def test_commands_run_as_printed(page: Path, clusters: Clusters, reader: Reader)
     reader.have_running()
 
 
-def test_commands_about_busy_nodes_run_as_printed(clusters: Clusters, reader: Reader) -> None:
-    check([typed for found in TYPED.values() for typed in found if entry(stages.BUSY, typed)], clusters, reader)
+def test_commands_about_busy_nodes_run_as_printed(clusters: Clusters, reader: Reader, tmp_path: Path) -> None:
+    own = reader.local = LocalCluster.create(tmp_path / "busy", 1, shards=1, tied=True)
+    try:
+        own.start(own.nodes[0])
+        busy = [typed for found in TYPED.values() for typed in found if entry(stages.BUSY, typed)]
+        check(busy, replace(clusters, plain=own), reader)
+    finally:
+        own.kill_all()
 
 
 def test_commands_that_take_nodes_away_run_as_printed(clusters: Clusters, reader: Reader) -> None:
@@ -115,9 +124,17 @@ def attempted(reader: Reader, clusters: Clusters, typed: Typed) -> str:
             meanwhile(reader)
             until(lambda: missing(shown, following.output.read_text()), lambda line: not line)
         return missing(shown, following.output.read_text())
-    done = reader.type(typed.text)
+    deadline = time.monotonic() + (LOOK_AGAIN_S if entry(stages.LOOKS, typed) else 0)
+    while (wrong := compared(reader, typed, shown)) and time.monotonic() < deadline:
+        time.sleep(0.3)
     if after := entry(stages.AFTER, typed):
         after(reader)
+    return wrong
+
+
+def compared(reader: Reader, typed: Typed, shown: Sequence[str]) -> str:
+    """Run a command to its end. Says how its exit code or its output differ from the page."""
+    done = reader.type(typed.text)
     refused = any(line.startswith("error:") for line in shown)
     if done.code != bool(entry(stages.ANSWERS_NO, typed)) and not refused:
         return f"exit code {done.code}: {done.out}{done.err}"

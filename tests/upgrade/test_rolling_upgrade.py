@@ -19,8 +19,10 @@ from cluster.client import Client
 from cluster.documents.deploy.bundle import FORMAT
 from cluster.errors import InvalidBundle
 from cluster.overview.status import overview_data
+from tests.end_to_end.clusters import soon
+from tests.seeds import share
 from tests.upgrade.record import samples_of
-from tests.upgrade.release import Release
+from tests.upgrade.release import Release, packed
 
 SHOWCASE = Path(__file__).with_name("showcase.py")
 KEYS = ["first"]
@@ -68,6 +70,7 @@ async def remind(client: Client, key: str, promised: list[int]) -> None:
         await asyncio.sleep(0.1)
 
 
+@pytest.mark.parametrize("release", share(packed(), 1), indirect=True, ids=lambda release: release.version)
 def test_a_cluster_is_upgraded_and_goes_back_under_load(
     tmp_path: Path, release: Release, code: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -92,7 +95,11 @@ async def upgrade_and_return(live: MixedCluster, code: Path, earlier: str) -> No
             await live.restart_each(live.nodes, None, load)
             await check_replicas(live)
             await live.restart_each(live.nodes[:1], code, load)
-            assert await releases_of(live) == [earlier, cluster.__version__, cluster.__version__]
+
+            async def releases_are_shown() -> None:
+                assert await releases_of(live) == [earlier, cluster.__version__, cluster.__version__]
+
+            await soon(releases_are_shown)
             if known < FORMAT:
                 with pytest.raises(InvalidBundle, match=rf"upgrade all nodes|format {FORMAT} is not known"):
                     await live.deploy("newer", SHOWCASE)

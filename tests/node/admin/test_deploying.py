@@ -93,7 +93,7 @@ async def test_heartbeats_go_on_while_a_node_compiles_code(tmp_path: Path, monke
                 return load(loader, code)
 
             monkeypatch.setattr(BundleLoader, "load", load_slowly)
-            async with connect(f"127.0.0.1:{n1.config.client_port}", principal="ann@acme") as client:
+            async with connect(f"127.0.0.1:{n1.config.client_port}", principal="ann@acme", call_timeout_ms=60_000) as client:
                 files = [{"path": "note.py", "content": FIRST.encode()}]
                 assert (await client.admin("DeploySpace", space="note", files=files)).changed
             assert heard
@@ -123,7 +123,7 @@ async def test_a_deployment_whose_code_takes_long_to_compile_can_be_repeated(
         monkeypatch.setattr(code_analysis, "PATIENCE_S", 0.05)
         files = [{"path": "late.py", "content": FIRST.replace("Note", "Late").encode()}]
         address = f"127.0.0.1:{node.config.client_port}"
-        async with connect(address, principal="ann@acme", call_timeout_ms=2_000) as client:
+        async with connect(address, principal="ann@acme", call_timeout_ms=60_000) as client:
             with pytest.raises(CodeMissing, match="is being compiled"):
                 await client.admin("DeploySpace", space="late", files=files)
         held.released.set()

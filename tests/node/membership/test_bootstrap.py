@@ -42,6 +42,8 @@ from cluster.transport.introduction import Introduced, introduce
 from cluster.transport.peer_wire import Introduction
 
 PORTS = (1, 2, 3)
+STEADY = {"heartbeat_interval_ms": 150, "election_timeout_ms": 1_000}
+"""For several nodes in this process. With less, each pause of it gives their shards other leaders."""
 
 
 def configured(data: Path, name: str = "n2", ports: tuple[int, ...] = PORTS, **more: Any) -> NodeConfig:
@@ -53,9 +55,7 @@ def configured(data: Path, name: str = "n2", ports: tuple[int, ...] = PORTS, **m
         peer_port=peer,
         gossip_port=gossip,
         disk_free_bytes_min=0,
-        heartbeat_interval_ms=20,
-        election_timeout_ms=100,
-        **more,
+        **{"heartbeat_interval_ms": 20, "election_timeout_ms": 100, **more},
     )
 
 
@@ -77,7 +77,7 @@ def known(node: Node, name: str) -> RegisteredNode:
 
 
 async def comes(holds: Callable[[], bool]) -> None:
-    async with asyncio.timeout(20):
+    async with asyncio.timeout(60):
         while not holds():  # noqa: ASYNC110 - what is waited for tells nobody
             await asyncio.sleep(0.01)
 
@@ -284,11 +284,13 @@ async def test_join_of_a_directory_that_has_joined_is_ignored(tmp_path: Path) ->
 
 async def test_a_clock_that_is_off_keeps_a_newcomer_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with a_cluster(tmp_path) as (n1, address):
-        monkeypatch.setattr(bootstrap_module, "wall_ms", lambda: wall_ms() + 2_500)
+        now_ms = wall_ms()  # both clocks stand still, or the time that a question takes would count too
+        monkeypatch.setattr(n1._join_server, "_clock_ms", lambda: now_ms)
+        monkeypatch.setattr(bootstrap_module, "wall_ms", lambda: now_ms + 2_500)
         with pytest.raises(ClockSkewed, match=r"2\.5 s ahead of"):
             await bootstrap(configured(tmp_path / "d", join=(address,)))
         assert registry.find(n1.pump.directory.decisions.nodes, "n2") is None
-        monkeypatch.setattr(bootstrap_module, "wall_ms", lambda: wall_ms() - 1_500)
+        monkeypatch.setattr(bootstrap_module, "wall_ms", lambda: now_ms - 1_500)
         await boot(configured(tmp_path / "d", join=(address,)))
 
 

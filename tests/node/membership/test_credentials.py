@@ -46,7 +46,7 @@ from cluster.security.tls import newcomer_context
 from cluster.security.tokens import TokenSigner
 from cluster.shard.model.directory import Decisions
 from cluster.v1 import admin_pb2, admin_pb2_grpc
-from tests.node.membership.test_bootstrap import a_cluster, boot, comes, configured, known
+from tests.node.membership.test_bootstrap import STEADY, a_cluster, boot, comes, configured, known
 
 FAR_MS = 1 << 50
 
@@ -215,7 +215,7 @@ class Three:
         self._folder = folder
         (folder / "moot.secrets").write_text(self.old.encode())
         listed = tuple(InitialNode(NodeId(name), "127.0.0.1", *ports) for name, ports in self.places.items())
-        self._settings: dict[str, Any] = {"secrets_file": str(folder / "moot.secrets"), "initial_nodes": listed}
+        self._settings: dict[str, Any] = {"secrets_file": str(folder / "moot.secrets"), "initial_nodes": listed, **STEADY}
 
     async def start(self, name: str) -> Node:
         node = Node(configured(self._folder / name, name, self.places[name], **self._settings))

@@ -21,7 +21,7 @@ from cluster.node.membership.relocated import Relocated
 from cluster.node.node import Node
 from cluster.security.secrets import Secrets
 from cluster.shardmap.nodes import RegisteredNode, Standing
-from tests.node.membership.test_bootstrap import comes, configured
+from tests.node.membership.test_bootstrap import STEADY, comes, configured
 
 NAMES = ("n1", "n2", "n3")
 Ports = tuple[int, ...]
@@ -37,7 +37,9 @@ def new_places() -> dict[str, Ports]:
 
 @contextlib.asynccontextmanager
 async def running(folder: Path, places: dict[str, Ports], told: dict[str, dict[str, Any]]) -> AsyncIterator[list[Node]]:
-    nodes = [Node(configured(folder / name, name, ports, shard_count=1, **told[name])) for name, ports in places.items()]
+    nodes = [
+        Node(configured(folder / name, name, ports, shard_count=1, **STEADY, **told[name])) for name, ports in places.items()
+    ]
     await asyncio.gather(*(node.start() for node in nodes))
     try:
         yield nodes

@@ -49,7 +49,8 @@ async def test_a_bug_that_shows_when_nodes_die_is_found_and_its_corrected_twin_i
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("chaos.authored.live.run.QUIET_MS", 500)  # no alarm is pending in a lobby
-    schedule = Schedule(seconds=6, faults=[PlannedFault(at_s=5, for_s=0.2, kill="n2")])  # first, visitors wave
+    # First, visitors wave. Then one has to be back before n2 is, or the document hears first that its connection is gone.
+    schedule = Schedule(seconds=8, faults=[PlannedFault(at_s=5, for_s=2.5, kill="n2")])
     record = await run_live("test_lobby.py::Visitors", read_declaration(Visitors), schedule, 1, tmp_path / "cluster")
     assert [broken.check for broken in record.violations] == ["people_are_here"]
     assert [(fault.what, fault.nodes) for fault in record.faults] == [("kill n2", ["n2"])]
