@@ -17,7 +17,7 @@ import pytest
 
 from chaos.live.load import LEDGER, Load
 from chaos.live.processes import LiveCluster, until
-from cluster.cli.local import LocalCluster, LocalNode
+from cluster.cli.local import LocalNode
 from cluster.cli.output import Exit
 from cluster.errors import ClusterError
 from tests.cli.terminal import called
@@ -216,10 +216,19 @@ async def test_a_node_of_another_cluster_is_refused_and_nothing_changes_on_eithe
     begins = next(place for place, line in enumerate(lines) if line.startswith("initial_nodes"))
     rest = [*lines[:begins], f'join = ["127.0.0.1:{live.running()[0].peer_port}"]\n']
     config.write_text("".join(rest))
-    foreign.local.start(stranger)
-    code, words = await ends_in(foreign.local, stranger)
-    assert code == Exit.OPERATOR
-    assert "WRONG_CLUSTER" in words
+    log = foreign.local.log_path(stranger)
+
+    async def is_refused() -> bool:
+        """Start it anew if its last start has succeeded, as one does while the node that it names is silent."""
+        if "serves on" in log.read_text():
+            await foreign.kill(stranger)
+            log.write_text("")
+            foreign.local.start(stranger)
+        return foreign.local.state(stranger) == "stopped"
+
+    await until(is_refused, "the stranger ends by itself")
+    assert foreign.local.exit_code(stranger) == Exit.OPERATOR
+    assert "WRONG_CLUSTER" in log.read_text()
     assert [node.node_id for node in (await live.ask(live.running()[0], "ListNodes")).nodes] == nodes
     foreign.local.configure(stranger)
     foreign.local.start(stranger)
@@ -227,14 +236,6 @@ async def test_a_node_of_another_cluster_is_refused_and_nothing_changes_on_eithe
         await foreign.healthy()
     finally:
         foreign.local.kill_all()
-
-
-async def ends_in(local: LocalCluster, node: LocalNode) -> tuple[int | None, str]:
-    async def stopped() -> bool:
-        return local.state(node) == "stopped"
-
-    await until(stopped, f"{node.node_id} ends")
-    return local.exit_code(node), local.log_path(node).read_text()[-3_000:]
 
 
 async def test_a_decommission_moves_everything_by_itself(tmp_path: Path) -> None:

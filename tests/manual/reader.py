@@ -117,7 +117,7 @@ class Reader:
 
         def status() -> str:
             found = self.type("moot status --json").json
-            return " ".join([found["state"], *(finding["text"] for finding in found["findings"])])
+            return " ".join([found["state"], *(finding["text"] for finding in found.get("findings", ()))])
 
         until(status, lambda text: all(each in text for each in (told, *(f"{name} is dead" for name in dead))), TIMEOUT_S)
         for name in dead:  # the other nodes find out for themselves

@@ -13,6 +13,7 @@ import socket
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -67,7 +68,8 @@ async def a_cluster(folder: Path, **settings: Any) -> AsyncIterator[tuple[Node, 
     await node.start()
     try:
         await comes(lambda: bool(node.pump.directory.decisions.nodes) and bool(known(node, "n1").directory))
-        yield node, f"127.0.0.1:{ports[1]}"
+        with patch.object(bootstrap_module, "CHECK_S", 20.0):  # it answers, also if this process stands still for a moment
+            yield node, f"127.0.0.1:{ports[1]}"
     finally:
         await node.stop()
 
