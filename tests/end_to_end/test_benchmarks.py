@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import gc
 import tempfile
 from collections.abc import Callable
 from pathlib import Path
@@ -11,6 +13,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from chaos.bench import load
 from chaos.bench.h2load import percentile
 from chaos.bench.load import PAYLOAD_BYTES, payload, windows
 from cluster.cli.output import Exit
@@ -213,6 +216,22 @@ def test_percentile_is_the_nearest_rank(values: list[float], percent: float) -> 
     assert found in ascending
     assert sum(value <= found for value in ascending) >= len(ascending) * percent / 100
     assert sum(value < found for value in ascending) < max(1.0, len(ascending) * percent / 100)
+
+
+async def test_a_run_that_is_shorter_than_a_pause_of_the_cluster_goes_on_until_an_answer(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    loop, waits = load._Loop(), iter([[], [], [], [0.5]])  # the warm-up, and three times the length of the run
+
+    async def run_for(*_: object) -> None:
+        loop.times += next(waits)
+
+    monkeypatch.setattr(load, "_run_for", run_for)
+    try:
+        report = await load._measure(load.Job([], {}, "session", 1, 1, 0.2), loop, asyncio.gather())
+    finally:
+        gc.enable()
+    assert (report.acknowledged, report.max_ms) == (1, 500)
 
 
 def test_payload_has_100_bytes() -> None:
