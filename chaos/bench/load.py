@@ -155,13 +155,13 @@ async def _measure(job: Job, loop: _Loop, running: asyncio.Future[Any]) -> Repor
     before, began = cpu_of(processes), time.perf_counter()
     loop.measuring = True
     await _run_for(running, job.seconds)
+    while not loop.times:  # a short run may fall into one pause
+        await _run_for(running, job.seconds)
     loop.measuring = False
     wall_s, after = time.perf_counter() - began, cpu_of(processes)
     loop.stop = True
     await running
     times = sorted(loop.times)
-    if not times:
-        raise SystemExit("no message was acknowledged in the measured time")
     used_s = {name: after[name] - before[name] for name in processes}
     return Report(
         job.mode,
