@@ -366,6 +366,9 @@ class ShardReplica:
             turn.persisted.append((self.id, persist.term, persist.sequence))
         if effects.configuration is not None:
             self._removed = self._removed | self.members.adopt(effects.configuration)
+            if self.cache.directory.compilations.voters_changed():
+                for name in self.fanout.documents:
+                    self.cache.touch(name)
         for receiver, message in effects.send_now:
             node = self.members.node_of(receiver)
             if node is not None:

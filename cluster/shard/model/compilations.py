@@ -46,6 +46,12 @@ class Compilations:
         for nodes in self._heard.values():
             nodes.pop(node, None)
 
+    def voters_changed(self) -> bool:
+        """A shard has other voters. Returns whether documents wait for code: the new voters may have reported it long ago."""
+        if self.wanted:
+            self.revision += 1
+        return bool(self.wanted)
+
     def keep(self, codes: Iterable[bytes]) -> None:
         """Forget all other code."""
         kept = set(codes)

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from cluster.documents.deploy import bundle
-from cluster.ids import ShardId
+from cluster.ids import NodeId, ShardId
 from cluster.session.operations import Failure, Kind, Operation, Reply
 from cluster.shard.health import HealthEvent
 from cluster.shard.intake import Intake
@@ -21,6 +21,7 @@ from cluster.shard.system.program import OPERATOR, bundle_hash
 from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
 from cluster.storage.engine import Batch, Family
 from cluster.storage.history import HistoryStore
+from tests.pump.moving import followers, move
 from tests.pump.tally import BUNDLE, TallyLoader, TallyProgram, session_id
 from tests.pump.waiting import AnyLoader
 from tests.pump.world import Client, SimulatedNode, World
@@ -274,6 +275,25 @@ def test_documents_wait_until_a_quorum_of_voters_has_compiled_the_code() -> None
     del deaf[0].pump._compilations._compile
     world.run(3000)  # the leader asks again
     client.call(Kind.SEND, "a", "add", {"amount": 1})
+    assert code_of(world, "a") == bundle_hash(SECOND)
+
+
+@pytest.mark.parametrize("watched", [False, True])
+def test_documents_get_new_code_when_a_move_makes_a_quorum_of_those_that_have_it(watched: bool) -> None:
+    """The new voter had reported the code before, so no news comes that would make the leader look again."""
+    world, client = started("a", nodes=4, shards=1)
+    deaf = followers(world)
+    for name in deaf:
+        world.nodes[NodeId(name)].pump._compilations._compile = lambda code_hash: False  # type: ignore[method-assign]
+    deploy(world, client, SECOND)
+    client.call(Kind.SEND, "a", "add", {"amount": 1})
+    if watched:
+        client.call(Kind.WATCH, "a", "", None, epoch=0, index=-1)
+    assert code_of(world, "a") == bundle_hash(BUNDLE)
+    move(world, deaf[0], "n4")
+    world.run(50)
+    if not watched:
+        client.insist(Kind.READ, "a")
     assert code_of(world, "a") == bundle_hash(SECOND)
 
 
