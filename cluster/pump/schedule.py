@@ -253,6 +253,7 @@ class Schedule:
         for shard in again:
             self.standing.discard(shard)
             self._leaderless[shard] = None
+            self.parts_called = True  # a part wakes them
 
     def take_ready(self) -> dict[ShardId, None]:
         ready, self.ready = self.ready, {}

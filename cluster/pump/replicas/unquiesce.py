@@ -71,6 +71,7 @@ class Unquiescer:
                 self._look_at(shard, news)
         if shard in self._waiting:
             self._in_use[shard] = self._waiting.pop(shard)
+            self._schedule.parts_called = True  # it needs no room to stand any more
 
     def tick(self, now_ms: float) -> None:
         """Queue the groups that there is news for, and wake the next ones."""

@@ -11,6 +11,7 @@ import pytest
 
 from cluster.errors import InvalidRequest
 from cluster.ids import NodeId, ShardId
+from cluster.pump import schedule
 from cluster.pump.lanes import Lane
 from cluster.pump.replicas import unquiesce as waking
 from cluster.raft.core import Raft
@@ -130,6 +131,18 @@ def test_quiescent_groups_wake_some_at_a_time_and_groups_in_use_first(monkeypatc
     assert woken is not None
     assert woken <= 3
     world.run_until(lambda: world.settled_without(leader), 10_000)
+
+
+def test_a_group_that_waits_for_room_to_stand_gets_the_next_turn_when_it_is_used(monkeypatch: pytest.MonkeyPatch) -> None:
+    world, _ = sleeping_world()
+    monkeypatch.setattr(schedule, "STANDING_MAX", 0)
+    leader = world.leader("a")
+    leader.crash()
+    world.run(20)
+    pump = next(node.pump for node in world.nodes.values() if node.up)
+    assert not pump.busy
+    pump._unquiescer.hasten(pump.router.shard_of("tally", "a"))
+    assert pump.busy
 
 
 def test_a_cut_off_node_falls_silent_and_finds_its_groups_again() -> None:
