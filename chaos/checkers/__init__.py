@@ -46,6 +46,6 @@ What clients see:
     traces.py           steps of traced commands
     copies.py           nodes tell how many copies there are
     fresh_instances.py  calls of modules in WebAssembly
-    compiled_code.py    new documents wait for code that takes long to compile
+    compiled_code.py    documents get new code only when a majority has compiled it
     availability.py     how long no write was acknowledged
 """

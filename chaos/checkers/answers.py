@@ -18,7 +18,7 @@ from chaos.checkers.checker import Checker
 from chaos.checkers.history import NOWHERE, Call, Name, Place
 from chaos.checkers.violation import Violation
 from chaos.sim import random_documents, remains
-from cluster.errors import Overloaded
+from cluster.errors import BalanceExhausted, Overloaded
 from cluster.session.client_events import Settings
 from cluster.session.operations import Consistency, Failure, Kind
 
@@ -34,7 +34,7 @@ _FAIL = (random_documents.SPACE, balances.SPACE, *remains.SPACES)
 """Some of their handlers fail on purpose. `SimulatedNode` sees that no others do."""
 PAUSE_MS_MAX = Settings().backoff_max_ms * 1.5
 """A session's longest pause between two attempts, with jitter, unless the server asks for more."""
-_BEFORE_THE_LOG = frozenset(("UNKNOWN_DOCUMENT", "DOCUMENT_DELETED", "DOCUMENT_EXISTS", "UNKNOWN_CHANNEL", "BALANCE_EXHAUSTED"))
+_BEFORE_THE_LOG = frozenset(("UNKNOWN_DOCUMENT", "DOCUMENT_DELETED", "DOCUMENT_EXISTS", "UNKNOWN_CHANNEL"))
 
 
 class Answers(Checker):
@@ -80,7 +80,8 @@ class Answers(Checker):
 
     def _may_be_forgotten(self, call: Call) -> bool:
         """Whether the outcome of a session's write may be unknown. That is so if more sessions use the document than it
-        remembers, or if an earlier write was refused before it reached the log, so that its number is missing there.
+        remembers, or if an earlier write was refused before it reached the log, so that its number is missing there. A
+        refusal for a balance explains it only if a lost attempt of the refused write may still take that number.
         """
         if self.world.commands.crowded(call.name):
             return True
@@ -89,10 +90,9 @@ class Answers(Checker):
             for other in self.world.history.calls
             if other.client == call.client and other.name == call.name and not other.unary
         ]
-        failures = [other.reply.failure for other in others if other.reply is not None]
         if any(other.gave_up for other in others):
             return True  # such a refusal may have come after its client had given up
-        return any(failure is not None and failure.reason in _BEFORE_THE_LOG for failure in failures)
+        return any(map(_leaves_number_open, others))
 
     def _acked(self, call: Call) -> None:
         place = call.place
@@ -165,6 +165,14 @@ class Answers(Checker):
         for name, place in self.world.history.told.items():
             if place > final.get(name, (0, 0)) and not self.world.divergences.undecided(name):
                 raise Violation("lost", f"{place} of {name} was shown, but the document ends at {final.get(name)}")
+
+
+def _leaves_number_open(call: Call) -> bool:
+    """Whether a write was refused in such a way that its session cannot tell what becomes of later ones."""
+    failure = None if call.reply is None else call.reply.failure
+    if failure is None:
+        return False
+    return failure.reason in _BEFORE_THE_LOG or (failure.reason == BalanceExhausted.reason and call.in_doubt)
 
 
 def _found_no_room(call: Call, failure: Failure) -> bool:

@@ -1,12 +1,14 @@
 """What nodes count for a space that pays: each command that a node had proposed and ran, once, also if it failed.
 
-When a balance is used up, whoever repeats what has run gets the first answer again, and never hears that it was refused.
+When a balance is used up, whoever repeats a command gets its first answer, and never hears that it was refused. That holds from
+the moment when the command is in a log, also if it is committed only later.
 
 `chaos.sim.payments` checks what comes of it: when the space may write no more.
 """
 
 from __future__ import annotations
 
+import math
 from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -30,6 +32,8 @@ if TYPE_CHECKING:
 SPACE: Final = "till"
 LEASE_STEPS: Final = 450
 """What nodes may have drawn and not used, or owe: a few messages."""
+Numbered = tuple[str, str, bytes, int]
+"""A command: space, key, session or idempotency key, and sequence."""
 
 
 @cache
@@ -51,28 +55,35 @@ class Balances(Checker):
         """What each process should have counted."""
         self._free: dict[tuple[str, int], int] = {}
         """What it had counted before the space was first paid for."""
-        self._ran_ms: dict[tuple[str, str, bytes, int], float] = {}
-        """When each numbered command ran first."""
+        self._logged_ms: dict[Numbered, float] = {}
+        """When the entry was first written in which each command ran."""
+        self._refused_ms: dict[Numbered, float] = {}
+        """When the last attempt of each command was sent that was refused."""
 
     def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: Command) -> None:
         """A replica runs a command next. Whoever proposed it charges for it."""
         if command.space != SPACE:
             return
-        self._ran_ms.setdefault((command.space, command.key, command.session, command.sequence), self.world.now_ms)
+        name = (command.space, command.key, command.session, command.sequence)
+        if command.session and name not in self._logged_ms:
+            term, _ = self.world.consensus.committed[ShardId(shard)][index]
+            self._logged_ms[name] = self.world.consensus.written_ms.get((shard, index, term), self.world.now_ms)
+            self._check_refusal(name)
         if node.pump.replicas[ShardId(shard)].intake._proposals.at(LogIndex(index)) is not None:
             process = (node.name, node.lives)
             self._costs[process] = self._costs.get(process, 0) + cost_of(command.channel)
 
-    def told(self, reply: Reply, name: tuple[str, str, bytes, int], sent_ms: float) -> None:
-        """A client has got the answer to an attempt that it had sent at this time. name: of the command, as in `Commands`.
+    def told(self, reply: Reply, name: Numbered, sent_ms: float) -> None:
+        """A client has got the answer to an attempt that it had sent at this time."""
+        if reply.failure is not None and reply.failure.reason == BalanceExhausted.reason:
+            self.world.marks["balances_refused"] += 1
+            self._refused_ms[name] = sent_ms
+            self._check_refusal(name)
 
-        An attempt that is later than the first run of the command must not be refused. Earlier ones may be: they were late.
-        """
-        if reply.failure is None or reply.failure.reason != BalanceExhausted.reason:
-            return
-        self.world.marks["balances_refused"] += 1
-        if name in self.world.commands.ran_at and self._ran_ms.get(name, sent_ms) < sent_ms:
-            raise Violation("balances", f"{name[0]}/{name[1]} refuses a repeated command that had run")
+    def _check_refusal(self, name: Numbered) -> None:
+        """An attempt may be refused only if the one that runs came into the log later. No leader can know of that one."""
+        if self._logged_ms.get(name, math.inf) < self._refused_ms.get(name, -math.inf):
+            raise Violation("balances", f"{name[0]}/{name[1]} refuses a repeated command that was in the log, and runs")
 
     def applied(self, node: SimulatedNode) -> None:
         """A node has applied committed entries."""

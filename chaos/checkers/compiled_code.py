@@ -1,5 +1,5 @@
-"""A document is created with code that an engine runs only when a quorum can run it. Compiling such code can take long, and the
-shard would stand still until a majority has done so.
+"""A document is upgraded, or created with code that an engine runs, only when a quorum can run the code. Compiling can take
+long, and the shard would stand still until a majority has done so.
 
 Nodes forget what they have compiled when they stop, and voters may change before an entry is applied. So this counts every node
 that ever had the code.
@@ -12,7 +12,9 @@ from typing import TYPE_CHECKING
 from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
 from cluster.documents.deploy.bundle import code_hash
-from cluster.ids import NodeId
+from cluster.ids import LogIndex, NodeId, ShardId
+from cluster.raft.quorum import majority
+from cluster.shard.model.compilations import Compilations
 from cluster.shard.model.entries import Command, CommandKind
 
 if TYPE_CHECKING:
@@ -26,15 +28,16 @@ class CompiledCode(Checker):
     def __init__(self, world: World, bundle: bytes) -> None:
         super().__init__(world)
         self._code = code_hash(bundle)
-        self._have: set[NodeId] = set()
+        self._processes: list[tuple[NodeId, Compilations]] = []
+        """All that have ever run."""
 
-    def turned(self, node: SimulatedNode) -> None:
-        if self._code in node.pump.directory.compilations.own:
-            self._have.add(node.name)
+    def booted(self, node: SimulatedNode) -> None:
+        self._processes.append((node.name, node.pump.directory.compilations))
 
     def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: Command) -> None:
-        if command.kind == CommandKind.CREATE and command.code_hash == self._code:
-            quorum = self.world.scenario.limits.replication_factor // 2 + 1
-            if len(self._have) < quorum:
+        if command.kind == CommandKind.UPGRADE or (command.kind == CommandKind.CREATE and command.code_hash == self._code):
+            have = {name for name, compilations in self._processes if command.code_hash in compilations.own}
+            voters = node.pump.replicas[ShardId(shard)].raft.configuration_at(LogIndex(index)).voters
+            if len(have) < majority(len(voters)):
                 name = f"{command.space}/{command.key}"
-                raise Violation("compiled_code", f"{name} was created when only {len(self._have)} nodes had its code")
+                raise Violation("compiled_code", f"{name} got its code when only {len(have)} nodes had compiled it")

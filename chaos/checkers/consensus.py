@@ -48,7 +48,10 @@ _decode_snapshot = msgspec.msgpack.Decoder(SnapshotMeta).decode
 
 
 class Consensus(Checker):
-    """See the module. committed: for each shard the committed entries, as (term, payload) by index."""
+    """See the module. committed: for each shard the committed entries, as (term, payload) by index.
+
+    written_ms: when each entry (shard, index, term) was first written.
+    """
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -61,6 +64,7 @@ class Consensus(Checker):
         self._leaders: dict[tuple[ShardId, Term], ReplicaId] = {}
         self._votes: dict[tuple[ShardId, ReplicaId, Term], ReplicaId] = {}
         self._entries: dict[tuple[int, int, int], bytes] = {}
+        self.written_ms: dict[tuple[int, int, int], float] = {}
         self._before: dict[tuple[int, int, int], Term] = {}
         self._acked: dict[tuple[ShardId, ReplicaId], tuple[Term, LogIndex]] = {}
         self._acked_by: dict[tuple[ShardId, NodeId], tuple[Term, LogIndex]] = {}
@@ -77,6 +81,7 @@ class Consensus(Checker):
             known = self._entries.get(place)
             if known is None:
                 self._entries[place] = value
+                self.written_ms[place] = self.world.now_ms
                 if value[_HEADER_BYTES : _HEADER_BYTES + 1] == _CONFIGURATION:
                     shard, index, term = ShardId(place[0]), LogIndex(place[1]), Term(place[2])
                     self.configurations.written(shard, index, term, value[_HEADER_BYTES:])

@@ -22,6 +22,7 @@ class Call:
     floor: the newest position of the document that any client knew when the call began.
     own_floor: the newest position that this client knew.
     patience_ms: after this time the client gives up, and the outcome is unknown.
+    in_doubt: whether an attempt of its session was lost before the last answer came.
     """
 
     number: int
@@ -38,6 +39,7 @@ class Call:
     patience_ms: float = float("inf")
     ended_ms: float | None = None
     reply: Reply | None = None
+    in_doubt: bool = False
 
     @property
     def ok(self) -> bool:

@@ -4,24 +4,24 @@ A value that a document has of another one is what that one exported at the posi
 healed, it is what the other one exports now, or nothing if there is no such document. Its positions only rise. A document with
 a handler for a link is told also while nobody uses it. Documents in a ring that never settles tell each other less and less
 often. One ring is made for that; others may swing by chance, when two peaks that nobody has any more go round in them.
+Every link of these is waited for too, unless the very value that it lacks has a long pause before it.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from chaos.checkers.checker import Checker
 from chaos.checkers.history import Name, Place
 from chaos.checkers.violation import Violation
 from chaos.sim.workload import Work
-from cluster.documents.handlers.links import decode_update
 from cluster.errors import StorageDamaged
 from cluster.ids import NodeId, Principal
 from cluster.session.operations import Kind
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import Command, CommandKind
-from cluster.shard.proposals.links import HOPS_AT_ONCE
+from cluster.shard.proposals.links import pause_after
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode
@@ -36,7 +36,17 @@ UPDATES_PER_BEGINNING_MAX = 20
 """Updates that a command may cause at each document of that ring, in the time of a run. A leader that loads one of them begins
 again: it does not know how often they have told each other.
 """
+PAUSE_MS_MAX = 1_000.0
+"""Updates with a longer pause are not waited for. In a ring that swings there is always one."""
 _WHO = Principal("document:checker", "moot")
+
+
+class _Latest(NamedTuple):
+    """What a document exports at its newest position. hops: the most updates that had caused each other since it does so."""
+
+    place: Place
+    value: bytes
+    hops: int
 
 
 class Links(Checker):
@@ -55,8 +65,7 @@ class Links(Checker):
         self._updates: Counter[Name] = Counter()
         self._beginnings = 1
         """Commands to the ring that are no updates, and how often leaders have loaded its documents."""
-        self._hops: dict[Name, int] = {}
-        """How many updates had caused each other before the last one of each document."""
+        self._latest: dict[Name, _Latest] = {}
 
     def committed(self, commands: list[Command]) -> None:
         """An entry is committed."""
@@ -66,7 +75,6 @@ class Links(Checker):
                 self._names[name] = None
                 if command.kind == CommandKind.LINK:
                     self._updates[name] += 1
-                    self._hops[name] = decode_update(command.payload).hops
                     self.world.marks["links_updated"] += 1
                     self.world.marks["links_heard"] += command.space == ECHO
                     self._check_pace(name)
@@ -91,8 +99,20 @@ class Links(Checker):
                     if name[1].startswith(SPINS) and replica.serves and (before is None or before[0] is not live.instance):
                         self._beginnings += 1
                     self._looked_at[node.name, name] = state
-                    self._shown[name, (live.epoch, live.index)] = _shown(live) or b""
+                    self._note(name, live)
                     self._check(name, live)
+
+    def _note(self, name: Name, live: LiveDocument) -> None:
+        """Keep what a document exports. An update may be made of any position that has the value."""
+        place, value = (live.epoch, live.index), _shown(live) or b""
+        self._shown[name, place] = value
+        exports = None if live.instance is None else live.instance.exports
+        hops = 0 if exports is None else exports.hops(live.index)
+        latest = self._latest.get(name)
+        if latest is not None and latest.value == value:
+            self._latest[name] = _Latest(max(place, latest.place), value, max(hops, latest.hops))
+        elif latest is None or place > latest.place:
+            self._latest[name] = _Latest(place, value, hops)
 
     def _check(self, name: Name, live: LiveDocument) -> None:
         for source, received in _received(live).items():
@@ -124,23 +144,25 @@ class Links(Checker):
         if not self._linked:
             return []
         living = self._living()
-        rings = _in_or_behind_rings(living)
         replicas = (replica for node in self.world.running() for replica in node.pump.replicas.values())
         watched = {name for replica in replicas for name in replica.fanout.documents}
         late = []
         for name, live in living.items():
             if name[0] == SPACE and name not in watched:
                 self._watch(name)
-            if name in rings and self._hops.get(name, 0) >= HOPS_AT_ONCE:
-                continue  # it swings
             received = _received(live)
             for link, source in _sources(live).items():
                 other = living.get(source)
                 shows = _shown(other)
                 held = received.get(link)
-                if not source[1].startswith(SPINS) and (b"" if held is None else held.value) != shows:
+                if (b"" if held is None else held.value) != shows and not self._pauses(source, shows):
                     late.append(f"{'/'.join(name)} has {held} of {link}, which shows {shows!r}")
         return late
+
+    def _pauses(self, source: Name, value: bytes | None) -> bool:
+        """Whether this value of a source has come round a ring so often that its updates wait for long."""
+        latest = self._latest.get(source)
+        return latest is not None and latest.value == value and pause_after(latest.hops) > PAUSE_MS_MAX
 
     def _living(self) -> dict[Name, LiveDocument]:
         """The documents that exist, at the leaders of their shards."""
@@ -164,15 +186,6 @@ class Links(Checker):
             first = views.get((SPACE, keys[0])) if keys else None
             if shown != (None if first is None else first["number"]):
                 raise Violation("links", f"{'/'.join(name)} sees {shown} in {keys}, which shows {first}")
-
-
-def _in_or_behind_rings(living: dict[Name, LiveDocument]) -> set[Name]:
-    """The documents whose links lead into a ring. The others settle."""
-    unsettled = {name: _sources(live).values() for name, live in living.items()}
-    while settled := [name for name, sources in unsettled.items() if unsettled.keys().isdisjoint(sources)]:
-        for name in settled:
-            del unsettled[name]
-    return set(unsettled)
 
 
 def _sources(live: LiveDocument) -> dict[str, Name]:

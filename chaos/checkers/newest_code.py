@@ -1,9 +1,8 @@
 """New code is seen at once: who reads or watches a document after a deployment never gets the view of older code.
 
-A deployment counts when every running node knows that all others have compiled the code, as `moot space deploy` waits for, and
-the versions before it, through which older documents go. While connections break, nodes start, or so many are down that a shard
-may miss its majority, leaders do not know who can run the code: they ask when a document needs it, and answer from the old code
-meanwhile. What was asked then is not checked.
+A deployment counts for a document when every running replica of its shard knows that a majority of the voters has compiled the
+code, and the versions before it, through which older documents go. What the other nodes can do does not matter, nor how many of
+them are down. A leader that does not know of such a majority must not upgrade (`compiled_code`), and answers from the old code.
 """
 
 from __future__ import annotations
@@ -12,13 +11,14 @@ from collections.abc import Hashable
 from typing import TYPE_CHECKING, NamedTuple
 
 from chaos.checkers.checker import Checker
+from chaos.checkers.configurations import is_quorum
 from chaos.checkers.history import Call, Name, Place
 from chaos.checkers.violation import Violation
 from cluster.documents.deploy.bundle import code_hash
 from cluster.ids import NodeId
-from cluster.raft.quorum import majority
 from cluster.session.operations import Consistency, Delta, Kind
 from cluster.shard.model.entries import Command, CommandKind
+from cluster.shard.replica import ShardReplica
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode
@@ -28,7 +28,7 @@ SPACE = "ledger"
 
 
 class _Deployed(NamedTuple):
-    """A version that all running nodes can run. nodes: their processes, and what each knew. It knows more, or less, if a
+    """A version that a document must get. nodes: the running processes, and what each knew. It knows more, or less, if a
     connection broke since.
     """
 
@@ -74,7 +74,7 @@ class NewestCode(Checker):
             self._shown((client, watch), self.world.watches.name_of(client, watch), (delta.epoch, delta.index))
 
     def _begin(self, asker: Hashable, name: Name) -> None:
-        deployed = self._deployed() if name[0] == SPACE else None
+        deployed = self._deployed(name) if name[0] == SPACE else None
         if deployed is not None:
             self._asked[asker] = deployed
 
@@ -85,23 +85,25 @@ class NewestCode(Checker):
         if deployed is None or versions is None or self.world.divergences.differs(name, place[0]):
             return
         version = versions[max(index for index in versions if index <= place[1])]
-        now = self._deployed()
-        if version < deployed.version and now is not None and now.nodes == deployed.nodes:
+        now = self._deployed(name)
+        if now is not None and now.nodes == deployed.nodes and version < min(deployed.version, now.version):
             what = f"{asker} asked for {'/'.join(name)} after version {deployed.version + 1} was deployed"
             raise Violation("newest_code", f"{what}, and got the view of version {version + 1} at {place[0]}.{place[1]}")
         self.world.marks["first_views_of_new_code"] += 1
 
-    def _deployed(self) -> _Deployed | None:
-        """The newest version that is deployed everywhere. None if it is the first, which was there from the beginning."""
+    def _deployed(self, name: Name) -> _Deployed | None:
+        """The newest version that any leader would give a document. None if it is the first, which was always there."""
         running = [node for node in self.world.nodes.values() if node.up]
-        replicas = self.world.scenario.limits.replication_factor
-        if len(self.world.nodes) - len(running) > replicas - majority(replicas):
-            return None  # a leader without a majority still answers reads by its lease
-        known = [node.pump.directory.compilations for node in running]
-        for version in range(len(self._codes) - 1, 0, -1):
-            if all(each.has(node.name, code) for code in self._codes[1 : version + 1] for each in known for node in running):
-                revisions = (node.pump.directory.compilations.revision for node in running)
-                return _Deployed(
-                    version, tuple((node.name, node.lives, at) for node, at in zip(running, revisions, strict=True))
-                )
-        return None
+        replicas = [replica for node in running for replica in node.pump.replicas.values() if replica.cache.owns(*name)]
+        version = min(map(self._runnable, replicas), default=0)
+        if not version:
+            return None
+        return _Deployed(version, tuple((node.name, node.lives, node.pump.directory.compilations.revision) for node in running))
+
+    def _runnable(self, replica: ShardReplica) -> int:
+        """The last of the versions in a row of which a replica knows that a majority of its voters has compiled them."""
+        configuration, known = replica.raft.configuration, replica.cache.directory.compilations
+        for version, code in enumerate(self._codes[1:]):
+            if not is_quorum({member for member, node in configuration.places if known.has(node, code)}, configuration):
+                return version
+        return len(self._codes) - 1

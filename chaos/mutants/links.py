@@ -8,7 +8,7 @@ from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import LINKS, LINKS_IN_RINGS, LINKS_THAT_WAKE
 from cluster.documents.declaration.document import Document
 from cluster.documents.declaration.links import Linked
-from cluster.documents.handlers.links import LINKS_FIELD, DocumentLinks, Update
+from cluster.documents.handlers.links import LINKS_FIELD, DocumentLinks, Update, decode_update
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.proposals import links
 from cluster.shard.reads.subscribers import Subscribers
@@ -60,3 +60,12 @@ def sleepers_forgotten(patch: Patch) -> None:
 @mutant("documents that link to each other in a ring never slow down", LINKS_IN_RINGS)
 def ring_never_slows(patch: Patch) -> None:
     patch.set(links, "pause_after", lambda hops: 0.0)
+
+
+@mutant("an update that has to pause is forgotten, so a ring of links stops", LINKS_IN_RINGS)
+def paused_update_forgotten(patch: Patch) -> None:
+    def schedule(duty: links.Links, number: int, follow: Any) -> None:
+        if not links.pause_after(decode_update(follow.update).hops):
+            original(duty, number, follow)
+
+    original = patch.set(links.Links, "_schedule", schedule)

@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 from chaos.mutants.mutant import Patch, collector
+from chaos.mutants.reach import FEW_ELECTIONS
+from cluster.ids import ShardId
 from cluster.pump.replicas.unquiesce import Unquiescer
+from cluster.pump.schedule import Schedule
 from cluster.raft import quiescence
 from cluster.raft.effects import Role
 from cluster.raft.state import State
+from cluster.shard.replica import ShardReplica
 
 MUTANTS, mutant = collector()
 
@@ -47,3 +51,14 @@ def follower_sleeps_unwatched(patch: Patch) -> None:
             state.asleep = True
 
     original = patch.set(quiescence, "sleep_if_idle", rest)
+
+
+@mutant("a group that falls asleep instead of standing keeps its room among the elections", FEW_ELECTIONS)
+def sleeper_keeps_its_room(patch: Patch) -> None:
+    def ring(schedule: Schedule, replicas: dict[ShardId, ShardReplica], now_ms: float, wall_ms: int) -> None:
+        resting = [replica for replica in replicas.values() if replica.resting]
+        original(schedule, replicas, now_ms, wall_ms)
+        for replica in resting:
+            replica.resting = True
+
+    original = patch.set(Schedule, "ring", ring)

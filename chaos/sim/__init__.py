@@ -29,6 +29,7 @@ Faults:
     fault_plan.py           draws the faults of a seed
     injector.py             begins and ends them
     buggify.py              makes nodes do ordinary things early, late or in small pieces
+    bounds.py               makes constants tiny that only thousands of shards or documents would reach
     divergence.py           documents that are made to differ between replicas
     faulty_leader.py        a leader that stays faulty after everything else is healed
     filled_disks.py         a leader that dies while all disks are full

@@ -261,6 +261,8 @@ class SessionClient:
                     session = scoped_session(self.principal, pending.document.session)
                     name = (pending.intent.space, pending.intent.key, session, pending.sequence)
                     self.world.balances.told(each, name, self._sent_ms[each.id])
+                    if (call := self._calls.get(pending.intent.ticket)) is not None:
+                        call.in_doubt = pending.ambiguous
             self._step(Received(events))
 
     def _on_end(self, stream: Stream) -> None:

@@ -117,10 +117,11 @@ def run(scenario: Scenario, *, detailed: bool = False, on_violation: Callable[[V
 
 
 @contextmanager
-def _counted_in_pieces() -> Iterator[None]:
+def _counted_in_pieces(scenario: Scenario) -> Iterator[None]:
     """A turn counts one document for aggregates and merges one part, so that others change meanwhile. So few of the best are
     kept that leaders have to count again and again, and they forget soon what nobody asks for. What the archive did not take is
-    shipped again soon. Nodes look for old history all the time. Large files are in several objects of the archive.
+    shipped again soon. Nodes look for old history all the time. Large files are in several objects of the archive. The
+    scenario may have more bounds.
     """
     bounds: list[tuple[ModuleType, str, float]] = [
         (totals, "SLICE_BYTES", 1),
@@ -138,6 +139,7 @@ def _counted_in_pieces() -> Iterator[None]:
         (archived_files, "PIECE_PARTS", 2),
         (lost_files, "RETRY_MS", 100.0),
     ]
+    bounds += [(bound.module, bound.name, bound.value) for bound in scenario.bounds]
     before = [getattr(module, name) for module, name, _ in bounds]
     for module, name, small in bounds:
         setattr(module, name, small)
@@ -161,7 +163,7 @@ def _without_garbage_collection() -> Iterator[None]:
 
 
 def _outcome(scenario: Scenario, detailed: bool, on_violation: Callable[[Violation], None] | None) -> Outcome:
-    with sealed(), _counted_in_pieces():
+    with sealed(), _counted_in_pieces(scenario):
         world = World(scenario)
         violation, checker, healed_ms = "", "", 0.0
         try:

@@ -15,6 +15,7 @@ from dataclasses import dataclass, replace
 from typing import TypeGuard
 
 from chaos.sim.authored import AuthoredPlan
+from chaos.sim.bounds import Bound, draw_bounds
 from chaos.sim.connection_flood import FLOODED
 from chaos.sim.counted_work import COUNTED
 from chaos.sim.crowds import CrowdPlan, CrowdWork, draw_crowd
@@ -199,6 +200,7 @@ class Scenario:
     authored: an author's chaos test. Its actors are the clients then.
     sites: whether nodes do ordinary things at unusual moments (`chaos.sim.buggify`).
     newest_code_ms: when a cluster with code of release 0.2 gets the first newer one (`chaos.sim.older_code`).
+    bounds: constants of the product that are tiny.
     """
 
     seed: int
@@ -227,6 +229,7 @@ class Scenario:
     work_counted: bool = False
     flooded: bool = False
     power_cut: bool = False
+    bounds: tuple[Bound, ...] = ()
 
     @property
     def nodes(self) -> int:
@@ -327,6 +330,8 @@ def draw(seed: int, story: StoryPlan | None = None) -> Scenario:
     scenario = replace(scenario, power_cut=streams.named("power cuts/whether").random() < CUT_OFF)
     scenario = replace(scenario, flooded=streams.named("connection flood/whether").random() < FLOODED)
     scenario = replace(scenario, work_counted=streams.named("counted work/whether").random() < COUNTED)
+    if not scenario.power_cut:  # no time passes for that node, so what waits for room would wait for ever
+        scenario = replace(scenario, bounds=draw_bounds(streams))
     if theme is not Theme.LEASES and scenario.newest_code_ms is None:  # code of release 0.2 has no flows
         flows = ErrandWork(streams.named("errand documents"), clients).draw_errands()
         remains = RemainsWork(streams.named("remains"), clients).draw_remains()

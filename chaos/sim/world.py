@@ -467,7 +467,6 @@ class World:
     def turned(self, node: SimulatedNode) -> None:
         self.coverage.turned(node)
         self.divergences.turned(node)
-        self.compiled_code.turned(node)
         self.full_disks.turned(node)
         self.fresh_instances.turned(node)
         self.traces.turned(node)

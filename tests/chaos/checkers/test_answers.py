@@ -1,4 +1,4 @@
-"""The checker of answers knows when a session may say that the cluster has no room."""
+"""The checker of answers knows when a session may say that the cluster has no room, or that an outcome is unknown."""
 
 from __future__ import annotations
 
@@ -7,9 +7,11 @@ from types import SimpleNamespace
 import pytest
 
 from chaos.checkers.answers import Answers
-from chaos.checkers.history import NOWHERE, Call
+from chaos.checkers.history import NOWHERE, Call, History
 from chaos.checkers.violation import Violation
+from cluster.errors import BalanceExhausted, OutcomeUnknown
 from cluster.session.client_events import Settings
+from cluster.session.failures import failure_of
 from cluster.session.operations import Consistency, Failure, Kind, Reply
 
 UNTIL_MS = Settings().overloaded_ms
@@ -37,3 +39,20 @@ def test_a_session_that_could_try_again_in_time_may_not_give_up(after_ms: float,
 def test_only_a_lack_of_room_ends_the_attempts_of_a_session() -> None:
     with pytest.raises(Violation, match="gives up what it could repeat"):
         tell(UNTIL_MS, UNTIL_MS, "UNAVAILABLE")
+
+
+def tell_unknown_after_a_refusal(*, in_doubt: bool) -> None:
+    """A write is refused for a balance, and the next one of its session has an unknown outcome."""
+    calls = [
+        Call(number, "c0", *ASKED, False, 100.0, NOWHERE, NOWHERE, ended_ms=200.0, reply=Reply(1, failure=failure))
+        for number, failure in enumerate(map(failure_of, (BalanceExhausted("used up"), OutcomeUnknown("forgotten"))))
+    ]
+    calls[0].in_doubt = in_doubt
+    world = SimpleNamespace(history=History(calls), commands=SimpleNamespace(crowded=lambda name: False))
+    Answers(world).answered(calls[1])  # type: ignore[arg-type]
+
+
+def test_a_refusal_for_a_balance_explains_an_unknown_outcome_only_if_an_attempt_was_lost() -> None:
+    tell_unknown_after_a_refusal(in_doubt=True)
+    with pytest.raises(Violation, match="has forgotten this one"):
+        tell_unknown_after_a_refusal(in_doubt=False)

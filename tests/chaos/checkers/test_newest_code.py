@@ -1,0 +1,54 @@
+"""The checker of new code asks for a majority of a shard's voters, whatever the other nodes do."""
+
+from __future__ import annotations
+
+from collections import Counter
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from chaos.checkers.history import NOWHERE, Call
+from chaos.checkers.newest_code import SPACE, NewestCode
+from chaos.checkers.violation import Violation
+from cluster.documents.deploy.bundle import code_hash
+from cluster.ids import NodeId, ReplicaId
+from cluster.raft.messages import Configuration
+from cluster.session.operations import Consistency, Kind, Reply
+from cluster.shard.model.compilations import Compilations
+from cluster.shard.model.entries import Command, CommandKind
+
+OLD, NEW = b"first", b"second"
+PLACES = tuple((ReplicaId(number), NodeId(name)) for number, name in enumerate("abc", 1))
+
+
+def read_old_view(running: str, compiled: str) -> None:
+    """Somebody gets a view of the old code from a shard on a, b and c, in a cluster of five. All know who has compiled."""
+    known = Compilations()
+    for name in compiled:
+        known.heard(NodeId(name), code_hash(NEW))
+    directory, unborn = SimpleNamespace(compilations=known), SimpleNamespace(alive=False, epoch=0)
+    replica = SimpleNamespace(
+        cache=SimpleNamespace(directory=directory, owns=lambda *name: True, get=lambda *name: unborn),
+        raft=SimpleNamespace(configuration=Configuration(tuple(dict(PLACES)), places=PLACES)),
+    )
+    pumps = {name: SimpleNamespace(directory=directory, replicas={1: replica} if name in "abc" else {}) for name in "abcde"}
+    nodes: Any = {name: SimpleNamespace(name=name, up=name in running, lives=1, pump=pump) for name, pump in pumps.items()}
+    world: Any = SimpleNamespace(nodes=nodes, marks=Counter(), divergences=SimpleNamespace(differs=lambda name, epoch: False))
+    checker = NewestCode(world, [OLD, NEW])
+    checker.ran(nodes["a"], 1, 1, 0, Command(CommandKind.CREATE, SPACE, "k", "", b"{}", "c0@sim", b"", 0, 0, code_hash(OLD)))
+    call = Call(1, "c0", Kind.READ, (SPACE, "k"), "", b"", Consistency.LINEARIZABLE, False, 0.0, NOWHERE, NOWHERE)
+    checker.asked(call)
+    call.reply = Reply(1, 1, 1)
+    checker.answered(call)
+
+
+@pytest.mark.parametrize(("running", "compiled"), [("abcde", "abcde"), ("abcde", "ab"), ("ab", "ab"), ("a", "abc")])
+def test_a_leader_that_knows_of_a_majority_shows_no_old_code(running: str, compiled: str) -> None:
+    with pytest.raises(Violation, match="got the view of version 1"):
+        read_old_view(running, compiled)
+
+
+@pytest.mark.parametrize(("running", "compiled"), [("a", "a"), ("abcde", "ade")])
+def test_a_leader_shows_old_code_while_only_a_minority_of_its_voters_can_run_the_new(running: str, compiled: str) -> None:
+    read_old_view(running, compiled)
