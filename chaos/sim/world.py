@@ -31,6 +31,7 @@ from chaos.checkers.compiled_code import CompiledCode
 from chaos.checkers.connections import Connections
 from chaos.checkers.consensus import Consensus
 from chaos.checkers.copies import Copies
+from chaos.checkers.elections import Elections
 from chaos.checkers.erasures import Erasures as Erased
 from chaos.checkers.files import Files
 from chaos.checkers.flows import Flows
@@ -213,6 +214,7 @@ class World:
         self.listings = Listings(self)
         self.watches = Watches(self, self.answers)
         self.consensus = Consensus(self)
+        self.elections = Elections(self)
         self.commands = Commands(self)
         self.replicas = Replicas(self)
         self.coverage = Coverage(self)
@@ -249,6 +251,7 @@ class World:
         self.fresh_instances = FreshInstances(self, remains.begin(scenario.work))
         self.checkers: tuple[Checker, ...] = (
             self.consensus,
+            self.elections,
             self.commands,
             self.replicas,
             self.answers,
@@ -467,6 +470,7 @@ class World:
     def turned(self, node: SimulatedNode) -> None:
         self.coverage.turned(node)
         self.divergences.turned(node)
+        self.elections.turned(node)
         self.full_disks.turned(node)
         self.fresh_instances.turned(node)
         self.traces.turned(node)
