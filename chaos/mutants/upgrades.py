@@ -16,7 +16,6 @@ from cluster.shard.apply import upgrades
 from cluster.shard.apply.applier import Applier
 from cluster.shard.apply.run import Run
 from cluster.shard.apply.upgrades import Upgrades
-from cluster.shard.assembly import _Voters
 from cluster.shard.messages.turn import StreamKey
 from cluster.shard.model.deployments import Space
 from cluster.shard.model.document import LiveDocument
@@ -113,16 +112,6 @@ def upgraded_before_others_compiled(patch: Patch) -> None:
         return bool(original(upgrading, code_hash)) or (code_hash in known.own and code_hash not in known.engines)
 
     original = patch.set(Upgrades, "_ready", ready)
-
-
-@mutant("a document keeps its old code until the slowest node has compiled the new one", UPGRADES)
-def upgrade_waits_for_the_slowest(patch: Patch) -> None:
-    def compiled(voters: _Voters, code_hash: bytes) -> bool:
-        known = voters._directory.compilations
-        heard = [node for _, node in voters._raft.configuration.places]
-        return bool(original(voters, code_hash)) and all(known.has(node, code_hash) for node in heard)
-
-    original = patch.set(_Voters, "__call__", compiled)
 
 
 @mutant("a repeated command is refused because the new code encodes its payload differently", UPGRADES)
