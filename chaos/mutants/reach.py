@@ -15,7 +15,6 @@ from dataclasses import dataclass
 
 from chaos.checkers import own_writes
 from chaos.sim import faults, remains
-from chaos.sim.bounds import ONE_ELECTION
 from chaos.sim.days import Story
 from chaos.sim.faults import Fault
 from chaos.sim.faulty_leader import LeaderFault
@@ -53,7 +52,6 @@ ALL = Reach("", lambda scenario: True)
 LEASES_AND_DEAF_LEADERS = _leased("deaf leaders", deafens)
 LEASES_AND_PAUSES = _leased("paused leaders", lambda fault: isinstance(fault, faults.LeaderPause))
 LEASES_AND_DELAYS = _leased("slow leaders", lambda fault: isinstance(fault, faults.LeaderSlow))
-FEW_ELECTIONS = Reach("one election at a time", lambda scenario: ONE_ELECTION in scenario.bounds)
 TRANSFERS = Reach("leadership transfers", lambda scenario: any(errand.handover for errand in scenario.errands))
 MOVES = Reach("moves", lambda scenario: any(not errand.handover for errand in scenario.errands))
 GATEWAY_PARTITION = Reach("partitioned gateways", lambda scenario: scenario.gateway_partition)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import FEW_ELECTIONS
 from cluster.ids import ShardId
 from cluster.pump.replicas.unquiesce import Unquiescer
 from cluster.pump.schedule import Schedule
@@ -53,7 +52,7 @@ def follower_sleeps_unwatched(patch: Patch) -> None:
     original = patch.set(quiescence, "sleep_if_idle", rest)
 
 
-@mutant("a group that falls asleep instead of standing keeps its room among the elections", FEW_ELECTIONS)
+@mutant("a group that falls asleep instead of standing keeps its room among the elections")
 def sleeper_keeps_its_room(patch: Patch) -> None:
     def ring(schedule: Schedule, replicas: dict[ShardId, ShardReplica], now_ms: float, wall_ms: int) -> None:
         resting = [replica for replica in replicas.values() if replica.resting]

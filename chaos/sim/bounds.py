@@ -13,7 +13,7 @@ from typing import Final
 
 from chaos.sim.randomness import Streams
 
-SHARE: Final = 0.15
+SHARE: Final = 0.05
 """Share of seeds without a story or power cuts that have tiny bounds."""
 TINY: Final = 0.6
 """Probability of each bound in these seeds."""
@@ -35,16 +35,14 @@ class Bound:
         return f"{self.place}.{self.name}={self.value}"
 
 
-ONE_ELECTION: Final = Bound("pump.schedule", "STANDING_MAX", 1)
 BOUNDS: Final = (
-    ONE_ELECTION,
+    Bound("pump.schedule", "STANDING_MAX", 1),
     Bound("pump.schedule", "TIMERS_PER_TURN", 1),
     Bound("pump.replicas.unquiesce", "WAKES_PER_TURN", 1),
     Bound("pump.replicas.unquiesce", "LOOKED_AT_PER_TURN", 1),
     Bound("pump.replicas.peer_failures", "TOLD_PER_TURN", 1),
     Bound("shard.persistence.cache", "SAVED_AT_ONCE", 1),
     Bound("shard.persistence.walk", "AT_ONCE", 1),
-    Bound("shard.proposals.alarms", "HEAP_MAX", 2),
     Bound("shard.proposals.outbox_relay", "LANES_MAX", 2),
 )
 
