@@ -38,6 +38,6 @@ class CompiledCode(Checker):
         if command.kind == CommandKind.UPGRADE or (command.kind == CommandKind.CREATE and command.code_hash == self._code):
             have = {name for name, compilations in self._processes if command.code_hash in compilations.own}
             voters = node.pump.replicas[ShardId(shard)].raft.configuration_at(LogIndex(index)).voters
-            if len(have) < majority(len(voters)):
+            if voters and len(have) < majority(len(voters)):  # a newcomer does not know the voters of early entries
                 name = f"{command.space}/{command.key}"
                 raise Violation("compiled_code", f"{name} got its code when only {len(have)} nodes had compiled it")
