@@ -1,8 +1,9 @@
 """New code is seen at once: who reads or watches a document after a deployment never gets the view of older code.
 
-A deployment counts for a document when every running replica of its shard knows that a majority of the voters has compiled the
-code, and the versions before it, through which older documents go. What the other nodes can do does not matter, nor how many of
-them are down. A leader that does not know of such a majority must not upgrade (`compiled_code`), and answers from the old code.
+A deployment counts for a document when every running replica of its shard has compiled the code, and knows that a majority of
+the voters has; the versions before it too, through which older documents go. It does not matter how many nodes are down. A
+leader that knows of no such majority must not upgrade (`compiled_code`). It answers from the old code, as one does that still
+compiles.
 """
 
 from __future__ import annotations
@@ -101,9 +102,10 @@ class NewestCode(Checker):
         return _Deployed(version, tuple((node.name, node.lives, node.pump.directory.compilations.revision) for node in running))
 
     def _runnable(self, replica: ShardReplica) -> int:
-        """The last of the versions in a row of which a replica knows that a majority of its voters has compiled them."""
+        """The last of the versions in a row that a replica has compiled, and a majority of its voters as far as it knows."""
         configuration, known = replica.raft.configuration, replica.cache.directory.compilations
         for version, code in enumerate(self._codes[1:]):
-            if not is_quorum({member for member, node in configuration.places if known.has(node, code)}, configuration):
+            have = {member for member, node in configuration.places if known.has(node, code)}
+            if code not in known.own or not is_quorum(have, configuration):
                 return version
         return len(self._codes) - 1

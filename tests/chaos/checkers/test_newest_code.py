@@ -25,6 +25,7 @@ PLACES = tuple((ReplicaId(number), NodeId(name)) for number, name in enumerate("
 def read_old_view(running: str, compiled: str) -> None:
     """Somebody gets a view of the old code from a shard on a, b and c, in a cluster of five. All know who has compiled."""
     known = Compilations()
+    known.own.add(code_hash(NEW))
     for name in compiled:
         known.heard(NodeId(name), code_hash(NEW))
     directory, unborn = SimpleNamespace(compilations=known), SimpleNamespace(alive=False, epoch=0)
