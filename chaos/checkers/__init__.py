@@ -7,6 +7,7 @@ history.py              what clients asked and how they were answered
 Raft and apply:
     consensus.py        Raft's safety properties, for all replicas and their disks
     configurations.py   who votes in each shard, and whether successive configurations overlap
+    elections.py        room for elections is given back
     commands.py         each committed command runs once, and it is the same everywhere
     archive.py          what is shipped, and what is kept until then
     shelving.py         what leaves the disks is in the archive
@@ -46,6 +47,6 @@ What clients see:
     traces.py           steps of traced commands
     copies.py           nodes tell how many copies there are
     fresh_instances.py  calls of modules in WebAssembly
-    compiled_code.py    new documents wait for code that takes long to compile
+    compiled_code.py    documents get new code only when a majority has compiled it
     availability.py     how long no write was acknowledged
 """

@@ -105,6 +105,15 @@ def created_before_others_compiled(patch: Patch) -> None:
     patch.set(Upgrades, "code_for", lambda upgrading, space, key: upgrading._directory.code_for(space, key))
 
 
+@mutant("a document is upgraded to code that only a minority has compiled", UPGRADES)
+def upgraded_before_others_compiled(patch: Patch) -> None:
+    def ready(upgrading: Upgrades, code_hash: bytes) -> bool:
+        known = upgrading._directory.compilations
+        return bool(original(upgrading, code_hash)) or (code_hash in known.own and code_hash not in known.engines)
+
+    original = patch.set(Upgrades, "_ready", ready)
+
+
 @mutant("a repeated command is refused because the new code encodes its payload differently", UPGRADES)
 def repeats_across_upgrades_compared(patch: Patch) -> None:
     patch.set(upgrades, "spelt_otherwise", lambda live, command, stored: False)
