@@ -471,6 +471,7 @@ class BudgetExceeded(AnsweredError):
         "steps": "leave some of the work to an alarm",
         "state": "keep a part of it in documents of their own",
         "answer": "answer less, and show the rest in a view",
+        "read": "get single rows, or keep a part of the field in documents of their own",
         "events": "emit one event with a list",
     }
 

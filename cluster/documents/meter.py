@@ -42,12 +42,14 @@ _UNMETERED: Final = 1 << 62
 class Exhausted(BaseException):
     """A limit was reached. Not an Exception, so that `except Exception` in author code does not catch it.
 
-    limit: steps, depth, state, answer, request, events, alarms, asks, connections, links, outbox, flows or variables.
+    limit: steps, depth, state, answer, request, read, events, alarms, asks, connections, links, outbox, flows or variables.
+    inside: the function of a module that was running. Modules leave no frames.
     """
 
     def __init__(self, limit: str) -> None:
         super().__init__(limit)
         self.limit = limit
+        self.inside = ""
 
 
 class Fault(BaseException):

@@ -26,6 +26,8 @@ if TYPE_CHECKING:
     from cluster.documents.state import StateType
     from cluster.documents.views.indexes import Reach
 
+READ_BYTES_MAX = 1024 * 1024
+"""Of a field that a program in JavaScript reads at once. As objects it has to fit into the memory of the interpreter."""
 ASKS_MAX_BEFORE_3 = 256
 """Open asks of a document whose code has format 1 or 2."""
 CONSTRUCT_CHANNEL = ""

@@ -40,7 +40,7 @@ NEXT_STEPS: Final = {
     "INVALID_BUNDLE": "moot space explain CODE has an example",
     "INVALID_PATCH": "moot doc show SPACE/KEY shows the whole state, --dry-run what the patch would change",
     "POSITION_MOVED": "look what happened since: moot doc log SPACE/KEY",
-    "BUDGET_EXCEEDED": "moot space errors SPACE shows the line where the limit was reached",
+    "BUDGET_EXCEEDED": "moot space errors SPACE shows where the limit was reached",
     "HANDLER_FAILED": "moot space errors SPACE shows the traceback under this error id",
     "PERMISSION_DENIED": "act as somebody else: --as agent@authority, or another --context",
     "UNAUTHENTICATED": "a secure cluster wants a token: --context NAME, or on a machine with a node --node-data DIR; "

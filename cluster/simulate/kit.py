@@ -5,11 +5,13 @@
     {"do": "send", "of": 0, "who": "ann@acme", "name": "bid", "args": {"cents": 500}}
     {"ok": null, "screens": {"0": {"view": {"highest": 500}, "events": []}}}
 
-An answer has `ok` or `error`, and what has changed on the screens that the test has opened.
+An answer has `ok` or `error`, and what has changed on the screens that the test has opened. `failures` has what went wrong in
+the author's code meanwhile, if `error` does not say it: nobody waits for an alarm or an export.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from datetime import timedelta
 from typing import Any
 
@@ -17,10 +19,12 @@ import msgspec
 from msgspec import Struct
 
 from cluster.documents.declaration.document import Document
-from cluster.errors import ClusterError, InvalidRequest
+from cluster.documents.views.evaluator import ERRORS_MEMBER
+from cluster.errors import ClusterError, HandlerFailed, InvalidRequest
 from cluster.simulate.connection import Screen
 from cluster.simulate.document import CREATOR, KEY, Simulation, Visitor, simulate
 from cluster.simulate.importing import load
+from cluster.simulate.node import SimulatedNode
 
 
 class Request(Struct, frozen=True, forbid_unknown_fields=True):
@@ -46,8 +50,9 @@ class Request(Struct, frozen=True, forbid_unknown_fields=True):
 class _Shown:
     """A screen, and how much of it the test knows."""
 
-    def __init__(self, screen: Screen) -> None:
+    def __init__(self, screen: Screen, simulation: Simulation) -> None:
         self.screen = screen
+        self._simulation = simulation
         self._patches = self._events = 0
         self._ended: Exception | None = None
 
@@ -58,7 +63,8 @@ class _Shown:
             return None
         events = [{"name": event.name, "fields": event.value} for event in screen.events[self._events :]]
         self._patches, self._events, self._ended = len(screen.patches), len(screen.events), screen.ended
-        return {"view": screen.view, "events": events} | ({"ended": _told(screen.ended)} if screen.ended else {})
+        errors = {"ended": screen.ended, "failed": _failure_in(screen.view, self._simulation)}
+        return {"view": screen.view, "events": events} | {name: _told(error) for name, error in errors.items() if error}
 
 
 class TestKit:
@@ -70,6 +76,7 @@ class TestKit:
         self._documents = {"": document}
         self._simulations: list[Simulation] = []
         self._screens: list[_Shown] = []
+        self._failures_told: dict[SimulatedNode, int] = {}
 
     def answer(self, line: bytes) -> bytes:
         """Answer one line."""
@@ -78,7 +85,14 @@ class TestKit:
         except Exception as error:
             told = {"error": _told(error)}
         news = {str(number): news for number, shown in enumerate(self._screens) if (news := shown.news())}
-        return msgspec.json.encode(told | ({"screens": news} if news else {}))
+        failures = [text for text in self._new_failures() if text not in told.get("error", {}).get("frames", "")]
+        return msgspec.json.encode(told | ({"screens": news} if news else {}) | ({"failures": failures} if failures else {}))
+
+    def _new_failures(self) -> Iterator[str]:
+        """What has failed since the last call, with the author's frames."""
+        for node in dict.fromkeys(simulation.node for simulation in self._simulations):
+            yield from (failure.traceback for failure in node.failures[self._failures_told.get(node, 0) :])
+            self._failures_told[node] = len(node.failures)
 
     def _do(self, request: Request) -> Any:
         if request.do == "simulate":
@@ -119,9 +133,12 @@ class TestKit:
                 text = got.body.decode(errors="replace")
                 return {"status": got.status, "media_type": got.media_type, "headers": got.headers, "text": text}
             case "view":
-                return visitor.view(request.args)
+                view = visitor.view(request.args)
+                if failure := _failure_in(view, simulation):
+                    raise failure
+                return view
             case "watch":
-                self._screens.append(_Shown(visitor.watch(request.args)))
+                self._screens.append(_Shown(visitor.watch(request.args), simulation))
                 return len(self._screens) - 1
             case "asks":
                 return [{"id": ask.id, "request": ask.request} for ask in visitor.asks()]
@@ -142,6 +159,17 @@ class TestKit:
         Visitor.create(simulation.visitor(request.who or CREATOR), **request.args)
         self._simulations.append(simulation)
         return len(self._simulations) - 1
+
+
+def _failure_in(view: dict[str, Any] | None, simulation: Simulation) -> HandlerFailed | None:
+    """The error for views that have failed. Pages only miss them, but a test should not pass without them."""
+    failed = (view or {}).get(ERRORS_MEMBER)
+    if not failed:
+        return None
+    error = HandlerFailed(f"pages do not get {', '.join(failed)}")
+    for error_id in failed.values():
+        error.add_note(simulation.traceback(error_id))
+    return error
 
 
 def _told(error: Exception) -> dict[str, Any]:

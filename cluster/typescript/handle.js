@@ -6,6 +6,10 @@ import { BadRequest, Refused } from "./document.js";
 import { elsewhere } from "./others.js";
 import { readerOf } from "./reading.js";
 import { changes, documentOf } from "./state.js";
+import { encoded } from "./values.js";
+
+/** The interpreter throws null when it has no room for an error. */
+const NO_MEMORY = "it has used up its 16 MiB of memory, or has thrown null";
 
 /** What each kind of part is called with. What it returns is the result, if it `returns` something. */
 const withArguments = (part, doc, ctx, args) => part.run(doc, ctx, args);
@@ -98,10 +102,10 @@ export function handler(module, others = {}) {
         answer = refused(error);
       }
     } catch (error) {
-      answer = { failed: `${error}\n${error?.stack ?? ""}`.trimEnd() };
+      answer = { failed: error === null ? NO_MEMORY : `${error}\n${error?.stack ?? ""}`.trimEnd() };
     }
     answer.log = call.log;
-    return JSON.stringify(answer);
+    return encoded(answer);
   };
   return Object.assign(handle, { module, elsewhere }); // for the build, which describes it
 }

@@ -14,11 +14,13 @@ type Shown<S extends Fields, V> = { readonly [K in Certain<S, V>]: Wire<S[K]> } 
   readonly [K in Exclude<Visible<S, V>, Certain<S, V>>]?: Wire<S[K]>;
 };
 
-/** What somebody sees. */
+/** What somebody sees. A view that fails is missing, and `-errors` has an id under its name. */
 export type ViewOf<M> = Flat<
   (DocumentOf<M> extends Document<infer S, infer V, any> ? Shown<S, V> : never) & {
     readonly [K in keyof M as M[K] extends ViewPart<any, any, any> ? K : never]: M[K] extends ViewPart<any, any, infer W> ? W : never;
-  } & { readonly [K in keyof M as M[K] extends Presence<any> ? K : never]: Record<string, PresenceOf<M>> }
+  } & { readonly [K in keyof M as M[K] extends Presence<any> ? K : never]: Record<string, PresenceOf<M>> } & {
+    readonly "-errors"?: Record<string, string>;
+  }
 >;
 /** What a connection shows the others. */
 export type PresenceOf<M> = { [K in keyof M]: M[K] extends Presence<infer W> ? W : never }[keyof M];

@@ -64,7 +64,7 @@ export interface Visitor<M> {
   ): Promise<MessagesOf<M>[C]["result"]>;
   /** Sends an HTTP request to the document: `ann.http("GET", "/bids/bob@acme")`. It fails like a message, without a status. */
   http(method: Request["method"], path: string, sent?: Sent): Promise<Answer>;
-  /** What he sees now. arguments: of views, by their names. */
+  /** What he sees now. arguments: of views, by their names. A view that fails rejects the promise. */
   view(args?: Record<string, object>): Promise<ViewOf<M>>;
   /** A screen that follows the document. */
   watch(args?: Record<string, object>): Promise<Screen<M>>;
@@ -80,7 +80,7 @@ export interface Visitor<M> {
 
 type Shown<E> = { [N in keyof E]: { name: N; fields: E[N] } }[keyof E];
 export interface Screen<M> {
-  /** What it shows since the last call that was awaited. */
+  /** What it shows since the last call that was awaited. It throws while a view fails. */
   readonly view: ViewOf<M>;
   /** Why it follows no longer: the gate has closed, or the document was deleted. `view` stays as it was. */
   readonly error: Refused | undefined;

@@ -6,6 +6,7 @@ import { resolve } from "node:path";
 import { createInterface } from "node:readline";
 
 import { Refused } from "../refused.js";
+import { encoded } from "./values.js";
 
 const program = process.env.MOOT ?? [".venv/bin/moot", ".venv/Scripts/moot.exe"].find(existsSync) ?? "moot";
 const kit = spawn(program, ["testkit"], { stdio: ["pipe", "pipe", "pipe"] });
@@ -33,12 +34,13 @@ await answer(); // it has built the document
 for (const each of [kit, kit.stdin, kit.stdout, kit.stderr]) each.unref(); // it ends with the tests
 
 async function ask(request) {
-  const answered = answer();
-  kit.stdin.write(`${JSON.stringify(request)}\n`);
-  const { ok, error, screens: news = {} } = await answered;
-  for (const [number, { view, events, ended }] of Object.entries(news)) {
+  const line = encoded(request), answered = answer(); // in this order: what has no JSON gets no answer
+  kit.stdin.write(`${line}\n`);
+  const { ok, error, screens: news = {}, failures = [] } = await answered;
+  for (const failure of failures) console.error(failure);
+  for (const [number, { view, events, ended, failed }] of Object.entries(news)) {
     const shown = screens.get(+number) ?? { events: [] };
-    screens.set(+number, { view, events: [...shown.events, ...events], error: ended && refused(ended) });
+    screens.set(+number, { view, failed, events: [...shown.events, ...events], error: ended && refused(ended) });
   }
   if (error) throw refused(error);
   return ok;
@@ -67,7 +69,11 @@ async function created(how, args = {}, { by, seed, key, path } = {}) {
       async watch(args = {}) {
         const number = await on({ do: "watch", who, args });
         return {
-          get view() { return screens.get(number).view; },
+          get view() {
+            const { view, failed } = screens.get(number);
+            if (failed) throw refused(failed);
+            return view;
+          },
           get events() { return screens.get(number).events; },
           get error() { return screens.get(number).error; },
           present: (value) => on({ do: "present", screen: number, value }),

@@ -1,11 +1,18 @@
 // What fields, arguments and results hold. Each type knows its name in the manifest, and how its values become JSON and back.
 //
 // plain: its JSON is the value itself, so nothing has to be converted when it is read.
-// copy, same: only types whose values can change have them. Changes are found by comparing with a copy.
+// copy, same: only types whose values can change have them. Changes are found by comparing with a copy. Only `same` gets
+// it, as its second argument, so it may have a form that is cheaper to make.
 // parts: calls a function with each object in a value that can change, also with itself. nests: whether there can be others.
 
 /** A value, for messages. */
 export const shown = (value) => (typeof value === "bigint" ? `${value}n` : (JSON.stringify(value) ?? String(value)));
+
+/** A value as JSON. Half a character, as `slice` leaves it of an emoji, becomes U+FFFD as in what pages send: no node reads it. */
+export function encoded(value) {
+  const json = JSON.stringify(value);
+  return json.includes("\\ud") ? json.replace(/\\(ud...|.)/g, (escape) => (escape.length > 2 ? "\ufffd" : escape)) : json;
+}
 
 class Type {
   plain = true;
@@ -54,8 +61,8 @@ export const datetime = new Type("datetime", {
     if (!(value instanceof Date) || Number.isNaN(+value)) throw new TypeError(`${shown(value)} is no Date`);
     return value.toISOString();
   },
-  copy: (value) => new Date(+value),
-  same: (one, other) => +one === +other,
+  copy: (value) => value.getTime(),
+  same: (one, other) => one instanceof Date && one.getTime() === other,
 });
 
 export const duration = new Type("timedelta", {
@@ -153,16 +160,13 @@ export const set = (of) => new Type(`OrderedSet[${of.spelt}]`, {
   of: [of],
   given: [],
   plain: false,
-  read: (json) => new Set(json.map(of.read)),
+  read: (json) => (json.length === 0 ? new Set() : new Set(of.plain ? json : json.map(of.read))),
   write(value) {
     if (!(value instanceof Set)) throw new TypeError(`${shown(value)} is no Set`);
     return Array.from(value, of.write);
   },
-  copy: (value) => new Set(value),
-  same(one, other) {
-    const others = other.values();
-    return one.size === other.size && [...one].every((each) => each === others.next().value);
-  },
+  copy: (value) => (value.size === 0 ? [] : [...value]),
+  same: (one, other) => one.size === other.length && (one.size === 0 || [...one].every((each, at) => each === other[at])),
   parts: (value, visit) => visit(value),
 });
 

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import zstandard
 
-from cluster.documents.wasm.guest import FUEL_PER_STEP, Ended, Program, ReadState, UnfitModule
+from cluster.documents.wasm.guest import PROGRAM_FUEL_PER_STEP, Ended, Program, ReadState, UnfitModule
 from cluster.wasm.core_module import CoreModule, compiled_module, core_engine, open_globals
 from cluster.wasm.kept import Instances, address_of
 from cluster.wasm.program_instance import OnRead, ProgramInstance, Reads
@@ -20,8 +20,8 @@ from cluster.wasm.settings import Trapped, wasmtime
 
 INTERPRETERS: Final = {3: "quickjs-4d8bbc2d"}
 """By the first format of bundles that each runs. Their names are their hashes, because a replay takes equal steps for ever."""
-START_STEPS_MAX: Final = 10_000_000
-"""For the text of a program: about a second, or a megabyte with the packages that are in it. No document pays for them."""
+START_STEPS_MAX: Final = 1_000_000
+"""For the text of a program: enough for a megabyte with the packages that are in it. No document pays for them."""
 
 _modules: Final[dict[str, Any]] = {}
 """Compiled interpreters by their names."""
@@ -45,7 +45,9 @@ class JavaScript(Program):
         assert globals is not None, "the interpreter was built so that it can be kept"
         new = partial(ProgramInstance, reads=self._reads, on_read=OnRead(self._reads.on_read))
         try:
-            left = new(address_of(core_engine()), address_of(module)).run(text, globals, START_STEPS_MAX * FUEL_PER_STEP)
+            left = new(address_of(core_engine()), address_of(module)).run(
+                text, globals, START_STEPS_MAX * PROGRAM_FUEL_PER_STEP
+            )
         except Trapped as error:
             told = f"it takes more than {START_STEPS_MAX} steps, or calls itself too often" if error.limit else error
             raise UnfitModule(f"it does not run: {told}") from None

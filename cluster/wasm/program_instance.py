@@ -13,7 +13,7 @@ from ctypes import addressof, c_size_t, c_uint8, c_uint32, c_uint64, c_void_p
 from struct import Struct
 from typing import Any, Final, NamedTuple
 
-from cluster.documents.wasm.guest import FUEL_PER_STEP, ReadState, Unreadable
+from cluster.documents.wasm.guest import ReadState, Unreadable
 from cluster.wasm.instance import ITEM, MEMORY, Instance, bind_global_set, c_function, global_get, quick, set_fuel
 from cluster.wasm.pages import PAGE, PAGES_MAX
 from cluster.wasm.reusable import GLOBAL
@@ -117,9 +117,9 @@ class ProgramInstance(Instance):
 
     def answer_read(self, read: ReadState, arguments: Any) -> None:
         """Put what the guest asks for into its memory. Raises Trapped, and what `read` raises."""
-        found, steps = read(self._text_at(*arguments[_FIELD : _FIELD + 8 : 4]), self._text_at(*arguments[_KEY : _KEY + 8 : 4]))
+        found, fuel = read(self._text_at(*arguments[_FIELD : _FIELD + 8 : 4]), self._text_at(*arguments[_KEY : _KEY + 8 : 4]))
         self._get_fuel()
-        left = self._room.fuel - steps * FUEL_PER_STEP
+        left = self._room.fuel - fuel
         if left < 0:
             raise Trapped("", "steps")
         set_fuel(self.context, left)

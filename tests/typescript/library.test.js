@@ -172,3 +172,8 @@ for (const [name, failure] of Object.entries(FAILURES)) {
     assert.equal(JSON.stringify(host.state), before);
   });
 }
+
+test("half a character is stored as pages send it", () => {
+  const host = club(), line = host.send("say", { text: `${"😀".slice(0, 1)} 😀 \\ud83d` });
+  assert.equal(host.state.lines[line].text, "\ufffd 😀 \\ud83d");
+});

@@ -141,7 +141,7 @@ def _called_program() -> list[Ended]:
     draw, rows = random.Random(0), {f"r{number}": {"cents": number} for number in range(REQUESTS)}
 
     def read(field: str, key: str) -> tuple[bytes, int]:
-        return json.dumps(rows[key] if key else rows).encode(), 1
+        return json.dumps(rows[key] if key else rows).encode(), 100
 
     ends = []
     for number in range(REQUESTS):

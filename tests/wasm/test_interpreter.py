@@ -12,7 +12,7 @@ import pytest
 pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
 
 from cluster.documents.meter import Exhausted
-from cluster.documents.wasm.guest import FUEL_PER_STEP, Ended, ReadState, UnfitModule, Unreadable
+from cluster.documents.wasm.guest import Ended, ReadState, UnfitModule, Unreadable
 from cluster.wasm import kept
 from cluster.wasm.engine import compile_module, load_native, native_name
 from cluster.wasm.interpreter import INTERPRETERS, START_STEPS_MAX, JavaScript, interpreter
@@ -146,13 +146,13 @@ def test_a_program_that_does_not_begin_is_refused(text: str, told: str) -> None:
 def test_reads_are_paid_by_the_call() -> None:
     guest = program("(request) => mootRead('total', request)")
 
-    def costing(steps: int) -> ReadState:
-        return lambda field, key: (f"{field}{key}".encode(), steps)
+    def costing(fuel: int) -> ReadState:
+        return lambda field, key: (f"{field}{key}".encode(), fuel)
 
     cheap, dear = guest.call(b"x", FUEL, costing(1)), guest.call(b"x", FUEL, costing(1001))
     assert cheap.answer == dear.answer == b"totalx"
-    assert dear.fuel - cheap.fuel == 1000 * FUEL_PER_STEP
-    assert guest.call(b"x", FUEL, costing(FUEL // FUEL_PER_STEP)).limit == "steps"
+    assert dear.fuel - cheap.fuel == 1000
+    assert guest.call(b"x", FUEL, costing(FUEL)).limit == "steps"
     assert guest.call(b"x", FUEL, costing(1)) == cheap
 
 

@@ -18,7 +18,7 @@ from cluster.documents.handlers.links import KEYS_MAX
 from cluster.documents.handlers.open_asks import ASK_BYTES
 from cluster.documents.handlers.outbox import ITEM_BYTES
 from cluster.documents.meter import PRINTED_CHARACTERS_MAX
-from cluster.documents.runtime import Settings
+from cluster.documents.runtime import READ_BYTES_MAX, Settings
 from cluster.documents.sandbox.author_builtins import BUILTIN_NAMES
 from cluster.documents.state.fields import ABSENT
 
@@ -79,13 +79,14 @@ PYTHON: Final = (
 
 _SETTINGS: Final = Settings()
 _LIMITS: Final = (
-    ("steps", _SETTINGS.steps_max, "work of one command or view. A step is about one statement, call or element"),
+    ("steps", _SETTINGS.steps_max, "work of one command or view. A step of Python is about one statement, call or element"),
     ("depth", _SETTINGS.call_depth_max, "calls inside each other"),
     ("state", _SETTINGS.state_bytes_max, "bytes of a document, approximately"),
     ("answer", _SETTINGS.answer_bytes_max, "bytes of the result of a handler"),
     ("alarms", _SETTINGS.alarms_max, "alarms that are set"),
     ("asks", _SETTINGS.asks_bytes_max, f"bytes of open questions; each has {ASK_BYTES} more"),
     ("request", _SETTINGS.answer_bytes_max, "bytes of what `ctx.ask` sends"),
+    ("read", READ_BYTES_MAX, "bytes of a field that [TypeScript](typescript.md#what-fits) reads at once, approximately"),
     ("flows", FLOWS_MAX, "flows that wait"),
     ("variables", VARIABLES_BYTES_MAX, "bytes of the variables that a flow keeps while it waits"),
     ("links", KEYS_MAX, "documents that one `links` names"),
@@ -98,7 +99,8 @@ _LIMITS: Final = (
 def _limits() -> Iterator[str]:
     yield from ("", "## Limits", "")
     yield "A command beyond one of these limits is rolled back, and answered with `BUDGET_EXCEEDED` and the name of the limit."
-    yield "`moot space errors NAME` shows the line. Tests can try others: `Game.simulate(settings=Settings(steps_max=1_000))`,"
+    yield "`moot space errors NAME` shows the line of Python, or the handler of another language."
+    yield "Tests can try others: `Game.simulate(settings=Settings(steps_max=1_000))`,"
     yield "with `from moot.simulate import Settings`."
     yield from ("", "| limit | at most | what |", "|---|---|---|")
     yield from (f"| `{name}` | {most:,} | {what} |" for name, most, what in _LIMITS)

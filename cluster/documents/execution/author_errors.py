@@ -17,7 +17,7 @@ from cluster.documents.declaration.refusals import carried_by, constructor_of
 from cluster.documents.handlers.flow_calls import FLOWS_MAX, VARIABLES_BYTES_MAX
 from cluster.documents.handlers.links import KEYS_MAX
 from cluster.documents.meter import METER, Exhausted
-from cluster.documents.runtime import ASKS_MAX_BEFORE_3, Invocation, Settings
+from cluster.documents.runtime import ASKS_MAX_BEFORE_3, READ_BYTES_MAX, Invocation, Settings
 from cluster.documents.sandbox.author_types import as_named
 from cluster.documents.sandbox.costs import charge_traversal
 from cluster.documents.sandbox.formatting import text_of
@@ -39,7 +39,7 @@ _LIMITS: Final = {
     "outbox": "outbox_bytes_max",
 }
 """The setting of each limit of the budget."""
-_FIXED: Final = {"links": KEYS_MAX, "flows": FLOWS_MAX, "variables": VARIABLES_BYTES_MAX}
+_FIXED: Final = {"links": KEYS_MAX, "flows": FLOWS_MAX, "variables": VARIABLES_BYTES_MAX, "read": READ_BYTES_MAX}
 """Limits that no setting changes."""
 _LACKED: Final = re.compile(r"^AttributeError: .* has no attribute '(\w+)'\Z")
 _RETURNED_BY: Final = "_moot_returned_by"
@@ -71,7 +71,7 @@ def error_id_of(invocation: Invocation) -> str:
 
 
 def budget_error(error: Exhausted, files: Mapping[str, str], settings: Settings, steps: int = 0) -> str:
-    """The end of a budget as operators are told: the limit, and the author's line at which it was reached.
+    """The end of a budget as operators are told: the limit, and the author's line or function at which it was reached.
 
     steps: the steps that were allowed, if not those of the settings.
     """
@@ -81,7 +81,8 @@ def budget_error(error: Exhausted, files: Mapping[str, str], settings: Settings,
         steps if steps and error.limit == "steps" else getattr(settings, _LIMITS.get(error.limit, ""), _FIXED.get(error.limit))
     )
     told = f"the limit of {error.limit} was reached" + ("" if most is None else f": {most}")
-    return "\n".join([*_frames(error, files), f"BudgetExceeded: {told}"])
+    where = [f"  in {error.inside}"] if error.inside else _frames(error, files)
+    return "\n".join([*where, f"BudgetExceeded: {told}"])
 
 
 def returned_by(function: Callable[..., Any], error: Exception) -> None:

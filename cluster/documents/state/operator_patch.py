@@ -49,12 +49,12 @@ PUT: Final = "put"
 """An operation of programs (wasm/programs.py): adds a row, or replaces the one with its name."""
 
 
-def check_operations(patch: object, *, puts: bool = False) -> None:
+def check_operations(patch: object, *, puts: bool = False, most: int = OPERATIONS_MAX) -> None:
     """Raise ValueError unless it is a list of operations. It does not check whether they fit a state. puts: with `PUT`."""
     if not isinstance(patch, list):
         raise ValueError("a patch is a list of operations")
-    if len(patch) > OPERATIONS_MAX:
-        raise ValueError(f"a patch has at most {OPERATIONS_MAX} operations, not {len(patch)}")
+    if len(patch) > most:
+        raise ValueError(f"a patch has at most {most} operations, not {len(patch)}")
     for place, operation in enumerate(patch):
         if not isinstance(operation, dict) or not isinstance(operation.get("op"), str):
             raise ValueError(f"operation {place} is no object with `op` and `path`")

@@ -14,13 +14,15 @@ from cluster.documents.declaration.document import Document
 from cluster.documents.declaration.links import Linked
 from cluster.documents.handlers.context import Command
 from cluster.documents.meter import ITEMS_PER_STEP, METER
-from cluster.documents.state.table import RowIdType
-from cluster.documents.wasm.calls import STATE_BYTES_MAX, GuestFunction, entry_types, random_digits
-from cluster.documents.wasm.guest import Ended, Unreadable
+from cluster.documents.runtime import READ_BYTES_MAX
+from cluster.documents.state.operator_patch import OPERATIONS_MAX, check_operations
+from cluster.documents.state.table import RowIdType, TableType
+from cluster.documents.wasm.calls import GuestFunction, entry_types, random_digits
+from cluster.documents.wasm.guest import PROGRAM_FUEL_PER_STEP, Ended, Unreadable
 
 READ_STEPS: Final = 16
 """For a read that gives nothing."""
-KEYS_STEPS_MAX: Final = 100_000
+KEYS_STEPS_MAX: Final = 40_000
 """For saying which documents a link means. The interpreter needs more than Python to take all keys from the rows of a table."""
 
 ASKED: Final[Mapping[tuple[str, str], Callable[[Command], str]]] = {
@@ -37,7 +39,8 @@ class ProgramFunction(GuestFunction):
     """One function of a program. See GuestFunction."""
 
     __slots__ = ()
-    puts: ClassVar[bool] = True
+    fuel_per_step: ClassVar[int] = PROGRAM_FUEL_PER_STEP
+    record_steps: ClassVar[int] = 4_000
 
     def _add_state(self, request: dict[str, Any], document: Document, args: dict[str, Any], who: str) -> None:
         """Programs read it while they run."""
@@ -48,12 +51,12 @@ class ProgramFunction(GuestFunction):
     def _run(self, request: bytes, fuel: int, document: Document, ctx: Command | None) -> Ended:
         def read(field: str, key: str) -> tuple[bytes, int]:
             if ctx is not None and (asked := ASKED.get((field, key))) is not None:
-                return asked(ctx).encode(), READ_STEPS
+                return asked(ctx).encode(), READ_STEPS * PROGRAM_FUEL_PER_STEP
             steps_left = METER.steps_left
             told = self._read(document, field, key)
             steps = READ_STEPS + len(told) // ITEMS_PER_STEP + steps_left - METER.steps_left
             METER.steps_left = steps_left
-            return told, steps
+            return told, steps * PROGRAM_FUEL_PER_STEP
 
         program: Any = self.declared.guest  # others have a GuestFunction
         return program.call(request, fuel, read)  # type: ignore[no-any-return]
@@ -75,9 +78,21 @@ class ProgramFunction(GuestFunction):
                 raise Unreadable(f"{name}[{key!r}]: {error}") from None
             if value is None:
                 return b""
-        if kind.size(value) > STATE_BYTES_MAX:
-            METER.exhaust("request")
+        size = kind.size(value)
+        if size > READ_BYTES_MAX:
+            METER.exhaust("read")
+        if size // ITEMS_PER_STEP > METER.steps_left:  # a small budget does not get the work first
+            METER.exhaust("steps")
         return canonical_json.encode(kind.to_json(value))
+
+    def _check(self, patch: list[dict[str, Any]]) -> None:
+        """Programs may put rows. Only the budget limits how many they write: the steps of each one pay for all its work."""
+        rows = sum(self._is_row(operation.get("path")) for operation in patch) if len(patch) > OPERATIONS_MAX else 0
+        check_operations(patch, puts=True, most=OPERATIONS_MAX + rows)
+
+    def _is_row(self, path: object) -> bool:
+        steps = path.split("/") if isinstance(path, str) else []
+        return len(steps) == 3 and isinstance(self.declared.fields.get(steps[1]), TableType)
 
 
 def _arrived(document: Document, name: str, key: str) -> bytes:

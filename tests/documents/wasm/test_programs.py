@@ -15,8 +15,8 @@ pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
 
 from cluster.documents.deploy.bundle import Bundle, from_path
 from cluster.documents.deploy.loader import BundleLoader
-from cluster.documents.runtime import Code
-from cluster.documents.wasm.calls import STATE_BYTES_MAX
+from cluster.documents.runtime import READ_BYTES_MAX, Code
+from cluster.documents.state.operator_patch import OPERATIONS_MAX
 from cluster.errors import HandlerRefused, InvalidBundle
 from cluster.ids import DocumentId, Principal
 from cluster.pytest_plugin import Simulate
@@ -166,20 +166,32 @@ def test_reads_cost_by_what_they_give_and_have_a_limit(bank: Bank) -> None:
 
     assert steps(80_000) - steps(40_000) > 40_000 // 8
     for key in range(5):
-        note = [{"op": "put", "path": f"/notes/{key}", "value": "x" * (STATE_BYTES_MAX // 5)}]
+        note = [{"op": "put", "path": f"/notes/{key}", "value": "x" * (READ_BYTES_MAX // 5)}]
         assert bank.run("patch", patch=json.dumps(note)).code is Code.OK
     outcome = bank.run("look", field="notes", key="")
-    assert (outcome.code, outcome.answer) == (Code.BUDGET, b'{"limit":"request"}')
+    assert (outcome.code, outcome.answer) == (Code.BUDGET, b'{"limit":"read"}')
+    assert outcome.error == f"  in message look\nBudgetExceeded: the limit of read was reached: {READ_BYTES_MAX}"
+
+
+def test_a_handler_changes_thousands_of_rows_but_not_as_many_other_places(bank: Bank) -> None:
+    owners = [f"{number}@acme" for number in range(2000)]
+    rows = [{"op": "put", "path": f"/accounts/{owner}", "value": {"owner": owner, "cents": 1}} for owner in owners]
+    outcome = bank.run("patch", patch=json.dumps(rows))
+    assert outcome.code is Code.OK, outcome.error
+    assert bank.view()["sum"] == len(owners)
+    for path in ("/notes/1", "/accounts/0@acme/cents"):
+        others = [{"op": "replace", "path": path, "value": 1}] * (OPERATIONS_MAX + 1)
+        assert f"at most {OPERATIONS_MAX} operations" in bank.run("patch", patch=json.dumps(others)).error
 
 
 def test_a_call_that_is_compared_costs_what_it_did(bank: Bank, monkeypatch: pytest.MonkeyPatch) -> None:
-    note = [{"op": "put", "path": "/notes/1", "value": "x" * (STATE_BYTES_MAX * 3 // 4)}]
+    note = [{"op": "put", "path": "/notes/1", "value": "x" * 200_000}]
     assert bank.run("patch", patch=json.dumps(note)).code is Code.OK
     first = bank.run("look", field="notes", key="2")
     monkeypatch.setattr(kept, "COMPARED_EVERY", 1)
     compared = bank.run("look", field="notes", key="2")
     assert (compared.answer, compared.steps) == (first.answer, first.steps)
-    assert len(look(bank, "notes", "1")) > STATE_BYTES_MAX // 2
+    assert len(look(bank, "notes", "1")) > 200_000
 
 
 def test_put_adds_a_row_or_replaces_it_in_the_order_of_the_patch(bank: Bank) -> None:
