@@ -9,6 +9,7 @@ import pytest
 pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
 
 from cluster.cli import compilers
+from cluster.documents.wasm.guest import PROGRAM_FUEL_PER_STEP
 from cluster.wasm import settings
 from tests.cli.terminal import called
 from tests.typescript.project import needs_node, with_packages
@@ -42,5 +43,5 @@ def test_typescript_is_measured_where_esbuild_is_installed(tmp_path: Path, monke
     node = compilers.shutil.which("node")
     monkeypatch.setattr(compilers.shutil, "which", lambda name, path="": node if name == "node" else None)
     row = called("bench", "wasm", "--commands", "10", "--json", cwd=with_packages(tmp_path)).json["languages"]["typescript"]
-    assert row["steps"] > 1000
+    assert row["steps"] * PROGRAM_FUEL_PER_STEP > 100_000
     assert row["command_us"] > 0
