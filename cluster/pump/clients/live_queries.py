@@ -32,7 +32,7 @@ from cluster.pump.clients.live_parts import LiveParts
 from cluster.pump.clients.streams import WATCHES_PER_STREAM_MAX, Streams
 from cluster.pump.context import PumpContext
 from cluster.session.failures import failure_of
-from cluster.session.operations import Delta, Failure, Kind, Operation, Reply
+from cluster.session.operations import Delta, Failure, Kind, Operation, Reply, code_name
 from cluster.shard.reads.fanout import CREDIT_DEFAULT_BYTES
 from cluster.shard.reads.reader import failure_for_clients
 
@@ -412,6 +412,7 @@ class LiveQueries:
         number, watch = watcher.asker
         if view:
             delta = Delta(watch, 0, 0, at, 0, reset=True, body=view, arguments=watcher.version)
+            delta.code = code_name(live.code_hash)  # new code always brings a whole view
         else:
             delta = Delta(watch, watcher.at, 0, at, 0, body=live.patch)
             delta.from_arguments = delta.arguments = watcher.version

@@ -149,6 +149,8 @@ def test_new_code_changes_pages_without_a_write() -> None:
     world.run_until(lambda: bool(page.keys))
     deploy(world, SOURCE.read_text().replace("if self.number else None", "if self.number > 2 else None"))
     world.run_until(lambda: page.keys == KEYS[2:5] and page.view["complete"])
+    first, *_, last = [delta.code for delta in client.deltas if delta.reset]
+    assert "" != first != last != "", "so a web page that has only a query knows that it is outdated"
 
 
 def test_new_code_may_refuse_who_watches() -> None:
