@@ -448,9 +448,9 @@ async def test_a_page_of_another_site_uses_a_secure_cluster(tmp_path: Path) -> N
     }
 
 
-def _told(script: str, *arguments: str) -> Any:
+def _told(script: str, *arguments: str, client: Path = SERVED) -> Any:
     """What a script says that talks to a server of its own."""
-    command = [str(NODE), str(Path(__file__).with_name(script)), SERVED.as_uri(), *arguments]
+    command = [str(NODE), str(Path(__file__).with_name(script)), client.as_uri(), *arguments]
     return json.loads(subprocess.run(command, capture_output=True, timeout=60, check=True).stdout)
 
 
@@ -609,3 +609,24 @@ def test_listeners_of_a_hidden_page_hear_of_changes() -> None:
 def test_a_hidden_page_that_waits_for_an_answer_connects_again() -> None:
     """An upload stood still until somebody looked at the page."""
     assert _told("hidden_read.mjs") == {"count": 1}
+
+
+def test_a_page_is_told_why_a_login_has_failed_and_can_try_again() -> None:
+    told = _told("failed_logins.mjs", client=STATIC / "moot" / "moot.js")  # only nodes serve login.js beside the built client
+    causes = {
+        "no discovery": "https://id.example/.well-known/openid-configuration answers with 404",
+        "no endpoints": "lacks authorization_endpoint",
+        "cancelled": "access_denied",
+        "not led back": "has not led back to https://node.example/-/login",
+        "another tab": "begun in another tab",
+        "no CORS": "allows no requests from https://node.example",
+        "bad code": "invalid_client: a secret is needed",
+        "no token": "gives no access_token",
+        "audience": "for another audience",
+        "audience, renewed": "for another audience",
+        "expired": "has expired",
+    }
+    for name, cause in causes.items():
+        assert cause in told["ended"][name].pop("message"), name
+        assert told["ended"][name] == {"status": "login", "isClean": True, "isLogged": name != "expired"}, name
+    assert told["passing"] == ["https://id.example/token answers with 503", "the keys are not known yet", "Ann"]

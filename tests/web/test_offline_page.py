@@ -83,6 +83,8 @@ class Browser:
         await page.until("document.readyState === 'complete' && location.protocol === 'http:'")
         await page.run(CLUSTER % (json.dumps(cluster), before, json.dumps(arguments or {})))
         await page.until("client && (cluster.principal === null ? !!client.kept : client.status === 'connected')")
+        if principal is None:
+            assert await page.run("navigator.onLine || client.status === 'offline'"), "at once, if the browser says so"
         return page
 
     async def another(self) -> Tab:

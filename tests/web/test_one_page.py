@@ -239,7 +239,9 @@ async def test_tabs_share_a_login_and_after_a_logout_the_provider_asks_until_som
             await page.run("void client.logout()")
             await second.until("client.status === 'login'")
             provider.gives_up = True
+            await page.run("location.hash = 'route'")  # so the page that hears of it opens another one
             await comes_back(page, "login")
+            assert await page.run("client.error.details.cause") == "access_denied"
             provider.gives_up = False
             await comes_back(await page.another(address), "connected")
             await comes_back(page, "connected")

@@ -50,7 +50,8 @@ const isInTab = (name) => {
 const isKnown = () => isInTab(LOGIN) || (globalThis.document && told("moot-user") !== undefined);
 
 /** back: the gateway that has what this page had open, for a moment after a lost connection. rung: listeners that hear of changes
- * before the next picture of the page. written: before a login, and still in the tab. begun: a gateway may have taken something. */
+ * before the next picture of the page. written: before a login, and still in the tab. begun: a gateway may have taken something.
+ * isOver: nothing more is tried; `error` alone does not say so, because it also tells of logins. endsLogin: set by login.js. */
 export class Client {
   constructor({ url = globalThis.location?.origin, principal, token, warnUnsent = true, offline = false, traceparent }) {
     const given = [url].flat().map((each) => new URL(PATH, each.replace(/^http/, "ws")).href);
@@ -79,17 +80,17 @@ export class Client {
     on("pageshow", returned);
     on("online", returned);
     on("offline", () => {
-      if (!this.link) return;
-      this.show("offline");
-      this.ask(this.link, false); // a node on this machine still answers
+      if (this.status !== "login") this.show("offline");
+      if (this.link) this.ask(this.link, false); // a node on this machine still answers
     });
     on("beforeunload", (event) => warnUnsent && this.unsent && !(this.written ?? this.kept)?.isComplete && event.preventDefault());
     // The browser keeps a page that somebody has left, and its sockets open, for the button that leads back.
     on("pagehide", () => this.hangUp());
     this.offlineSoon();
     this.ready = offline && import("./offline.js").then(({ keep }) => keep(this)).catch((error) => warn("nothing is kept", error));
-    const left = (error) => warn("messages are left in the tab", error);
-    if (isInTab(WRITTEN + given[0])) this.ready = Promise.all([this.ready, this.who("restore").catch(left)]);
+    if (isInTab(WRITTEN + given[0])) {
+      this.ready = Promise.all([this.ready, this.who("restore").catch((error) => warn("messages are left", error))]);
+    }
     this.dial();
   }
 
@@ -106,7 +107,7 @@ export class Client {
     return [...this.promises.values()].filter((promise) => promise.writes).length;
   }
 
-  /** Tells a listener about changes of `status`, `outdated` and `unsent`. Returns what ends that. */
+  /** Tells a listener about changes of `status`, `error`, `outdated` and `unsent`. Returns what ends that. */
   subscribe = (listener) => {
     const own = () => listener();
     this.listeners.add(own);
@@ -147,20 +148,13 @@ export class Client {
 
   identify = () => this.who("identify");
 
-  /** Nobody is known here. Nothing is tried until somebody logs in, which opens the page anew. */
-  awaitLogin() {
-    clearTimeout(this.offline);
-    this.show("login");
-    this.hangUp();
-  }
-
   // Operations
 
   /** guess: what the page shows meanwhile, see `LiveDocument.send`. */
   submit(document, wanted, signal, guess) {
     const ticket = ++this.lastTicket;
     return new Promise((resolve, reject) => {
-      if (this.error) throw this.error;
+      if (this.isOver) throw this.error;
       signal?.throwIfAborted();
       const intent = {
         ...JSON.parse(JSON.stringify(wanted)), // a copy, because the page may change its object before this is sent
@@ -260,6 +254,11 @@ export class Client {
     this.ring(this.listeners);
   }
 
+  showError(error) {
+    this.error = error && new Refused(error);
+    this.ring(this.listeners);
+  }
+
   offlineSoon() {
     this.offline = setTimeout(() => this.show("offline"), OFFLINE_MS);
   }
@@ -268,7 +267,7 @@ export class Client {
   async dial(url = this.back ?? this.gateways.take()) {
     clearTimeout(this.dialling);
     this.dialling = undefined;
-    if (this.next || this.error || this.status === "login") return;
+    if (this.next || this.isOver || this.status === "login") return;
     this.back = undefined;
     const isGiven = this.gateways.given.includes(url);
     const link = (this.next = { url, isGiven, since: now(), heard: 0 });
@@ -277,7 +276,7 @@ export class Client {
     if (this.ready) await this.ready;
     try {
       link.metadata = this.token ? { authorization: `Bearer ${await this.token()}` } : this.as ? { "moot-principal": this.as } : {};
-      if (link.isOver || this.error) return;
+      if (link.isOver || this.isOver) return;
       clearTimeout(link.timer);
       const rounds = this.failures / this.gateways.order.length;
       link.timer = setTimeout(lost, OPEN_MS * Math.min(1 + rounds, OPEN_MAX));
@@ -326,7 +325,7 @@ export class Client {
     if (link.isOver) return;
     this.drop(link, RETURNING);
     if (!hangs) this.failed(link);
-    if (this.link || this.error) return;
+    if (this.link || this.isOver) return;
     this.kept?.alone();
     if (this.status === "connected") {
       this.show("reconnecting");
@@ -345,7 +344,7 @@ export class Client {
   /** Dials again: at once at the next address, and after a pause when all have failed. A hidden page that waits for no answer does
    * so when it is seen. */
   again() {
-    if (this.dialling || this.next || this.error || (!visible() && !this.promises.size)) return;
+    if (this.dialling || this.next || this.isOver || (!visible() && !this.promises.size)) return;
     const rounds = Math.floor(this.failures / this.gateways.order.length);
     const [spare] = rounds && !this.isSpare && !this.back ? this.gateways.spare(now()) : [];
     this.isSpare = spare;
@@ -474,11 +473,12 @@ export class Client {
       this.start -= ahead; // this clock is ahead, and the gateway took nothing
       this.session.beginAnew();
     } else if (isNew && error.reason === "UNAUTHENTICATED" && this.token && !this.denied) {
-      this.denied = error.details?.cause ?? true; // ask for one more at once. `retryable` says whether a later one may count
+      this.denied = error; // ask for one more at once. `retryable` says whether a later one may count
     } else if (isNew && error.reason === "UNAUTHENTICATED" && !this.token && !this.as && globalThis.location) {
       this.token = this.identify;
     } else {
       warn("not let in", error);
+      if (this.endsLogin?.(link, error)) return;
       if (!isNew || error.retryable) this.failed(link);
       else if (link.isGiven) return this.end(error);
       else this.gateways.forget(link.url);
@@ -489,8 +489,9 @@ export class Client {
   }
 
   end(error) {
-    if (this.error) return;
-    this.error = new Refused(error);
+    if (this.isOver) return;
+    this.isOver = true;
+    this.showError(error);
     this.over.abort();
     this.hangUp();
     for (const timer of [this.timer, this.dialling, this.offline, this.renewal]) clearTimeout(timer);

@@ -161,7 +161,7 @@ export class LiveDocument {
   }
 
   follow() {
-    this.error = this.client.error;
+    this.error = this.client.isOver && this.client.error;
     if (this.watch || this.error || !this.listeners.size) return;
     this.watch = ++this.client.lastTicket;
     this.client.watches.set(this.watch, this);
@@ -217,7 +217,7 @@ export class LiveDocument {
   }
 
   ended({ error }) {
-    if (!this.client.error) warn(`${this.space}/${this.query ?? this.key} is not followed`, error);
+    if (!this.client.isOver) warn(`${this.space}/${this.query ?? this.key} is not followed`, error);
     this.client.watches.delete(this.watch);
     this.watch = undefined;
     this.held = [];

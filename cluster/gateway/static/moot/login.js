@@ -2,7 +2,10 @@
 //
 // People log in at a provider of OpenID Connect, by the code flow with PKCE. What the provider gives stays in this tab, which lends
 // its token to others (tabs.js). For pages of nodes, a proxy may know who it is. In a plain cluster any name will do.
+//
+// Invariant: a login that fails or ends by itself leaves its cause in `client.error`.
 
+import { warn } from "./refused.js";
 import { borrow, endLogins, lend } from "./tabs.js";
 import { takeBack, Written } from "./written.js";
 
@@ -13,6 +16,8 @@ const LOGGED_OUT = "moot-logged-out"; // in localStorage, until the next login: 
 const PATH = "/-/login"; // of nodes: says how people log in. Providers lead back there, and from there the node leads to the page
 const USED = 0.7; // a newer token is wanted after this part of its life, before client.js asks for one
 const LIFE_S = 3600; // of a token whose provider says nothing
+const PROVIDER_MS = 20_000; // for an answer; less than client.js waits for a token
+const OWN_STATE = /^[\w-]{43}\//; // as `login` makes it
 const ADD_LOGIN = "moot authority add NAME --issuer URL --audience AUDIENCE --client-id ID";
 const NO_WAY_IN = `this cluster wants to know who looks at the page: connect({ token }), or let people log in: ${ADD_LOGIN}`;
 
@@ -21,7 +26,7 @@ export async function identify(client) {
   client.openingTicket ??= client.lastTicket;
   const was = kept()?.token;
   const token = await ofProvider(client);
-  if (was && !token) return client.awaitLogin(); // what somebody has written is never sent under another name
+  if (was && !token) return awaitLogin(client); // what somebody has written is never sent under another name
   if (token) share(client);
   const known = token ?? (await ofNode(client));
   if (known) {
@@ -31,13 +36,24 @@ export async function identify(client) {
   const { secure, providers } = await ways(client);
   const name = !secure && nameBefore();
   if (name) return openAgain(client, addressFor(name));
-  if (!secure || providers.length) client.awaitLogin();
-  else client.end({ reason: "UNAUTHENTICATED", message: NO_WAY_IN });
+  if (secure && !providers.length) return client.end(failure(NO_WAY_IN));
+  const isStray = !client.error && OWN_STATE.test(new URLSearchParams(location.search).get("state"));
+  if (isStray) report(client, failure("this login was begun in another tab or at another address: log in again"));
+  awaitLogin(client);
+}
+
+/** Nobody is known here. Nothing is tried until somebody logs in, which opens the page anew. */
+function awaitLogin(client) {
+  if (client.isOver) return;
+  clearTimeout(client.offline);
+  client.show("login");
+  client.hangUp();
 }
 
 /** Tells the page who has logged in, and other tabs that ask. What renews the token is never lent: it may count only once. */
 function share(client) {
   client.profile = kept()?.profile;
+  client.endsLogin = (link, error) => endsLogin(client, link, error);
   const offer = async () => {
     if (kept()?.refresh) await ofProvider(client);
     const { id, token, renewAt, endsAt, profile } = kept() ?? {};
@@ -59,7 +75,16 @@ function openAgain(client, address) {
 
 /** authority: of the provider, if there are several. scope: what is asked for there. callback: the address that the provider knows
  * for this site, if it is neither that of the page nor /-/login of a node. */
-export async function login(client, { authority, scope = "openid profile", callback } = {}) {
+export async function login(client, options) {
+  try {
+    await leadAway(client, options);
+  } catch (error) {
+    report(client, error.reason ? error : failure(`the login cannot begin: ${error.message}`));
+    throw client.isOver ? error : client.error;
+  }
+}
+
+async function leadAway(client, { authority, scope = "openid profile", callback } = {}) {
   const { secure, providers } = await ways(client);
   if (!secure) {
     const name = prompt("Who are you?", "ann@acme")?.trim();
@@ -68,10 +93,12 @@ export async function login(client, { authority, scope = "openid profile", callb
     return openAs(name.includes("@") ? name : `${name}@local`); // nodes of 0.2.0 take no other
   }
   const provider = providers.find((each) => !authority || each.authority === authority);
-  if (!provider) throw new Error(`nobody can log in here: ${ADD_LOGIN}`);
+  if (!provider) throw failure(`nobody can log in ${authority ? `at ${authority}` : "here"}: ${ADD_LOGIN}`);
+  if (!crypto.subtle) throw failure("a page that logs people in needs https");
   const { issuer, client_id, audience } = provider;
-  const found = await fetch(`${issuer.replace(/\/$/, "")}/.well-known/openid-configuration`);
-  const { authorization_endpoint, token_endpoint } = await found.json();
+  const discovery = `${issuer.replace(/\/$/, "")}/.well-known/openid-configuration`;
+  const { authorization_endpoint, token_endpoint } = await ask(discovery);
+  if (!authorization_endpoint || !token_endpoint) throw failure(`${discovery} lacks authorization_endpoint or token_endpoint`);
   const verifier = random();
   const state = random() + location.pathname;
   const redirect_uri = callback ?? location.origin + (isOfNode(client) ? PATH : location.pathname);
@@ -106,6 +133,49 @@ export async function logout(client) {
 /** Whether it is worth asking again. */
 const isBusy = ({ status }) => status >= 500 || status === 429;
 
+// What goes wrong
+
+/** retryable: the login goes on, and it is tried again. */
+const failure = (message, more) => Object.assign(new Error(message), { reason: "UNAUTHENTICATED", applied: "no", ...more });
+
+/** An error of OAuth. `cause` is its code, such as "access_denied" if somebody has cancelled. */
+const refusal = ({ error = "no cause", error_description: why }) =>
+  failure(`the provider says ${error}${why ? `: ${why}` : ""}`, { details: { cause: error } });
+
+function report(client, error) {
+  if (client.isOver) return;
+  if (error.details?.cause !== "expired") warn("the login has failed", error); // that one is no author's fault
+  client.showError(error);
+}
+
+/** Tells the page why the login does not work at the moment, until it is connected. */
+function reportPassing(client, error) {
+  if (client.isOver || client.status === "connected" || client.error?.message === error.message) return;
+  report(client, error);
+  const shown = client.error;
+  const stop = client.subscribe(() => {
+    if (client.error === shown && client.status === "connected") client.showError();
+    if (client.error !== shown) stop();
+  });
+}
+
+/** Somebody has to log in again. Nothing of the old login stays: the operator may have changed what is to be asked for. */
+function giveUp(client, error) {
+  forget();
+  client.profile = undefined;
+  report(client, error);
+}
+
+/** The cluster does not let this page in, and another token did not help or would not. Returns whether the login is over. */
+function endsLogin(client, { isOpen, isGiven }, error) {
+  if (isOpen || !isGiven) return false;
+  if (error.retryable) reportPassing(client, error);
+  if (error.retryable || error.reason !== "UNAUTHENTICATED") return false;
+  giveUp(client, error);
+  awaitLogin(client);
+  return true;
+}
+
 // At the provider
 
 let asking; // a code counts once, and some tokens for renewal too
@@ -114,27 +184,48 @@ const ofProvider = (client) => (asking ??= tokenOf(kept(), client).finally(() =>
 
 async function tokenOf(login, client) {
   if (!login) return client.principal || LOGGED_OUT in (globalThis.localStorage ?? {}) ? undefined : borrowed(client);
-  const isRefused = client.denied; // why the cluster has refused the last token, if it has
-  const { token, refresh, from, state, verifier, redirect_uri } = login;
-  const answer = new URLSearchParams(location.search);
-  if (state && answer.get("state") === state) {
-    const code = answer.get("code");
-    if (!code) console.warn(`moot: the provider says ${answer.get("error")}: ${answer.get("error_description") ?? ""}`);
-    const grant = { grant_type: "authorization_code", code, code_verifier: verifier, redirect_uri };
-    const given = code ? await exchange(login, grant) : forget();
-    if (given) localStorage.removeItem(LOGGED_OUT);
-    // The page has read its address already, and this was not its own.
-    if (from !== location.origin + location.pathname) return openAgain(client, from);
-    history.replaceState(history.state, "", from);
-    return given;
+  try {
+    if (login.failed) throw failure(login.failed.message, login.failed);
+    return await (login.state ? cameBack(login, client) : current(login, client));
+  } catch (error) {
+    if (!error.retryable || !login.refresh) return giveUp(client, error.reason ? error : failure(error.message));
+    if (navigator.onLine !== false) reportPassing(client, error);
+    throw error;
   }
-  if (isRefused === "revoked") return forget(); // an operator wants a new login, so the old one gives no more tokens
-  if (token && !isRefused && Date.now() < login.renewAt) return token;
+}
+
+/** The first token, for the answer in the address of the page. A code counts once, so nothing is tried again. */
+async function cameBack(login, client) {
+  const { from, state, verifier, redirect_uri } = login;
+  const answer = Object.fromEntries(new URLSearchParams(location.search));
+  if (answer.state !== state) throw failure(`the login was not finished: the provider has not led back to ${redirect_uri}`);
+  // The page has read its address already, and this was not its own.
+  const opensAgain = from !== location.origin + location.pathname;
+  let token;
+  try {
+    if (!answer.code) throw refusal(answer);
+    token = await exchange(login, { grant_type: "authorization_code", code: answer.code, code_verifier: verifier, redirect_uri });
+    localStorage.removeItem(LOGGED_OUT);
+  } catch (error) {
+    if (!opensAgain) throw error;
+    keep({ failed: { ...error, message: error.message } }); // for the next page
+  } finally {
+    if (!opensAgain) history.replaceState(history.state, "", from);
+  }
+  return opensAgain ? openAgain(client, from) : token;
+}
+
+/** The token of a login, or a newer one. */
+async function current(login, client) {
+  const { token, refresh } = login;
+  const { denied } = client; // why the cluster has refused the last token, if it has
+  if (denied?.details?.cause === "revoked") throw denied; // an operator wants a new login, so the old one gives no more tokens
+  if (!denied && Date.now() < login.renewAt) return token;
   if (refresh) return exchange(login, { grant_type: "refresh_token", refresh_token: refresh });
   const newer = login.isLent && (await borrowed(client, login));
   if (newer) return newer;
-  if (token && !isRefused && Date.now() < login.endsAt) return token;
-  return forget(); // somebody has left the provider without a login, or was here for too long
+  if (!denied && Date.now() < login.endsAt) return token;
+  throw denied || failure("the login has expired", { details: { cause: "expired" } });
 }
 
 /** The token of another tab. had: what this one has; then only a newer token of the same login will do. */
@@ -144,16 +235,28 @@ async function borrowed(client, had) {
   return login?.token;
 }
 
-/** Gets tokens, and returns the one for the cluster. If the provider refuses, somebody has to log in again. */
+/** What the provider answers. Throws if it refuses. */
+async function ask(address, request) {
+  const passing = (message) => failure(message, { reason: "UNAVAILABLE", retryable: true });
+  const blocked = `allows no requests from ${location.origin} (CORS), or is not in --pages-reach`; // browsers do not say which
+  const response = await fetch(address, { ...request, signal: AbortSignal.timeout(PROVIDER_MS) }).catch(() => {
+    throw passing(`${address} does not answer, ${blocked}`);
+  });
+  if (isBusy(response)) throw passing(`${address} answers with ${response.status}`);
+  const answer = await response.json().catch(() => {});
+  if (!answer) throw passing(`${address} answers with ${response.status}, and not in JSON`); // or a hotel's network does
+  if (!response.ok && !answer.error) throw failure(`${address} answers with ${response.status}`);
+  if (answer.error) throw refusal(answer);
+  return answer;
+}
+
+/** Gets tokens, and returns the one for the cluster. */
 async function exchange({ client_id, audience, token_endpoint, refresh, profile, id = random() }, grant) {
-  const response = await fetch(token_endpoint, { method: "POST", body: new URLSearchParams({ client_id, ...grant }) });
-  if (isBusy(response)) throw new Error(`the provider answers with ${response.status}`);
-  const { access_token, id_token, refresh_token = refresh, expires_in = LIFE_S, error_description, error } = await response.json();
-  if (!response.ok) {
-    console.warn(`moot: the provider says ${error}: ${error_description ?? ""}`);
-    return forget();
-  }
-  const token = audience === client_id ? id_token : access_token; // the only one that is for this client itself
+  const answer = await ask(token_endpoint, { method: "POST", body: new URLSearchParams({ client_id, ...grant }) });
+  const { id_token, refresh_token = refresh, expires_in = LIFE_S } = answer;
+  const kind = audience === client_id ? "id_token" : "access_token"; // the only one that is for this client itself
+  const token = answer[kind];
+  if (!token) throw failure(`the provider gives no ${kind}`);
   const life = 1000 * expires_in;
   const times = { renewAt: Date.now() + USED * life, endsAt: Date.now() + life };
   keep({ client_id, audience, token_endpoint, id, token, refresh: refresh_token, profile: claimsOf(id_token) ?? profile, ...times });

@@ -68,6 +68,7 @@ class Kept {
 
   async begin() {
     const { client, disk } = this;
+    if (!navigator.onLine && !client.isOver) client.show("offline"); // no event tells a page that opens so
     const name = client.makeSession();
     await disk.hold(name, this.gone.signal);
     const last = (this.last = await disk.find("people", this.idOf(client.as)));
