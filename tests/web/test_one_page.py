@@ -224,6 +224,35 @@ async def test_people_log_in_at_a_page_of_another_site_and_stay(tmp_path: Path) 
                 assert page.complaints == []
 
 
+LATE_TOKEN = """{
+  const [asks, forgets] = [fetch, client.forget];
+  window.fetch = async (...asked) => {
+    const answer = await (await asks(...asked)).json();
+    await new Promise((resolve) => (window.arrive = resolve));
+    return { ok: true, status: 200, json: async () => answer };
+  };
+  client.forget = () => (arrive(), forgets());
+}"""
+"""The provider's next answer arrives in the middle of a logout."""
+
+
+async def test_a_token_that_arrives_during_the_logout_logs_nobody_in(tmp_path: Path) -> None:
+    async with (
+        secure_with_a_login() as place,
+        browsing(place.address, tmp_path, "window.client", trusted_key=place.keys) as page,
+    ):
+        await page.hold_time()
+        await page.until("client.status === 'login'")
+        await logs_in(page)
+        await page.until("client.status === 'connected'")
+        await page.run(LATE_TOKEN)
+        await later(page, 3000)
+        await page.until("!!window.arrive")
+        await page.run("window.isOld = true; void client.logout()")
+        status = await page.until("!window.isOld && ['login', 'connected'].includes(window.client?.status) && client.status")
+        assert status == "login"
+
+
 async def test_tabs_share_a_login_and_after_a_logout_the_provider_asks_until_somebody_has_logged_in(tmp_path: Path) -> None:
     """The provider still knows who was here, and would let the next one at this computer in under that name."""
     async with logging_in() as (provider, port, keys):

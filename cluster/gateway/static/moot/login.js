@@ -115,15 +115,21 @@ async function leadAway(client, { authority, scope = "openid profile", callback 
 
 /** Somebody has logged out in another tab. */
 function leave(client) {
+  forgetForGood(client);
+  openAs("");
+}
+
+let hasLeft = false; // a token that is still on its way must not log in again who has left
+
+function forgetForGood(client) {
+  hasLeft = true;
   forget();
   Written.forget(client);
-  openAs("");
 }
 
 /** Forgets who it was in all open tabs, and what pages have kept. The provider may still know, so the next login tells it to ask again. */
 export async function logout(client) {
-  forget();
-  Written.forget(client);
+  forgetForGood(client);
   endLogins(client);
   await client.forget();
   openAs("");
@@ -272,7 +278,7 @@ function claimsOf(token) {
 }
 
 const kept = () => JSON.parse(globalThis.sessionStorage?.getItem(LOGIN) ?? "null");
-const keep = (login) => sessionStorage.setItem(LOGIN, JSON.stringify(login));
+const keep = (login) => (hasLeft && login.token) || sessionStorage.setItem(LOGIN, JSON.stringify(login));
 const forget = () => sessionStorage.removeItem(LOGIN);
 
 const text = (bytes) => btoa(String.fromCharCode(...new Uint8Array(bytes))).replace(/[+/=]/g, (each) => ({ "+": "-", "/": "_" })[each] ?? "");
