@@ -239,6 +239,7 @@ SHIM = r"""
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
+#include <sys/statvfs.h>
 #include <unistd.h>
 static int asked(const char *fault) {
     char path[4096];
@@ -253,6 +254,13 @@ static int grows(int descriptor) {
     name[size] = 0;
     return strcmp(name + size - 4, ".log") == 0 || strcmp(name + size - 4, ".sst") == 0;
 }
+#define NO_ROOM(name) int name(const char *path, struct name *found) { \
+    int failed = ((int (*)(const char *, struct name *))dlsym(RTLD_NEXT, #name))(path, found); \
+    if (asked("room")) found->f_bfree = found->f_bavail = 0; \
+    return failed; \
+}
+NO_ROOM(statvfs)
+NO_ROOM(statvfs64)
 int fdatasync(int descriptor) {
     if (asked("sync")) { errno = EIO; return -1; }
     return ((int (*)(int))dlsym(RTLD_NEXT, "fdatasync"))(descriptor);
@@ -473,7 +481,7 @@ def test_a_sync_beside_a_write_that_did_not_fit_is_not_final(shim: Path, tmp_pat
         shim,
         tmp_path,
         """
-engine._database.cancel_all_background(False)  # RocksDB would soon try to go on by itself, and a later sync could succeed
+Path(switch + ".room").touch()  # or RocksDB goes on by itself at any moment, and a later sync succeeds
 Path(switch + ".space").touch()
 print(told(lambda: put(b"b")), told(engine.sync), told(engine.sync), engine.get(Family.RECORDS, b"a").decode())
 crash()

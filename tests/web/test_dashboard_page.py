@@ -26,6 +26,7 @@ from tests.web.test_dashboard import places_of
 pytestmark = pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed; these tests are about a page in a browser")
 
 CONTROLS = {"button", "link", "textbox", "searchbox", "combobox", "slider", "checkbox", "img", "table", "DisclosureTriangle"}
+SLIDER = "document.querySelector('#document input[type=range]')"
 NOTE = "document.querySelector('#found-note').innerText"
 SEARCH_AGAIN = "document.querySelector('#finder').requestSubmit()"
 """As an operator does who is told that a shard has no leader at the moment."""
@@ -169,7 +170,9 @@ async def test_an_operator_sees_what_is_wrong_and_how_a_document_came_to_be(tmp_
             await tab.until("document.querySelector('.undo form')")
             await tab.run("fill('.undo form', { reason: 'it did not' })")
             await tab.until("!document.querySelector('.undo [type=submit]').disabled")
+            last = await tab.run(f"{SLIDER}.max")
             await tab.run("document.querySelector('.undo form').requestSubmit()")
+            await tab.until(f"{SLIDER}.max !== '{last}'")  # a new command once closed the form
             await tab.until("document.querySelector('.undo .told').innerText.startsWith('Done')")
             async with live.client(principal="ann@acme") as client:
                 assert (await client.read("chat", "lobby")).value["title"] == "Lobby"

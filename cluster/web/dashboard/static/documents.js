@@ -181,6 +181,8 @@ function showFacts() {
 async function goTo(step) {
   shown.step = Math.min(Math.max(1, step), shown.about.last);
   shown.newest = shown.step === shown.about.last;
+  parts.undo.open = false; // its command names the moment
+  parts.undo.lastChild.replaceChildren();
   showPlace();
   shown.asked = true;
   if (!shown.asking) await showWanted();
@@ -209,8 +211,6 @@ function showPlace() {
   parts.now.disabled = parts.forth.disabled = shown.newest;
   parts.back.disabled = step <= 1; // 0: no command is left
   parts.undo.hidden = shown.newest;
-  parts.undo.open = false; // its command names the moment
-  parts.undo.lastChild.replaceChildren();
   const told = command ? `${moment(command.time_ms)}, ${command.sender}: ${command.what}` : "";
   parts.slider.setAttribute("aria-valuetext", `${step} of ${about.last}. ${told}`);
   put(parts.at, [step, about.last, told], () => [make("strong", {}, shown.newest ? "now" : `${step} of ${about.last}`), make("span", { className: "quiet" }, told)]);
