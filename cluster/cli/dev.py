@@ -107,7 +107,7 @@ async def _serve(node: Any, look_at_files: Callable[[], bool], port: int, as_jso
     told(node.code())
     if not as_json:
         say(Text.assemble("try it at ", (url, "bold")), hint="Ctrl-C ends it")
-        say("the first form creates the document `main`; for another one, add &key=NAME", "dim")
+        say("it shows the document `main`; for another one, add &key=NAME", "dim")
         for page in node.pages():
             say(f"your own page is at {site}{page}?as=alice")
 

@@ -113,7 +113,7 @@ def deploy(
     elif answer.changed:
         whom = "" if not chosen else f" for {plan}"
         say(styled(name, "bold") + f" runs {code_hash(bundle).hex()[:12]} now{whom} (deployment {row['deployments']})")
-        if files.manifest:
+        if files.manifest and not is_typescript(file):
             say("new documents wait until most nodes have compiled it", "dim")
         _say_dropped(row["fields_dropped"])
         if row["fields_dropped"]:
