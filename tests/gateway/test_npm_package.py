@@ -50,6 +50,7 @@ def test_vite_passes_on_only_its_own_pages_as_those_of_moot_dev(tmp_path: Path) 
     seen = json.loads(told.stdout.splitlines()[-1])
     assert seen["origins"] == 2 * [["http://127.0.0.1:7480", *others]]
     assert seen["printed"] == ["EMFILE", "ECONNREFUSED"], "all but the ends of its own sockets"
+    assert seen["led"] == ["/dev/main/", "/dev/main/?as=ben", "/main.ts?t=1"]
 
 
 def test_versions_are_spelled_as_npm_wants_them() -> None:

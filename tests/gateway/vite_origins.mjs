@@ -1,4 +1,5 @@
-// Prints the origins with which the plugin for Vite passes on requests, and the errors of its proxy that Vite may print.
+// Prints the origins with which the plugin for Vite passes on requests, the errors of its proxy that Vite may print, and where
+// it leads browsers.
 // Arguments: the plugin, and the origins of pages.
 import { EventEmitter } from "node:events";
 
@@ -22,5 +23,10 @@ for (const [source, code] of [[socket, "EPIPE"], [proxy, "ECONNRESET"], [proxy, 
   source?.emit("error", error);
   logger.error(code, { error });
 }
-console.log(JSON.stringify({ printed, origins: ["proxyReq", "proxyReqWs"].map((kind) => origins.map((origin) => passed(kind, origin))) }));
+let serve;
+made.configureServer({ middlewares: { use: (middleware) => (serve = middleware) } });
+const led = [];
+const response = { writeHead: (status, { location }) => ({ end: () => led.push(location) }) };
+for (const url of ["/", "/?as=ben", "/main.ts?t=1"]) serve({ url }, response, () => led.push(url));
+console.log(JSON.stringify({ printed, led, origins: ["proxyReq", "proxyReqWs"].map((kind) => origins.map((origin) => passed(kind, origin))) }));
 process.exit();

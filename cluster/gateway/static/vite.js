@@ -91,8 +91,8 @@ export default function moot({ source = ".", types = "web/document.ts" } = {}) {
 
     configureServer(server) {
       server.middlewares.use((request, response, next) => {
-        if (request.url !== "/") return next();
-        response.writeHead(302, { location: "/dev/main/" }).end();
+        if (request.url.split("?")[0] !== "/") return next();
+        response.writeHead(302, { location: `/dev/main${request.url}` }).end();
       });
     },
 
