@@ -169,8 +169,10 @@ def test_watch_shows_the_view_and_then_patches_one_line_each(typed: Typed, home:
     ]
 
 
-def _alive(status: Finished) -> set[str]:
-    return {row["node_id"] for row in status.json["nodes"] if row["state"] == "alive"}
+def _only_n2_is_dead(status: Finished) -> bool:
+    """Its row says so as soon as it does not answer. The count waits for the verdict of the others."""
+    alive = {row["node_id"] for row in status.json["nodes"] if row["state"] == "alive"}
+    return alive == {"n1", "n3"} and status.json["nodes_alive"] == 2
 
 
 def test_killed_node_is_seen_and_comes_back(typed: Typed) -> None:
@@ -178,8 +180,8 @@ def test_killed_node_is_seen_and_comes_back(typed: Typed) -> None:
     assert typed("kill", "n2").code == Exit.NO
     typed("doc", "create", "counter/while-down")
     assert typed("doc", "send", "counter/while-down", "add").code == Exit.DONE
-    status = until(lambda: typed("status", "--json"), lambda found: _alive(found) == {"n1", "n3"})
-    assert (status.code, status.json["nodes_alive"]) == (Exit.NO, 2)
+    status = until(lambda: typed("status", "--json"), _only_n2_is_dead)
+    assert status.code == Exit.NO
     assert status.json["failures_tolerated"] == 0
     assert {row["node_id"]: row["process"] for row in status.json["nodes"]}["n2"] == "stopped"
     until(lambda: typed("status").out, lambda shown: "degraded" in shown)
