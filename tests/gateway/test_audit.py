@@ -46,8 +46,6 @@ def test_refusals_do_not_fill_the_log_and_hide_no_failed_proofs(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     caplog.set_level(logging.INFO, "cluster.audit")
-    monkeypatch.setattr(audit, "_REFUSED", audit.Budget(audit.REFUSALS_PER_SECOND, "refusals"))
-    monkeypatch.setattr(audit, "_FAILED", audit.Budget(audit.FAILED_PROOFS_PER_SECOND, "failed proofs"))
     now_s = 1_000.0
     monkeypatch.setattr(audit.time, "monotonic", lambda: now_s)
     for number in range(1_000):

@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from cluster.access import Access, Authority, Grant, Issuer, Role
 from cluster.errors import ClusterError, PermissionDenied, Unauthenticated
-from cluster.gateway import audit
 from cluster.gateway.identity import Caller
 from cluster.gateway.stream_proof import StreamProof
 from cluster.gateway.token_identity import TokenIdentity
@@ -44,12 +43,6 @@ class Node:
 def shown(who: str, user: str, *, spaces: tuple[str, ...] = ()) -> list[tuple[str, str]]:
     token = SIGNER.create(who, 60, int(time.time()), spaces)
     return [("authorization", f"Bearer {token}"), ("moot-principal", user)]
-
-
-@pytest.fixture(autouse=True)
-def _nobody_was_seen(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(audit, "_LOOKS", audit.Looks())
-    monkeypatch.setattr(audit, "_FAILED", audit.Budget())
 
 
 def test_a_delegate_is_who_it_says() -> None:

@@ -248,8 +248,7 @@ async def test_what_strangers_send_is_not_decoded() -> None:
             assert info_of(raised.value).metadata["cause"] == "missing"
 
 
-async def test_tokens_and_payloads_are_in_no_log(caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(audit, "_FAILED", audit.Budget())
+async def test_tokens_and_payloads_are_in_no_log(caplog: pytest.LogCaptureFixture) -> None:
     secret = "hunter2"
     caplog.set_level(logging.DEBUG)
     tokens = [token_of("olga@staff"), expired(), foreign(), token_of("alice@acme"), secret]

@@ -38,6 +38,13 @@ def service():
     logging.getLogger("werkzeug").setLevel(logging.ERROR)
     server = ThreadedMotoServer("127.0.0.1", 0, verbose=False)
     server.start()
+    serve, lock = server._server.app, threading.Lock()
+
+    def one_at_a_time(*request):  # unlike S3, moto looks whether an object exists and writes it in two steps
+        with lock:
+            return serve(*request)
+
+    server._server.app = one_at_a_time
     address = "http://{}:{}".format(*server.get_host_and_port())
     urllib.request.urlopen(urllib.request.Request(f"{address}/bucket", b"", method="PUT")).close()
     yield address
