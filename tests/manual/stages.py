@@ -16,7 +16,7 @@ from threading import Event, Thread
 from typing import Final, TypeVar
 
 from cluster.client import Refusal, connect
-from cluster.errors import BudgetExceeded, Overloaded
+from cluster.errors import BudgetExceeded, OutcomeUnknown, Overloaded
 from cluster.node.membership.cluster_file import load_cluster_file
 from tests.cli.terminal import until
 from tests.manual.pages import PROGRAM, ROOT, Typed, sample
@@ -260,7 +260,7 @@ class Greedy:
                 while not self._over.is_set():
                     try:
                         await eve.send("burn", "hot", "spin")
-                    except BudgetExceeded:
+                    except (BudgetExceeded, OutcomeUnknown):  # a busy machine takes longer than the client waits
                         pass
                     except Overloaded as busy:
                         await asyncio.sleep(busy.retry_after_ms / 1000)
