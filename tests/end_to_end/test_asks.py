@@ -97,7 +97,7 @@ async def test_workers_share_asks_and_a_client_can_answer_one_by_hand(live: Live
                     ask.release()
                     await asyncio.sleep(0.5)
                 else:
-                    await ask.answer(f"{ask.request['prompt']}!")  # after a new leader, the other one may have it too
+                    assert await ask.answer(f"{ask.request['prompt']}!")
 
         workers = [asyncio.ensure_future(work(name, client)) for name, client in (("one", one), ("other", other))]
         try:

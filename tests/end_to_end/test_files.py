@@ -57,12 +57,12 @@ def part_of(node: LocalNode, hash: str, extent: str = "") -> tuple[int, bytes, s
 
 async def test_files_are_uploaded_while_nodes_are_killed_and_every_node_shows_them(live: LiveCluster, tmp_path: Path) -> None:
     await live.deploy("album", example("album"))
-    photo, film = content("photo", 2 * MIB), content("film", 10 * MIB)
+    photo, film = content("photo", 5 * MIB), content("film", 20 * MIB)
     (tmp_path / "film.mp4").write_bytes(film)
     async with live.client(*live.nodes, principal="alice@acme", settings=PATIENT) as alice:
         wall = alice.document("album", "wall")
         await wall.send("write", {"text": "tea"})
-        reached = {2 * MIB: asyncio.Event(), 6 * MIB: asyncio.Event()}
+        reached = {5 * MIB: asyncio.Event(), 12 * MIB: asyncio.Event()}
 
         def progress(sent_bytes: int, size: int) -> None:
             if sent_bytes in reached:
@@ -86,10 +86,10 @@ async def test_files_are_uploaded_while_nodes_are_killed_and_every_node_shows_th
     assert sent.hash == hashlib.sha256(film).hexdigest()
     for node in live.nodes:
         assert await asyncio.to_thread(part_of, node, small.hash) == (200, photo, "image/jpeg")
-        wanted = f"bytes={3 * MIB - 5}-{8 * MIB + 2}"
+        wanted = f"bytes={7 * MIB - 5}-{15 * MIB + 2}"
         status, data, kind = await asyncio.to_thread(part_of, node, sent.hash, wanted)
         assert (status, kind) == (206, "video/mp4")
-        assert data == film[3 * MIB - 5 : 8 * MIB + 3]
+        assert data == film[7 * MIB - 5 : 15 * MIB + 3]
 
 
 def stored_on(live: LiveCluster, node: LocalNode) -> set[str] | None:
@@ -111,7 +111,7 @@ def stored_on(live: LiveCluster, node: LocalNode) -> set[str] | None:
 
 async def test_files_leave_all_disks_an_hour_after_nothing_names_them(tmp_path: Path) -> None:
     """Here after ten seconds. What another document still names stays."""
-    photo, film = content("photo", MIB // 2), content("film", MIB)
+    photo, film = content("photo", 5 * MIB), content("film", 20 * MIB)
     kept, gone = (hashlib.sha256(data).hexdigest() for data in (photo, film))
     async with LiveCluster(tmp_path / "cluster", 3, shards=1, settings={"uploads_kept_s": 10}) as live:
         await live.deploy("album", example("album"))

@@ -15,6 +15,8 @@ from tests.web.test_live_page import NOTES
 pytestmark = pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed; this test is about pages in a browser")
 
 NAMES = ("ann@acme", "ben@acme")
+HANG_MS = 10_000
+"""A page tries another node after 2 to 4 s without a word. If the leader hangs, there is an election too."""
 COUNT_WHOLE_VIEWS = """
 window.wholeViews = 0;
 window.WebSocket = class extends WebSocket {
@@ -27,7 +29,7 @@ window.WebSocket = class extends WebSocket {
 };
 """
 WRITE = """
-Object.assign(window, { sent: 0, answered: 0, wrong: [], writing: true });
+Object.assign(window, { sent: 0, answered: 0, longest: 0, wrong: [], writing: true });
 const name = new URLSearchParams(location.search).get("as");
 notes.subscribe((view) => {
   const own = view.said.filter((text) => text.startsWith(name));
@@ -36,12 +38,14 @@ notes.subscribe((view) => {
 const write = () => {
   if (!writing) return;
   const text = `${name} ${sent++}`;
+  const began = performance.now();
   notes.send("say", { text }, { optimistic: (view) => ({ ...view, said: [...view.said, text] }) }).then(() => {
     answered++;
+    longest = Math.max(longest, performance.now() - began);
   });
   area.setRangeText(name[0], area.selectionEnd, area.selectionEnd, "end");
   area.dispatchEvent(new InputEvent("input"));
-  setTimeout(write, 150);
+  setTimeout(write, 50);
 };
 write();
 """
@@ -104,6 +108,7 @@ async def test_pages_lose_nothing_whatever_happens_to_the_nodes(folder: Path, tm
             assert await tab.run("notes.view") == {**document.value, "cursors": {}}
             assert await tab.run("area.value") == document.value["body"]
             assert await tab.run("wrong") == []
+            assert await tab.run("longest") < HANG_MS
             assert await tab.run("wholeViews") <= 2
             assert tab.complaints == []
         assert sorted(document.value["said"]) == sorted(

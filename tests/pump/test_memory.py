@@ -18,8 +18,6 @@ REPLICA_BYTES_MAX = 4_600
 
 They are 4,400 today. The rest is room for dictionaries that are about to grow, and for what other releases of Python add.
 """
-SHARED_BYTES = 256 * 1024
-"""So large a block is a table of the whole process, such as that of interned texts. Earlier tests decide when it grows."""
 
 
 def settled_bytes(shards: int) -> int:
@@ -34,7 +32,7 @@ def settled_bytes(shards: int) -> int:
         gc.collect()
         engine = [tracemalloc.Filter(False, str(module.__file__)) for module in (keys, memory)]
         traced = tracemalloc.take_snapshot().filter_traces(engine)
-        return sum(trace.size for trace in traced.traces if trace.size < SHARED_BYTES)
+        return sum(trace.size for trace in traced.traces)
     finally:
         tracemalloc.stop()
 

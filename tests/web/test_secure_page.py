@@ -92,7 +92,7 @@ async def test_pages_of_an_application_write_together_in_a_secure_cluster(tmp_pa
         async with browsing(f"{origin}/?ann", tmp_path, ready, trusted_key=await key_of(caller.port)) as ann:
             ben = await ann.another(f"{origin}/?ben")
             await ben.until(ready)
-            assert min(map(application.given.count, ("ann", "ben"))) > 1, "the first tokens were refused"
+            assert application.given == ["ann", "ann", "ben", "ben"], "the first tokens were refused"
             assert [await tab.run("client.principal") for tab in (ann, ben)] == ["ann@staff", "ben@staff"]
             await ann.run("area.focus()")
             await ann.call("Input.insertText", text="tea 😀")

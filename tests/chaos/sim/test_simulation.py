@@ -28,7 +28,7 @@ from tests.seeds import first_seed, share
 ROOT = Path(__file__).parents[3]
 pytestmark = pytest.mark.timeout(600)
 """Whoever needs the runs of THOROUGH_SEEDS first waits for them."""
-FRESH_SEEDS = 8
+FRESH_SEEDS_MIN, FRESH_SEEDS_MAX = 8, 25
 """They find what a change has broken outright. Rare faults need hundreds: `moot chaos sim --seeds 200`."""
 KEPT_SEEDS = 2
 """How many of FOUND_BUGS one run of the tests replays. On later code they are no better than new seeds."""
@@ -63,6 +63,8 @@ RARE = {
 }
 """Marks that THOROUGH_SEEDS meet together. A mark that no seed meets tests nothing."""
 THOROUGH_SEEDS = (4, 70009)
+UNCOMMON = {"leaders_demoted_by_disk", "replaced_in_flight"}
+"""Less than a third of all seeds have these, so the fresh ones may lack them."""
 PROCESSES = 1 if "PYTEST_XDIST_WORKER" in os.environ else 2
 """With several pytest workers, other tests use the other cores."""
 
@@ -155,14 +157,20 @@ FOUND_BUGS = {
 
 @pytest.mark.timeout(900)
 def test_fresh_seeds_keep_every_promise() -> None:
-    """Every run has other seeds. A failing one is printed with the command that replays it."""
+    """Every run has other seeds, as many as it takes to go through everything. A failing one is printed with the command
+    that replays it.
+    """
     first = first_seed()
-    totals = sweep(range(first, first + FRESH_SEEDS), PROCESSES)
+    totals = sweep(range(first, first + FRESH_SEEDS_MIN), PROCESSES)
+    for seed in range(first + FRESH_SEEDS_MIN, first + FRESH_SEEDS_MAX):
+        if totals.failures or (set(totals.marks) >= RARE - UNCOMMON and len(totals.faults) >= 15):
+            break
+        totals.add(run(draw(seed)))
     told = "\n\n".join("\n".join(failure_lines(outcome)) for outcome in totals.failures[:3])
     assert not totals.failures, f"{len(totals.failures)} of {totals.seeds} seeds from {first} failed\n{told}"
-    assert totals.seeds == FRESH_SEEDS
-    assert len(RARE & set(totals.marks)) > len(RARE) * 2 / 3, "seeds that go through nothing prove nothing"
-    assert len(totals.faults) >= 10, "many kinds of faults took part"
+    assert totals.seeds >= FRESH_SEEDS_MIN
+    assert set(totals.marks) >= RARE - UNCOMMON, "seeds that go through nothing prove nothing"
+    assert len(totals.faults) >= 15, "most kinds of faults took part"
 
 
 @dataclass(frozen=True)
