@@ -33,8 +33,9 @@ class Intent(Struct, gc=False):
     traceparent: str = ""
 
 
+OPERATION_TIMEOUT_MS: Final = 30_000
 OVERLOADED_MS: Final = 8_000
-"""See `Settings.overloaded_ms`."""
+"""The usual times of `Settings`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,13 +58,13 @@ class Settings:
     lost_reply_ms: a connection is closed when one reply is missing for this long, although the gateway is there. It counts as
         lost then. `reply_timeout_ms` is meant instead if that is longer.
     overloaded_ms: an operation that the cluster has no room for is not sent again after this time, and gets OVERLOADED.
-        None means eight seconds, or all of an `operation_timeout_ms` that is longer than usual.
+        None means eight seconds, or `operation_timeout_ms` if that is above 30 seconds.
     """
 
     window: int = 1000
     queued_max: int = 100_000
     documents_max: int = 65_536
-    operation_timeout_ms: int = 30_000
+    operation_timeout_ms: int = OPERATION_TIMEOUT_MS
     reply_timeout_ms: int = 5_000
     backoff_min_ms: int = 10
     backoff_max_ms: int = 250
@@ -76,7 +77,7 @@ def overload_patience_ms(settings: Settings) -> int:
     """For how long an operation is sent again to a cluster that has no room for it."""
     if settings.overloaded_ms is not None:
         return settings.overloaded_ms
-    is_patient = settings.operation_timeout_ms > Settings().operation_timeout_ms
+    is_patient = settings.operation_timeout_ms > OPERATION_TIMEOUT_MS
     return settings.operation_timeout_ms if is_patient else OVERLOADED_MS
 
 
