@@ -8,6 +8,7 @@ import os
 import random
 import socket
 import tempfile
+from collections import deque
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
@@ -22,6 +23,9 @@ SEARCH_PORTS: Final = range(20_000, 32_000)
 """Below the range that operating systems use for outgoing connections, which could take a port before the node starts."""
 SEARCH_ATTEMPTS_MAX: Final = 2_000
 
+_found_lately: Final[deque[int]] = deque(maxlen=256)
+"""They look free until their nodes listen, and this process may make another cluster before that."""
+
 
 def choose_ports(owners: int, each: int, near: int = 0, *, kept: Iterable[int] = ()) -> list[tuple[int, ...]]:
     """Free ports for some owners: from `near` on, in steps, if all of these are free; else any. each: ports for each owner.
@@ -33,12 +37,13 @@ def choose_ports(owners: int, each: int, near: int = 0, *, kept: Iterable[int] =
             return wanted
     source = random.Random()
     chosen: list[int] = []
-    kept = frozenset(kept)
+    kept = frozenset((*kept, *_found_lately))
     for _ in range(SEARCH_ATTEMPTS_MAX):
         port = source.choice(SEARCH_PORTS)
         if port not in kept and port not in chosen and _is_free_for_all(port):
             chosen.append(port)
         if len(chosen) == owners * each:
+            _found_lately.extend(chosen)
             return [tuple(chosen[at : at + each]) for at in range(0, len(chosen), each)]
     raise InvalidRequest(f"fewer than {owners * each} free ports were found in {SEARCH_PORTS.start}..{SEARCH_PORTS.stop}")
 

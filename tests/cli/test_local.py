@@ -213,3 +213,10 @@ def test_of_two_commands_that_make_a_cluster_in_one_folder_one_is_refused(
     with pytest.raises(ClusterExists):
         LocalCluster.create(tmp_path, 1)
     assert LocalCluster.open(tmp_path).nodes == made[0].nodes
+
+
+def test_clusters_that_have_not_started_yet_get_other_ports(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(ports, "SEARCH_PORTS", range(40))
+    monkeypatch.setattr(ports, "is_free", lambda *_: True)
+    chosen = [port for _ in range(3) for node in ports.choose_ports(3, 4) for port in node]
+    assert len(set(chosen)) == 36
