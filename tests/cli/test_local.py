@@ -167,6 +167,7 @@ def test_a_new_node_takes_no_port_of_a_stopped_one(tmp_path: Path, monkeypatch: 
     cluster = LocalCluster.create(tmp_path, 2)
     stopped = {port for node in cluster.nodes for port, _ in node.ports}
     monkeypatch.setattr(ports, "SEARCH_PORTS", [*stopped, *range(20_000, 20_010)])
+    monkeypatch.setattr(ports, "_found_lately", [])  # as in a later command
     added = cluster.add()
     assert stopped.isdisjoint([port for port, _ in added.ports])
     cluster.readdress(added)
