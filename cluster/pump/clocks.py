@@ -4,6 +4,9 @@ A shard's time is its leader's wall clock. Answers to heartbeats contain the wal
 within CLOCK_OFF_MS_MAX of the median of its voters' clocks. If its clock is further off than RESIGN_OFF_MS, it hands over to a
 voter whose clock is close to the median. While all known clocks agree, none of this is computed.
 
+A time that was too late cannot be taken back, and one that was too early is made up at once. So timestamps go by the earlier of
+two middle clocks, and by what was last known of a voter that is away.
+
 If the clocks of most voters were ahead and are set right, the time of the shard goes on from where it is: see
 `cluster.shard.slewed_clock`.
 
@@ -13,7 +16,8 @@ Invariant: safety never depends on clocks. A shard's time never goes back, also 
 from __future__ import annotations
 
 import math
-from statistics import median
+from collections import ChainMap
+from statistics import median, median_low
 
 from cluster.ids import NodeId, ReplicaId, ShardId
 from cluster.placement.clocks import CLOCK_OFF_MS_MAX, voters_median_ms, worse_clocks
@@ -31,7 +35,7 @@ JUMP_MS = 5.0
 """Smaller steps of this node's wall clock against its monotonic clock are ignored: the two never agree to the millisecond."""
 
 ROUND_TRIP_MS_MAX = 1_000.0
-"""If an answer took longer, the clock in it is too inexact."""
+"""If an answer took longer, the clock in it is too inexact to call any clock wrong."""
 
 
 class Clocks:
@@ -46,6 +50,10 @@ class Clocks:
         """The same, exactly."""
         self._offsets_ms: dict[NodeId, float] = {}
         """Each peer's wall clock minus this node's monotonic clock."""
+        self._rough_ms: dict[NodeId, float] = {}
+        """The same of other peers: their connection broke, or all their answers were slow. Only timestamps use these."""
+        self._doubted = False
+        """Like `off`, with those clocks too."""
         self._resigned_ms: dict[ShardId, float] = {}
         """When this node last tried to hand over each shard."""
 
@@ -72,14 +80,19 @@ class Clocks:
 
     def heard(self, node: NodeId, wall_ms: int, sent_ms: float, now_ms: float) -> None:
         """A peer's wall clock was `wall_ms` at some time between `sent_ms` and now."""
-        if wall_ms <= 0 or now_ms - sent_ms > ROUND_TRIP_MS_MAX:
+        if wall_ms <= 0:
             return
-        self._offsets_ms[node] = wall_ms - (sent_ms + now_ms) / 2
+        if now_ms - sent_ms <= ROUND_TRIP_MS_MAX:
+            self._offsets_ms[node] = wall_ms - (sent_ms + now_ms) / 2
+            self._rough_ms.pop(node, None)
+        elif node not in self._offsets_ms:  # of all that it can be, the closest to this node's
+            self._rough_ms[node] = min(max(self._offset_ms, wall_ms - now_ms), wall_ms - sent_ms)
         self._compare()
 
     def forget(self, node: NodeId) -> None:
         """The connection to a peer broke. It may come back with another clock."""
-        if self._offsets_ms.pop(node, None) is not None:
+        if node in self._offsets_ms:
+            self._rough_ms[node] = self._offsets_ms.pop(node)
             self._compare()
 
     @property
@@ -111,7 +124,11 @@ class Clocks:
         return self._offset_ms - median_ms if 2 * agreeing > nodes else None
 
     def _compare(self) -> None:
-        self.off = any(abs(offset_ms - self._offset_ms) > CLOCK_OFF_MS_MAX for offset_ms in self._offsets_ms.values())
+        self.off = self._differ(self._offsets_ms)
+        self._doubted = self.off or self._differ(self._rough_ms)
+
+    def _differ(self, offsets_ms: dict[NodeId, float]) -> bool:
+        return any(abs(offset_ms - self._offset_ms) > CLOCK_OFF_MS_MAX for offset_ms in offsets_ms.values())
 
     def concern(self) -> bool:
         """Whether clocks are off, or were in the last round of heartbeats. Then timers and leaders must be checked again."""
@@ -129,9 +146,10 @@ class Clocks:
             return frozenset()
         return worse_clocks(self._voters(replica), len(replica.raft.configuration.voters), replica.replica)
 
-    def _voters(self, replica: ShardReplica) -> dict[ReplicaId, float]:
+    def _voters(self, replica: ShardReplica, *, roughly: bool = False) -> dict[ReplicaId, float]:
         """How far the known clocks of a shard's voters are ahead of this node's. Its own replica counts too, if it votes."""
-        configuration, offsets_ms = replica.raft.configuration, self._offsets_ms
+        configuration = replica.raft.configuration
+        offsets_ms = ChainMap(self._offsets_ms, self._rough_ms) if roughly else self._offsets_ms
         voters, ahead = configuration.voters, {}
         for peer, node in configuration.places:
             if peer in voters and node in offsets_ms:
@@ -142,17 +160,22 @@ class Clocks:
 
     def stamp(self, replica: ShardReplica, wall_ms: int) -> int:
         """The timestamp for a leader's next entry: its wall clock, but close to the median of its voters' clocks."""
-        if not self.off:
+        if not self._doubted:
             return wall_ms
-        ahead_ms = self.median_ms(replica)
-        if ahead_ms is None:
+        known_ms = self._voters(replica, roughly=True).values()
+        if 2 * len(known_ms) <= len(replica.raft.configuration.voters):
             return wall_ms
+        ahead_ms = median_low(known_ms)
         return round(min(max(wall_ms, wall_ms + ahead_ms - CLOCK_OFF_MS_MAX), wall_ms + ahead_ms + CLOCK_OFF_MS_MAX))
+
+    def time_of(self, replica: ShardReplica, now_ms: float) -> int:
+        """The time of a shard that is led here. Use it for whatever lasts: this node's own clock may be wrong."""
+        return replica.time_at(now_ms, self.stamp(replica, self.wall_ms(now_ms)))
 
     def expect(self, replica: ShardReplica, time_ms: float) -> float:
         """When a shard's time is `time_ms`, by this node's wall clock, if neither clock is set meanwhile."""
         ahead_ms = 0.0
-        if self.off:
+        if self._doubted:
             wall_ms = 1 << 50
             ahead_ms = float(self.stamp(replica, wall_ms) - wall_ms)
         slewed_ms = replica.intake.clock.reaches_ms(time_ms) + self._exact_ms

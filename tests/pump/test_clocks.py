@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import cache
 from statistics import median
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -107,13 +108,46 @@ def test_the_time_never_falls_when_a_wrong_clock_is_set_right() -> None:
     assert world.leader("a") is leader
 
 
-def test_a_leader_without_a_majority_of_clocks_uses_its_own() -> None:
-    """There is no median without a majority of clocks."""
-    world, leader = started()
-    for node in world.others(leader):
-        leader.pump.clocks.forget(node.name)
-    assert leader.pump.clocks.median_ms(replica_of(leader)) is None
-    assert leader.pump.clocks.stamp(replica_of(leader), 42) == 42
+TRUE_MS, NOW_MS, YEAR_MS = 1_700_000_000_000, 50_000.0, 365 * 86_400_000
+
+
+def clocks_of(own_ms: int, others_ms: dict[str, int], round_trip_ms: float = 0.0) -> Clocks:
+    """Those of n1, which has heard the others. All are ahead by so much."""
+    clocks = Clocks()
+    clocks.note(NOW_MS, TRUE_MS + own_ms)
+    for node, ahead_ms in others_ms.items():
+        clocks.heard(NodeId(node), TRUE_MS + ahead_ms, NOW_MS - round_trip_ms, NOW_MS)
+    return clocks
+
+
+def stamped_ahead_ms(clocks: Clocks) -> int:
+    return clocks.stamp(some_replica(), clocks.read_ms(NOW_MS)) - TRUE_MS
+
+
+def test_a_leader_that_has_never_heard_a_clock_uses_its_own() -> None:
+    assert stamped_ahead_ms(clocks_of(42, {})) == 42
+
+
+@pytest.mark.parametrize(("own_ms", "other_ms"), [(YEAR_MS, 0), (0, YEAR_MS)])
+def test_of_two_clocks_the_earlier_one_counts(own_ms: int, other_ms: int) -> None:
+    """The third voter is away. Half way between the two, the alarms of half a year would ring."""
+    assert 0 <= stamped_ahead_ms(clocks_of(own_ms, {"n2": other_ms})) <= CLOCK_OFF_MS_MAX
+
+
+@pytest.mark.parametrize("own_ms", [YEAR_MS, -YEAR_MS])
+@pytest.mark.parametrize("gone", [["n2"], ["n2", "n3"]])
+def test_a_leader_whose_connections_break_does_not_believe_its_wrong_clock(own_ms: int, gone: list[str]) -> None:
+    clocks = clocks_of(own_ms, {"n2": 0, "n3": 0})
+    for node in gone:
+        clocks.forget(NodeId(node))
+    assert abs(stamped_ahead_ms(clocks)) == CLOCK_OFF_MS_MAX
+
+
+@pytest.mark.parametrize(("own_ms", "stamped_ms"), [(YEAR_MS, 5_000 + CLOCK_OFF_MS_MAX), (0, 0), (3_000, 3_000)])
+def test_slow_answers_hold_the_time_roughly_and_call_no_clock_wrong(own_ms: int, stamped_ms: float) -> None:
+    clocks = clocks_of(own_ms, {"n2": 0, "n3": 0}, round_trip_ms=5_000.0)
+    assert stamped_ahead_ms(clocks) == stamped_ms
+    assert not clocks.off
 
 
 @given(

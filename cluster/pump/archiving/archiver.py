@@ -126,7 +126,7 @@ class Archiver:
         self._logs.tick(now_ms, self._context.clocks.read_ms(now_ms), expired)
         self._bases.tick(now_ms, expired)
         self._packer.tick(now_ms, expired)
-        self.files.tick(now_ms, self._context.clocks.read_ms(now_ms), expired)
+        self.files.tick(now_ms, expired)
 
     @property
     def deadline_ms(self) -> float:

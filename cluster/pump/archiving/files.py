@@ -74,7 +74,7 @@ class FileShipper:
     @property
     def deadline_ms(self) -> float:
         """When `tick` has something to do."""
-        if self._files.named_now or self._files.arrived or (self._scans and len(self._queue) < NAMES_AT_ONCE):
+        if self._files.named_now or self._files.settled or (self._scans and len(self._queue) < NAMES_AT_ONCE):
             return -math.inf
         if self._shipment is not None:
             return self._due_ms if self._shipment.name is None else math.inf
@@ -94,9 +94,9 @@ class FileShipper:
     def forget(self) -> None:
         """Nothing is shipped any more."""
         self._files.named_now.clear()
-        self._files.arrived.clear()
+        self._files.settled.clear()
 
-    def tick(self, now_ms: float, wall_ms: int, expired: Callable[[], bool]) -> None:
+    def tick(self, now_ms: float, expired: Callable[[], bool]) -> None:
         """Go on with the present file, or begin the next one, for one slice of time. What is found in this turn is read in a
         later one, because its parts may not be written yet.
         """
@@ -107,7 +107,7 @@ class FileShipper:
                     break
             shipment = self._shipment
             if shipment is not None and shipment.name is None and self._read(shipment, expired):
-                self._hand_out(shipment, now_ms, wall_ms)
+                self._hand_out(shipment, now_ms)
         while self._scans and len(self._queue) < NAMES_AT_ONCE:
             self._scan()
             if expired():
@@ -115,14 +115,14 @@ class FileShipper:
         self._hear()
 
     def _hear(self) -> None:
-        """Take note of files that have got names, or have come, since the last call."""
+        """Take note of files that have got names, or are not waited for any more, since the last call."""
         if self._files.named_now:
             named, self._files.named_now = self._files.named_now, {}
             for hash, name in named.items():
                 self._note(hash, self._context.router.shard_of(*name))
-        if self._files.arrived:
-            arrived, self._files.arrived = self._files.arrived, {}
-            self._queue |= {hash: self._absent.pop(hash) for hash in arrived if hash in self._absent}
+        if self._files.settled:
+            settled, self._files.settled = self._files.settled, {}
+            self._queue |= {hash: self._absent.pop(hash) for hash in settled if hash in self._absent}
 
     def _scan(self) -> None:
         """Look through the next names of a shard."""
@@ -187,9 +187,14 @@ class FileShipper:
             self._files.found_damaged(shipment.hash, self._context.turn.batch)
             self._absent[shipment.hash] = shipment.shard
 
-    def _hand_out(self, shipment: _Shipment, now_ms: float, wall_ms: int) -> None:
+    def _hand_out(self, shipment: _Shipment, now_ms: float) -> None:
+        replica = self._replicas.get(shipment.shard)
+        if replica is None:
+            self._shipment = None  # the leader of the shard ships it
+            return
         number, parts = shipment.done // PIECE_PARTS, shipment.parts
-        shipment.name, shipment.named_ms = FileName(shipment.hash, number, day_of(wall_ms)), now_ms
+        day = day_of(self._context.clocks.time_of(replica, now_ms))  # under too early a day it would soon be deleted
+        shipment.name, shipment.named_ms = FileName(shipment.hash, number, day), now_ms
         cluster, piece = self._context.directory.cluster_id.hex(), Piece(shipment.file.size, parts)
         encode = partial(encode_piece, cluster, shipment.hash, number, piece)
         self._bucket.charge(sum(map(len, parts)), now_ms)

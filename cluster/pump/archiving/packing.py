@@ -207,7 +207,7 @@ class Packer:
     def _pack(self, search: _Search, now_ms: float) -> None:
         """Store what was found. Nothing more is read until that has arrived."""
         self._number += 1
-        name = pack_name(self._context.cluster_time.read(now_ms), self._context.node, self._boot, self._number)
+        name = pack_name(self._context.clocks.time_of(search.replica, now_ms), self._context.node, self._boot, self._number)
         pack = Pack(search.found, search.rows)
         search.found, search.rows, search.size = [], [], 0
         search.pack, search.packed_ms = name, now_ms

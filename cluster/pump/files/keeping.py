@@ -90,7 +90,7 @@ class Keeping:
         late, self._late = self._late, {}
         for replica in late:
             if replica.leads:
-                replica.intake.propose_time(now_ms, self._clocks.wall_ms(now_ms), self._turn)
+                replica.intake.propose_time(now_ms, self._clocks.time_of(replica, now_ms), self._turn)
 
     def _all(self) -> Iterator[str]:
         """All files here."""

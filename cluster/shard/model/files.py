@@ -49,8 +49,8 @@ class Files:
     no files now; empty if it does.
 
     has_archive: whether this node has one. away: what would be lacking, and no node has, while the archive may have it. read:
-    those of them for which somebody waits. not_archived: what the archive did not have. named_now, arrived: files that have got
-    names or have come since the archiver looked last.
+    those of them for which somebody waits. not_archived: what the archive did not have. named_now: files that have got names
+    since the archiver looked last. settled: those that have come since then, or are not needed any more.
 
     generation: the number of this boot. hold_ms: how long the name of an upload is good.
     """
@@ -81,7 +81,7 @@ class Files:
         self.read: dict[str, None] = {}
         self.has_archive = False
         self.named_now: dict[str, Name] = {}
-        self.arrived: dict[str, None] = {}
+        self.settled: dict[str, None] = {}
         self.judged = ""
         self.replica_left = False
         self.has_news = True
@@ -216,8 +216,6 @@ class Files:
         """All parts of a file are stored, and together they have this hash."""
         self.store.complete(batch, hash, file)
         self.lacks_no_more(hash)
-        if self.has_archive:
-            self.arrived[hash] = None
 
     def note_archived(self, hash: str, batch: Batch) -> None:
         """The archive has this file."""
@@ -230,6 +228,8 @@ class Files:
             files.pop(hash, None)
         self.gone.discard(hash)
         self.not_archived.discard(hash)
+        if self.has_archive:
+            self.settled[hash] = None
 
     # -- which nodes have them ---------------------------------------------------------------------------------------
 

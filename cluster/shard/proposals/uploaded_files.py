@@ -103,9 +103,11 @@ class UploadedFiles:
 
     def copy(self, name: Name, who: str, files: Mapping[str, int], time_ms: int) -> None:
         """Whether a document may begin as a copy that names these files. The voters of this shard may lack them, and fetch them
-        from those of the other. Raises Unavailable until a majority has them.
+        from those of the other. Raises Unavailable until a majority has them, or FileGone if nobody has one.
         """
         for hash, size in files.items():
+            if hash in self._directory.files.gone:
+                raise FileGone
             upload = blake2b(f"{name[0]}/{name[1]} {hash}".encode(), digest_size=UPLOAD_DIGITS // 2).hexdigest()
             hold = self._directory.files.find(name, upload)
             if hold is None or time_ms >= hold.until_ms:

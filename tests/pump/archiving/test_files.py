@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.archive.files import parse_file_name
-from cluster.archive.names import FILES
+from cluster.archive.names import DAY_MS, FILES, day_of
 from cluster.ids import NodeId
 from cluster.pump.archiving import files as shipping
 from cluster.pump.archiving.config import ArchiveConfig
@@ -153,3 +153,31 @@ def test_promises_end_also_where_documents_leave_the_disks() -> None:
     store.run(60_000)
     assert not any(has(node, sent["hash"]) for node in world.nodes.values())
     assert hung(client, 2)
+
+
+def test_a_file_that_is_taken_down_before_it_comes_is_not_waited_for() -> None:
+    """Otherwise `moot status` would say for ever that the archive lacks files."""
+    _, store, client = archived()
+    hash, _ = hung(client)
+    store.run(1_000)
+    del store.objects[names(store, hash)[0]]
+    again = started_again(store)
+    shared = Shared(again, store)
+    shared.run(1_000)
+    assert again.leader("wall", "album").pump.archiver.files.behind
+    assert ask(shared, again.client(), Kind.SEND, "wall", "take_down", {"name": "film1"}, **ALBUM).failure is None
+    shared.run(60_000)
+    assert not any(node.pump.archiver.files.behind for node in again.nodes.values())
+
+
+def test_a_leader_with_a_wrong_clock_ships_under_the_day_of_its_shard() -> None:
+    """A file that looks a year old is deleted at once, unless a base names it."""
+    world, store, client = archived()
+    hung(client)
+    leader = world.leader("wall", "album")
+    world.others(leader)[0].crash()  # of two clocks either may be wrong, so it goes on leading
+    leader.clock_ahead_ms = -365 * DAY_MS
+    hash, _ = hung(world.client(leader.name), 2)
+    store.run(1_000)
+    assert world.leader("wall", "album") is leader
+    assert [parse_file_name(name).day for name in names(store, hash)] == [day_of(world.wall_ms)]

@@ -8,12 +8,14 @@ from typing import Any
 
 import pytest
 
-from cluster.errors import InvalidPayload, Overloaded, PermissionDenied, TooLarge, UploadLost
-from cluster.ids import NodeId
+from cluster.errors import FileGone, InvalidPayload, Overloaded, PermissionDenied, TooLarge, UploadLost
+from cluster.ids import DocumentId, NodeId
 from cluster.placement.move import Action
 from cluster.session.operations import Kind, Operation
+from cluster.shard.apply.forks import ForkOrder
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.model import uploads
+from cluster.shard.model.document import decode_record
 from cluster.shard.model.files import HOLD_MS, Files
 from cluster.shard.model.settings import FILE_BYTES
 from cluster.shard.model.uploads import PAUSE_MS_MAX
@@ -83,6 +85,30 @@ def test_an_upload_that_nobody_uses_is_gone_after_an_hour() -> None:
     assert not any(has(node, sent["hash"]) for node in world.nodes.values())
     assert not any(list(node.engine.scan(Family.BUNDLES, b"\0files", b"\0filet")) for node in world.nodes.values())
     assert failure_of(hang(client, "wall", "late", sent)).reason == UploadLost.reason
+
+
+def test_one_clock_that_is_ahead_ends_no_promise_and_moves_no_time() -> None:
+    world, _, sent = with_upload()
+    leader = world.leader("wall", "album")
+    world.others(leader)[0].crash()  # of two clocks either may be wrong, so it goes on leading
+    leader.clock_ahead_ms = 2 * HOLD_MS
+    world.run(30_000)
+    assert all(replica.time_ms < world.wall_ms + MINUTE_MS for replica in leader.pump.replicas.values())
+    assert hang(world.client(leader.name), "wall", "a", sent).failure is None
+
+
+def test_a_copy_that_names_an_erased_file_is_refused() -> None:
+    world, client, sent = with_upload()
+    hang(client, "wall", "a", sent)
+    world.run(100)
+    leader = world.leader("wall", "album")
+    replica = leader.pump.replicas[leader.pump.router.shard_of("album", "wall")]
+    record = decode_record(replica.cache.record(DocumentId("album", "wall")))
+    client.insist(Kind.SEND, "wall", "take_down", {"name": "a"}, **ALBUM)
+    later(world, 2 * HOLD_MS)
+    order = ForkOrder("album/wall", (record.epoch, record.index), "", record.code_hash.hex(), record.state)
+    refused = client.insist(Kind.FORK, "copy", "", order, **ALBUM, principal="operator@moot")
+    assert failure_of(refused).reason == FileGone.reason
 
 
 def test_a_file_stays_as_long_as_something_names_it() -> None:
