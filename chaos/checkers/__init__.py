@@ -43,7 +43,7 @@ What clients see:
     newest_code.py      new code is seen at once after a deployment
     access.py           who was sent away stays away
     leaderships.py      no shard is given to a node whose clock is wrong
-    known_clocks.py     nodes know whose clock is wrong
+    known_clocks.py     nodes know whose clock is wrong, and it does not set the time
     traces.py           steps of traced commands
     copies.py           nodes tell how many copies there are
     fresh_instances.py  calls of modules in WebAssembly

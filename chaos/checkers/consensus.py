@@ -289,6 +289,7 @@ class Consensus(Checker):
                 "time", f"entry {index} of shard {shard} is of {entry.now_ms}, the entries before it of {before_ms}"
             )
         self._time_ms[shard] = entry.now_ms
+        self.world.known_clocks.stamped(shard, index, entry.now_ms)
         return entry.commands
 
     def _has(self, node: SimulatedNode, shard: ShardId, index: int, value: bytes) -> bool:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import COUNTED_WORK, FLOODS, OVERLOADS
+from chaos.mutants.reach import COUNTED_WORK, FLOODS, GREED, OVERLOADS
 from cluster.gateway.session import Session
 from cluster.http2 import spare_files
 from cluster.shard.model.shares import Shares
@@ -32,6 +32,15 @@ def refused_commands_run(patch: Patch) -> None:
         return refused
 
     original = patch.set(Admission, "refuse", refuse)
+
+
+@mutant("a leader that steps down answers none of the commands that wait for their turn", GREED)
+def waiting_commands_forgotten(patch: Patch) -> None:
+    def take_all(admission: Admission) -> Arrived:
+        original(admission)
+        return []
+
+    original = patch.set(Admission, "take_all", take_all)
 
 
 @mutant("nobody is charged for what commands cost, so a slice has any number of dear ones", OVERLOADS)

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from statistics import median
 from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import CLOCK_JUMPS, CLOCKS, CLOCKS_AHEAD
+from chaos.mutants.reach import CLOCK_JUMPS, CLOCKS, CLOCKS_AHEAD, ONE_CLOCK_AHEAD
 from cluster.documents.handlers.alarms import PendingHandlers
 from cluster.errors import NotArmed
 from cluster.ids import NodeId
+from cluster.pump import clocks as clocks_module
 from cluster.pump.clocks import Clocks
 from cluster.shard.proposals.alarms import Alarms
 from cluster.shard.slewed_clock import SlewedClock
@@ -66,6 +68,21 @@ def clock_heard_once(patch: Patch) -> None:
             original(clocks, node, wall_ms, sent_ms, now_ms)
 
     original = patch.set(Clocks, "heard", heard)
+
+
+@mutant("a leader gives entries the time of its own clock, whatever the other voters' show", ONE_CLOCK_AHEAD)
+def own_clock_believed(patch: Patch) -> None:
+    patch.set(Clocks, "stamp", lambda clocks, replica, wall_ms: wall_ms)
+
+
+@mutant("a leader that knows two clocks takes the time half way between them", ONE_CLOCK_AHEAD)
+def time_between_two_clocks(patch: Patch) -> None:
+    def forget(clocks: Clocks, node: NodeId) -> None:
+        original(clocks, node)
+        clocks._rough_ms.clear()
+
+    original = patch.set(Clocks, "forget", forget)
+    patch.set(clocks_module, "median_low", median)
 
 
 @mutant("the due times of alarms and asks are not written with the documents", CLOCKS)

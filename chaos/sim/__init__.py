@@ -43,6 +43,7 @@ Faults:
 Clients and operators:
     workload.py             draws what clients do
     crowds.py               thousands of viewers of one document
+    greed.py                a crowd or a greedy user whose messages take long
     following.py            a client that follows all documents of a space
     watchers.py             clients that watch pages of them
     remains.py              documents in WebAssembly

@@ -21,7 +21,7 @@ from chaos.checkers.configurations import is_quorum
 from chaos.checkers.violation import Violation
 from chaos.sim.event_loop import SimulatedLoop
 from chaos.sim.fault_plan import COSTLY
-from chaos.sim.faults import SAFETY_MS, Fault
+from chaos.sim.faults import SAFETY_MS, Fault, WrongClock
 from chaos.sim.membership import CLUSTER, SimulatedMembership, config_of, introduce, join, listed
 from chaos.sim.network import SILENCE_MS
 from chaos.sim.randomness import Streams
@@ -189,10 +189,12 @@ def shifted(faults: tuple[Fault, ...], by_ms: float) -> tuple[Fault, ...]:
 def compatible(faults: tuple[Fault, ...], plan: StoryPlan) -> tuple[Fault, ...]:
     """The faults that a run with this story may have. See the module.
 
-    UNWELL and DEPLOY allow none: one checks that no healthy node is taken for dead, the other how long writes wait.
+    UNWELL and DEPLOY allow none: one checks that no healthy node is taken for dead, the other how long writes wait. No story
+    has a clock that is hours off: gossip drops the packets of such a node, and it counts as dead.
     """
     if plan.story in (Story.UNWELL, Story.DEPLOY):
         return ()
+    faults = tuple(fault for fault in faults if not isinstance(fault, WrongClock))
     return tuple(fault for fault in faults if plan.story is Story.ROLL or not isinstance(fault, COSTLY))
 
 

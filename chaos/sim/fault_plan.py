@@ -300,6 +300,14 @@ def _clocks_ahead(source: random.Random, names: list[NodeId], _: int) -> list[Fa
     return [faults.ClocksAhead(*_span(source, 100, 2_000), source.choice((3_000.0, 7_200_000.0)))]
 
 
+def _wrong_clock(source: random.Random, names: list[NodeId], _: int) -> list[Fault]:
+    """One machine with local time in its hardware clock, with a flat battery, or with a wrong year."""
+    start, end = _span(source, 200, 3_000)
+    start = source.choice((0, start))
+    hours = source.choice((-20_000, -2, 2, 2, 9_000))
+    return [faults.WrongClock(start, source.choice((start, end)), source.choice(names), hours * 3_600_000.0)]
+
+
 def _divergences(source: random.Random, names: list[NodeId], _: int) -> list[Fault]:
     victim = source.choice(names)
     found = [faults.Divergence(*_span(source, 200, 2_000), victim) for _document in range(source.randint(1, 2))]
@@ -337,6 +345,7 @@ _MAKERS: dict[str, Maker] = {
     "divergence": _divergences,
     "long_step": _long_steps,
     "clocks_ahead": _clocks_ahead,
+    "wrong_clock": _wrong_clock,
 }
 _LIKELIHOOD = {
     "crash": 0.6,
@@ -355,6 +364,7 @@ _LIKELIHOOD = {
     "client_restart": 0.2,
     "divergence": 0.2,
     "clocks_ahead": 0.2,
+    "wrong_clock": 0.2,
 }
 COSTLY = faults.Wipe | faults.BitFlip | faults.Misdirected | faults.TornCrash | faults.Divergence
 """Faults that cost a node its synced data, its process for good, or its vote on a document's state."""

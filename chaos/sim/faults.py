@@ -336,6 +336,17 @@ class ClocksAhead(Fault):
 
 
 @dataclass(frozen=True, slots=True)
+class WrongClock(Fault):
+    """The machine of `node` starts again, with a wall clock that is far off. With start_ms 0 it is so from its first start.
+
+    The clock is set right at end_ms. Without a duration it stays wrong.
+    """
+
+    node: NodeId
+    by_ms: float
+
+
+@dataclass(frozen=True, slots=True)
 class ClockSlew(Fault):
     """The monotonic clock of a node runs at `rate` times its own speed."""
 

@@ -51,6 +51,9 @@ class Injector:
         self._slewed: dict[int, SimulatedNode] = {}
         self._stopped: dict[int, SimulatedNode] = {}
         self.counts: Counter[str] = Counter()
+        for fault in world.scenario.faults:
+            if isinstance(fault, faults.WrongClock) and not fault.start_ms:
+                world.nodes[fault.node].wall_jump_ms += fault.by_ms
 
     def begin(self, fault: Fault) -> None:
         """Begin a fault."""
@@ -216,6 +219,11 @@ class Injector:
             node.no_room = "the disk has no room (asked for by the simulation)"
         elif isinstance(fault, faults.ClockSlew):
             node.slew(fault.rate)
+        elif isinstance(fault, faults.WrongClock):
+            if fault.start_ms:
+                node.kill(1.0)
+                node.wall_jump_ms += fault.by_ms
+                node.restart()
         elif isinstance(fault, faults.BitFlip | faults.Misdirected):
             spoil = node.disk.flip_bit if isinstance(fault, faults.BitFlip) else node.disk.misdirect
             key = spoil(fault.family, world.streams.named(f"rot/{fault.start_ms}"))
@@ -289,6 +297,8 @@ class Injector:
             node.restart()
         elif isinstance(fault, faults.ClockSlew):
             node.slew(1.0)
+        elif isinstance(fault, faults.WrongClock):
+            node.wall_jump_ms -= fault.by_ms
         elif isinstance(fault, faults.Pause | faults.DiskStalls):
             life = self._frozen.pop(id(fault), None)
             if life is not None:

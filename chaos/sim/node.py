@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from chaos.authored.checks import fail_handler
 from chaos.checkers import balances, flows
 from chaos.checkers.violation import Violation
-from chaos.sim import random_documents, remains, space_settings
+from chaos.sim import overload, random_documents, remains, space_settings
 from chaos.sim.disk import Disk
 from chaos.sim.faults import Crash
 from chaos.sim.randomness import Streams
@@ -50,7 +50,7 @@ if TYPE_CHECKING:
     from chaos.sim.world import World
 
 LIMIT_REACHED = "BudgetExceeded: "
-SPACES_WITH_LIMITS = (random_documents.SPACE, space_settings.SPACE, balances.SPACE)
+SPACES_WITH_LIMITS = (random_documents.SPACE, space_settings.SPACE, balances.SPACE, overload.SPACE)
 """Some of their handlers are meant to reach a limit."""
 WALL_EPOCH_MS = 1_750_000_000_000
 ENTRIES_BYTES = 2_000
@@ -172,6 +172,7 @@ class SimulatedNode:
         self._freezes = 0
         self._stopped_ms = None
         self._long_step_ms = None
+        self._working_ms = 0.0
         self._scheduled = False
         self._timer_due_ms = -1.0
         self.armed = None

@@ -1,6 +1,6 @@
 """A crowd asks a leader for three times what it can do. In some seeds this happens when the cluster has converged.
 
-Only here do handlers take time: a node handles nothing else for so long, as in a long step. Its answers leave before that, so a
+Handlers of its space take time: a node handles nothing else for so long, as in a long step. Its answers leave before that, so a
 command does not wait for its own entry here. Most of the crowd send a message now and then; one of them alone sends as much as
 the leader can do. Somebody else sends cheap messages meanwhile.
 
@@ -71,10 +71,11 @@ class Overload:
 
     def costs_ms(self, command: Command) -> float:
         """A replica runs a command next. Returns how long that takes."""
-        if not self._goes_on or command.space != SPACE or command.kind != Kind.SEND:
+        if command.space != SPACE or command.kind != Kind.SEND or (command.key == KEY and not self._goes_on):
             return 0.0
         asked: dict[str, int] = msgspec.json.decode(command.payload)
-        self._ran.add(asked["number"])
+        if command.key == KEY:  # the others are those of `chaos.sim.greed`
+            self._ran.add(asked["number"])
         return CHEAP_MS + WORK_MS * asked["steps"] / STEPS
 
     def come(self) -> None:

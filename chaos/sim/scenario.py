@@ -14,6 +14,7 @@ import random
 from dataclasses import dataclass, replace
 from typing import TypeGuard
 
+from chaos.sim import greed
 from chaos.sim.authored import AuthoredPlan
 from chaos.sim.bounds import Bound, draw_bounds
 from chaos.sim.connection_flood import FLOODED
@@ -31,7 +32,7 @@ from chaos.sim.days import (
     steady_work,
 )
 from chaos.sim.fault_plan import COSTLY, Theme, draw_faults
-from chaos.sim.faults import SAFETY_MS, ClocksAhead, Divergence, Fault, LeaderCut
+from chaos.sim.faults import SAFETY_MS, ClocksAhead, Divergence, Fault, LeaderCut, WrongClock
 from chaos.sim.faulty_leader import SEEN_BY_RAFT, LeaderFault
 from chaos.sim.gateway_partition import GATEWAY_PARTITION
 from chaos.sim.gathering import GATHERING
@@ -336,6 +337,8 @@ def draw(seed: int, story: StoryPlan | None = None) -> Scenario:
         flows = ErrandWork(streams.named("errand documents"), clients).draw_errands()
         remains = RemainsWork(streams.named("remains"), clients).draw_remains()
         scenario = replace(scenario, work=tuple(sorted((*scenario.work, *flows, *remains), key=lambda each: each.at_ms)))
+    if theme is not Theme.LEASES:
+        scenario = _with_greed(scenario, streams)
     crowd = draw_crowd(streams) if theme is not Theme.LEASES else None
     return with_crowd(scenario, crowd) if crowd is not None else scenario
 
@@ -352,7 +355,7 @@ def draw_authored(seed: int, plan: AuthoredPlan) -> Scenario:
     limits = _draw_limits(*sources, clients=actors, leased=LEASED.get(theme, LEASES))
     limits = replace(limits, sessions_max=Settings().sessions_max, leader_fault=None)
     drawn = draw_faults(streams, node_names(limits.nodes), actors, theme, steady=limits.lease_reads)
-    faults = tuple(fault for fault in drawn if not isinstance(fault, Divergence | ClocksAhead))
+    faults = tuple(fault for fault in drawn if not isinstance(fault, Divergence | ClocksAhead | WrongClock))
     errands = draw_errands(streams, limits, [fault.start_ms for fault in faults if deafens(fault)])
     return Scenario(seed, limits, actors, faults, (), errands, splits_ms=draw_splits(streams), authored=plan)
 
@@ -387,6 +390,16 @@ def _with_story(scenario: Scenario, story: StoryPlan) -> Scenario:
         placement=None,
         story=story,
     )
+
+
+def _with_greed(scenario: Scenario, streams: Streams) -> Scenario:
+    """In some seeds, add users whose messages take long."""
+    clients = scenario.clients + greed.CROWD
+    dear = greed.GreedyWork(streams.named("greed"), clients).draw_greed()
+    if not dear:
+        return scenario
+    work = tuple(sorted((*scenario.work, *dear), key=lambda each: each.at_ms))
+    return replace(scenario, clients=clients, limits=replace(scenario.limits, principals=clients), work=work)
 
 
 def with_crowd(scenario: Scenario, crowd: CrowdPlan) -> Scenario:

@@ -19,7 +19,7 @@ from chaos.checkers.violation import Violation
 from chaos.sim.clients import UnaryCall
 from chaos.sim.faults import SAFETY_MS
 from cluster.documents.state.blob import BLOB_BYTES_MAX
-from cluster.errors import StorageDamaged, UploadLost
+from cluster.errors import FileGone, StorageDamaged, UploadLost
 from cluster.ids import DocumentId, Principal
 from cluster.session.operations import Kind, Operation, Reply
 from cluster.shard.apply.forks import ForkOrder
@@ -33,6 +33,9 @@ SPACE: Final = "album"
 FILES: Final = 5
 ALBUMS: Final = 3
 SIZES: Final = (BLOB_BYTES_MAX + 1, 4 * BLOB_BYTES_MAX)
+LARGE_SIZES: Final = (4 * BLOB_BYTES_MAX, 24 * BLOB_BYTES_MAX)
+LARGE: Final = 0.1
+"""Share of the files with so many parts that faults meet most of their uploads and copies."""
 PAUSE_MS: Final = (0.0, SAFETY_MS / 5)
 LOOKS: Final = 3
 COPIED: Final = 0.3
@@ -57,7 +60,8 @@ class Uploading:
         """Called when the safety phase begins."""
         for number in range(FILES if self._world.scenario.uploads else 0):
             self._open += 1
-            data = hashlib.shake_128(b"%d" % number).digest(self._source.randint(*SIZES))
+            sizes = LARGE_SIZES if self._source.random() < LARGE else SIZES
+            data = hashlib.shake_128(b"%d" % number).digest(self._source.randint(*sizes))
             self._later(partial(self._upload, f"wall{number % ALBUMS}", f"picture{number}", data))
 
     def unfinished(self) -> list[str]:
@@ -148,6 +152,10 @@ class Uploading:
         operation.principal = "operator@moot"
 
         def answered(reply: Reply) -> None:
+            if reply.failure is not None and reply.failure.reason == FileGone.reason:
+                # Another picture was taken down meanwhile. If one is lost that the album still has, this never ends.
+                self._world.after(AGAIN_MS, "call", self._copy, key, name, data)
+                return
             if reply.failure is not None and reply.failure.reason != "DOCUMENT_EXISTS":
                 raise Violation("files", f"{key} was not copied: {reply.failure.reason} {reply.failure.message}")
             self._world.marks["files_copied"] += 1

@@ -355,8 +355,7 @@ class World:
         """Let time pass on all wall clocks at once. What nodes know of each other's clocks stays true."""
         self.passed_ms += by_ms
         for node in self.nodes.values():
-            if node.up:
-                offsets_ms = node.pump.clocks._offsets_ms
+            for offsets_ms in (node.pump.clocks._offsets_ms, node.pump.clocks._rough_ms) if node.up else ():
                 offsets_ms.update({peer: offset_ms + by_ms for peer, offset_ms in offsets_ms.items()})
 
     @property

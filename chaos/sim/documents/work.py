@@ -15,3 +15,8 @@ class Work(Document, version=1):
             pass
         self.done += 1
         return self.done
+
+    @on.message
+    def devour(self, ctx: Command, steps: int = 0, number: int = 0) -> None:
+        """Fails at the end of its budget. It asks for all of it at once: a simulation only pretends that time passes."""
+        self.done += len("x" * 1_000_000_000)
