@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from chaos.sim.world import World
 
 
-WRITES = COMMAND_KINDS | {Kind.UPLOAD}
+WRITES = COMMAND_KINDS | {Kind.UPLOAD, Kind.ADD}
 
 
 class FullDisks(Checker):

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from chaos.checkers import own_writes
-from chaos.sim import faults, greed, remains
+from chaos.sim import faults, remains
 from chaos.sim.days import Story
 from chaos.sim.faults import Fault
 from chaos.sim.faulty_leader import LeaderFault
@@ -61,7 +61,7 @@ LONE_NODES = Reach("nodes without peers", lambda scenario: scenario.power_cut)
 FLOODS = Reach("floods of connections", lambda scenario: scenario.flooded)
 COUNTED_WORK = Reach("counted work", lambda scenario: scenario.work_counted)
 PLACEMENT = Reach("placement", lambda scenario: scenario.placement is not None)
-GREED = Reach("greedy users", lambda scenario: any(work.key in greed.KEYS for work in scenario.work))
+GREED = Reach("greedy users", lambda scenario: any(work.space == "dear" for work in scenario.work))
 ONE_CLOCK_AHEAD = Reach(
     "one clock far ahead",
     lambda scenario: any(isinstance(fault, faults.WrongClock) and fault.by_ms > 0 for fault in scenario.faults),

@@ -13,13 +13,13 @@ from typing import Final
 import msgspec
 
 from chaos.sim.faults import SAFETY_MS
-from chaos.sim.overload import SPACE, STEPS, WORK_MS
+from chaos.sim.overload import DEAR_SPACE, STEPS, WORK_MS
 from chaos.sim.workload import Work, Workload
 from cluster.session.operations import Kind
 
 SHARE: Final = 0.08
 """Share of seeds without a story that have such messages."""
-KEYS: Final = ("dear0", "dear1")
+KEYS: Final = ("d0", "d1")
 CROWD: Final = 12
 """More users that these seeds have. The first of them is the greedy one."""
 GREEDY_STEPS: Final = (2 * STEPS, 8 * STEPS)
@@ -36,7 +36,7 @@ class GreedyWork(Workload):
             return ()
         keys = KEYS[: source.randint(1, len(KEYS))]
         for place, key in enumerate(keys):
-            self._add(20.0 + place, 0, Kind.CREATE, SPACE, key, payload=b"{}")
+            self._add(20.0 + place, 0, Kind.CREATE, DEAR_SPACE, key, payload=b"{}")
         users = range(self.clients - CROWD, self.clients)
         crowd, greedy = source.choice(((True, False), (False, True), (True, True)))
         if crowd:
@@ -52,5 +52,5 @@ class GreedyWork(Workload):
         while at_ms < ends_ms:
             self.number += 1
             payload, unary = msgspec.json.encode({"number": self.number, "steps": steps}), source.random() < 0.2
-            self._add(at_ms, source.choice(users), Kind.SEND, SPACE, source.choice(keys), channel, payload, unary=unary)
+            self._add(at_ms, source.choice(users), Kind.SEND, DEAR_SPACE, source.choice(keys), channel, payload, unary=unary)
             at_ms += source.expovariate(load * STEPS / (steps * WORK_MS))

@@ -50,7 +50,7 @@ if TYPE_CHECKING:
     from chaos.sim.world import World
 
 LIMIT_REACHED = "BudgetExceeded: "
-SPACES_WITH_LIMITS = (random_documents.SPACE, space_settings.SPACE, balances.SPACE, overload.SPACE)
+SPACES_WITH_LIMITS = (random_documents.SPACE, space_settings.SPACE, balances.SPACE, overload.DEAR_SPACE)
 """Some of their handlers are meant to reach a limit."""
 WALL_EPOCH_MS = 1_750_000_000_000
 ENTRIES_BYTES = 2_000

@@ -1,8 +1,8 @@
 """A crowd asks a leader for three times what it can do. In some seeds this happens when the cluster has converged.
 
-Handlers of its space take time: a node handles nothing else for so long, as in a long step. Its answers leave before that, so a
-command does not wait for its own entry here. Most of the crowd send a message now and then; one of them alone sends as much as
-the leader can do. Somebody else sends cheap messages meanwhile.
+Only handlers of its class take time: a node handles nothing else for so long, as in a long step. Its answers leave before that,
+so a command does not wait for its own entry here. Most of the crowd send a message now and then; one of them alone sends as
+much as the leader can do. Somebody else sends cheap messages meanwhile.
 
 The leader must work all the time, keep nobody waiting for long, and run nothing that it has refused. After a pause a cheap
 crowd comes, and must not be refused.
@@ -29,6 +29,8 @@ if TYPE_CHECKING:
 OVERLOADED: Final = 0.1
 """Share of seeds in which this happens."""
 SPACE: Final = "work"
+DEAR_SPACE: Final = "dear"
+"""The same code, for `chaos.sim.greed`. In one space, new users would be taken to cost as much as the greedy one."""
 KEY: Final = "all"
 STEPS: Final = 1_000
 WORK_MS: Final = 25.0
@@ -71,10 +73,10 @@ class Overload:
 
     def costs_ms(self, command: Command) -> float:
         """A replica runs a command next. Returns how long that takes."""
-        if command.space != SPACE or command.kind != Kind.SEND or (command.key == KEY and not self._goes_on):
+        if command.kind != Kind.SEND or not (command.space == DEAR_SPACE or (command.space == SPACE and self._goes_on)):
             return 0.0
         asked: dict[str, int] = msgspec.json.decode(command.payload)
-        if command.key == KEY:  # the others are those of `chaos.sim.greed`
+        if command.space == SPACE:
             self._ran.add(asked["number"])
         return CHEAP_MS + WORK_MS * asked["steps"] / STEPS
 

@@ -66,7 +66,7 @@ from cluster.storage.engine import Family
 
 OPTIONAL_SPACES = (
     *("club", "hands", "notes", "lobby", "mirror", "echo", "purse", "article", "score"),
-    *("till", "work", "errand", "kiosk", "album", ACCOUNTS),
+    *("till", "work", "dear", "errand", "kiosk", "album", ACCOUNTS),
 )
 """Deployed only if the scenario uses them."""
 WARM_UP_MS = 30_000.0

@@ -136,7 +136,7 @@ SPACES: dict[str, bytes] = {
     "album": from_path(Path(ledger.__file__).with_name("album.py")).encode(),
     "till": from_path(Path(ledger.__file__).with_name("till.py")).encode(),
     flows.SPACE: flows.BUNDLE,
-    "work": from_path(Path(ledger.__file__).with_name("work.py")).encode(),
+    **dict.fromkeys(("work", "dear"), from_path(Path(ledger.__file__).with_name("work.py")).encode()),
     ACCOUNTS: from_path(Path(admin.__file__).with_name("account.py")).encode(),
     "notes": from_path(Path(ledger.__file__).with_name("notes.py")).encode(),
     **{name: from_path(_EXAMPLES / f"{name}.py").encode() for name in ("counter", "text", "chat", "article")},
