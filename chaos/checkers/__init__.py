@@ -1,6 +1,6 @@
 """Checkers: what must hold in every simulated run.
 
-checker.py              the interface of a checker
+checker.py              the bases of checkers
 violation.py            the exception for a broken promise
 history.py              what clients asked and how they were answered
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from chaos.checkers.checker import Checker
+from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.history import Call, Name
 from chaos.checkers.violation import Violation
 from cluster.documents.runtime import Total
@@ -31,7 +31,7 @@ SPACE = "score"
 AGGREGATE = "Scores"
 
 
-class Aggregates(Checker):
+class Aggregates(WorkloadChecker):
     """See the module."""
 
     def __init__(self, world: World) -> None:
@@ -45,8 +45,7 @@ class Aggregates(Checker):
         self._compared: dict[ShardId, tuple[Any, ...]] = {}
         """For each shard: what was compared last."""
 
-    def committed(self, commands: list[Command]) -> None:
-        """An entry is committed."""
+    def entry_committed(self, commands: list[Command]) -> None:
         for command in commands if self._counted else ():
             if command.space == SPACE:
                 self.names[(SPACE, command.key)] = None

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from chaos.checkers.checker import Checker
+from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.history import Call, Name
 from chaos.checkers.violation import Violation
 from chaos.sim.clients import UnaryCall
@@ -36,7 +36,7 @@ LATE_MS = 1_500.0
 """Answers are sent within this time after the ask. It may have timed out by then."""
 
 
-class Alarms(Checker):
+class Alarms(WorkloadChecker):
     """See the module."""
 
     def __init__(self, world: World) -> None:
@@ -71,7 +71,7 @@ class Alarms(Checker):
 
         UnaryCall(self.world, self._source, operation, told).start()
 
-    def unfinished(self) -> list[str]:
+    def behind(self) -> list[str]:
         """Answers in flight, and alarms that have not rung."""
         found = [f"{self._open} answers are on their way"] if self._open else []
         waiting = self._waiting()

@@ -36,6 +36,7 @@ class Archive(Checker):
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
+        self.needed = world.scenario.archive is not None
         self.recovered = False
         self.gaps: dict[ShardId, set[int]] = {}
         self._there: dict[ShardId, set[int]] = {}
@@ -90,7 +91,7 @@ class Archive(Checker):
 
     # -- what nodes keep ---------------------------------------------------------------------------------------------
 
-    def turned(self, node: SimulatedNode) -> None:
+    def applied(self, node: SimulatedNode) -> None:
         for shard, replica in node.pump.replicas.items():
             place = (node.name, shard, replica.replica)
             released = replica.archive is not None and replica.archive.released
@@ -117,14 +118,11 @@ class Archive(Checker):
 
     def behind(self) -> list[str]:
         """What is still to be shipped: entries, and a base of each shard that has none behind a gap."""
-        running = self.world.running() if self.world.scenario.archive is not None else ()
-        led = [replica for node in running for replica in node.pump.replicas.values() if replica.serves]
+        led = [replica for node in self.world.running() for replica in node.pump.replicas.values() if replica.serves]
         return [f"the archive lacks {lacks} of shard {each.id}" for each in led if (lacks := _lacking(each))]
 
     def finished(self) -> None:
         """The run is over and the cluster has converged."""
-        if self.world.scenario.archive is None:
-            return
         for shard, committed in self.world.consensus.committed.items():
             lacking = committed.keys() - self._there.get(shard, set()) - self.gaps.get(shard, set())
             if lacking:

@@ -13,7 +13,7 @@ from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from chaos.checkers.checker import Checker
+from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.violation import Violation
 from chaos.sim.documents import till
 from cluster.documents.deploy.bundle import from_path
@@ -46,7 +46,7 @@ def cost_of(channel: str) -> int:
     return MESSAGE_STEPS + steps
 
 
-class Balances(Checker):
+class Balances(WorkloadChecker):
     """See the module."""
 
     def __init__(self, world: World) -> None:

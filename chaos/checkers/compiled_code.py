@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from chaos.checkers.checker import Checker
+from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.violation import Violation
 from cluster.documents.deploy.bundle import code_hash
 from cluster.ids import LogIndex, NodeId, ShardId
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from chaos.sim.world import World
 
 
-class CompiledCode(Checker):
+class CompiledCode(WorkloadChecker):
     """See the module. bundle: code that an engine runs."""
 
     def __init__(self, world: World, bundle: bytes) -> None:

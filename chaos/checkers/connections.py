@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import Any
 
-from chaos.checkers.checker import Checker
+from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.history import Name
 from chaos.checkers.violation import Violation
 from cluster.session.operations import Failure
@@ -26,7 +26,7 @@ def may_end_so(name: Name, failure: Failure, *, own: bool) -> bool:
     return name[0] == SPACE and failure.reason in REFUSALS
 
 
-class Connections(Checker):
+class Connections(WorkloadChecker):
     """See the module."""
 
     def ended(self, client: str, watch: int, failure: Failure) -> None:

@@ -73,6 +73,8 @@ class Consensus(Checker):
     # -- what reaches a disk -----------------------------------------------------------------------------------------
 
     def wrote(self, node: NodeId, batch: Batch) -> None:
+        if self.world.nodes[node].wiped:
+            return
         """All nodes write the same value for an entry (shard, index, term)."""
         for family, key, value, _ in batch.operations:
             if family is not Family.LOG or value is None:
@@ -170,7 +172,7 @@ class Consensus(Checker):
                 )
             self._remembers(node, shard, replica)
 
-    def turned(self, node: SimulatedNode) -> None:
+    def stepped(self, node: SimulatedNode) -> None:
         if node.wiped:
             return
         for shard, replica in node.pump.replicas.items():

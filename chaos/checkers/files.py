@@ -37,6 +37,7 @@ class Files(Checker):
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
+        self.needed = world.scenario.uploads
         self._seen: set[tuple[int, int, int]] = set()
 
     def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: Command) -> None:
@@ -76,7 +77,7 @@ class Files(Checker):
     def behind(self) -> list[str]:
         """Nodes that still fetch a file that a document of theirs names, or have one that none names."""
         found = []
-        for node in self.world.running() if self.world.scenario.uploads else ():
+        for node in self.world.running():
             files, named = node.pump.directory.files, set()
             for replica in node.pump.replicas.values():
                 for live in replica.cache.living():

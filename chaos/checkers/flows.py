@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from chaos.checkers.alarms import due_ms
-from chaos.checkers.checker import Checker
+from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.history import Call, Name
 from chaos.checkers.violation import Violation
 from chaos.sim.clients import UnaryCall
@@ -59,7 +59,7 @@ def is_meant(traceback: str) -> bool:
 BUNDLE = from_path(Path(clock.__file__).with_name("errand.py")).encode()
 
 
-class Flows(Checker):
+class Flows(WorkloadChecker):
     """See the module."""
 
     def __init__(self, world: World) -> None:

@@ -34,11 +34,9 @@ class FullDisks(Checker):
         """By node, stream and id: the kind of an operation, and `_changes` if all disks were full."""
 
     def booted(self, node: SimulatedNode) -> None:
-        """A process has started."""
         self._leave(node)
 
     def turned(self, node: SimulatedNode) -> None:
-        """A node has taken a turn."""
         if node.no_room:
             self._full.add(node.name)
         elif node.name in self._full:

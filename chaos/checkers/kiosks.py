@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from chaos.checkers.checker import Checker
+from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.history import Name
 from chaos.checkers.violation import Violation
 from cluster.errors import StorageDamaged
@@ -19,10 +19,10 @@ from cluster.shard.replica import ShardReplica
 SPACE = "kiosk"
 
 
-class Kiosks(Checker):
+class Kiosks(WorkloadChecker):
     """See the module."""
 
-    def unfinished(self) -> list[str]:
+    def behind(self) -> list[str]:
         """Kiosks with open questions."""
         return [
             f"{'/'.join(name)} has open questions"

@@ -8,7 +8,7 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING, Final
 
-from chaos.checkers.checker import Checker
+from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.violation import Violation
 from chaos.sim.faults import ClocksAhead, WrongClock
 from cluster.ids import ShardId
@@ -23,7 +23,7 @@ OTHER_FAULTS_MS: Final = 600_000.0
 """Clocks that jump or run fast move the time by less, also if they are those of most nodes."""
 
 
-class KnownClocks(Checker):
+class KnownClocks(WorkloadChecker):
     """See the module."""
 
     def __init__(self, world: World) -> None:

@@ -10,7 +10,7 @@ from typing import Any
 
 import msgspec
 
-from chaos.checkers.checker import Checker
+from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.history import Call, Name, Place
 from chaos.checkers.linearizability import Interval, Verdict, search
 from chaos.checkers.violation import Violation
@@ -22,7 +22,7 @@ NOTHING: State = (0, 0)
 Step = Callable[[State], State | None]
 
 
-class Ledgers(Checker):
+class Ledgers(WorkloadChecker):
     """See the module. Checks only at the end."""
 
     def finished(self) -> None:

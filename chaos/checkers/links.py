@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from chaos.checkers.checker import Checker
+from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.history import Name, Place
 from chaos.checkers.violation import Violation
 from chaos.sim.workload import Work
@@ -49,7 +49,7 @@ class _Latest(NamedTuple):
     hops: int
 
 
-class Links(Checker):
+class Links(WorkloadChecker):
     """See the module."""
 
     def __init__(self, world: World) -> None:
@@ -67,8 +67,7 @@ class Links(Checker):
         """Commands to the ring that are no updates, and how often leaders have loaded its documents."""
         self._latest: dict[Name, _Latest] = {}
 
-    def committed(self, commands: list[Command]) -> None:
-        """An entry is committed."""
+    def entry_committed(self, commands: list[Command]) -> None:
         for command in commands if self._linked else ():
             name = (command.space, command.key)
             if command.space in (SPACE, ECHO):

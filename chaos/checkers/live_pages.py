@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from chaos.checkers.aggregates import SPACE
-from chaos.checkers.checker import Checker
+from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.violation import Violation
 from cluster.documents.state.patch import apply_patch
 from cluster.errors import StorageDamaged
@@ -45,7 +45,7 @@ class LivePage:
         return self.pages[self.version]
 
 
-class LivePages(Checker):
+class LivePages(WorkloadChecker):
     """See the module."""
 
     def __init__(self, world: World) -> None:

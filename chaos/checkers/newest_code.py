@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Hashable
 from typing import TYPE_CHECKING, NamedTuple
 
-from chaos.checkers.checker import Checker
+from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.configurations import is_quorum
 from chaos.checkers.history import Call, Name, Place
 from chaos.checkers.violation import Violation
@@ -37,7 +37,7 @@ class _Deployed(NamedTuple):
     nodes: tuple[tuple[NodeId, int, int], ...]
 
 
-class NewestCode(Checker):
+class NewestCode(WorkloadChecker):
     """See the module. bundles: all versions of the code, oldest first."""
 
     def __init__(self, world: World, bundles: list[bytes]) -> None:

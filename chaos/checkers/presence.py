@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from chaos.checkers.checker import Checker
+from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.history import Call, Name, Place
 from chaos.checkers.violation import Violation
 from cluster.session.operations import Delta, Kind
@@ -24,7 +24,7 @@ Cursor = tuple[str, int]
 """A principal, and the number that one of its connections shows as its cursor."""
 
 
-class Presence(Checker):
+class Presence(WorkloadChecker):
     """See the module."""
 
     def __init__(self, world: World) -> None:

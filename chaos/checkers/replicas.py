@@ -50,7 +50,7 @@ class Replicas(Checker):
     def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: Command) -> None:
         self._touched[(shard, (command.space, command.key))] = None
 
-    def turned(self, node: SimulatedNode) -> None:
+    def applied(self, node: SimulatedNode) -> None:
         if not self._touched:
             return
         touched, self._touched = self._touched, {}

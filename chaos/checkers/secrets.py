@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 
-from chaos.checkers.checker import Checker
+from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.history import Call
 from chaos.checkers.violation import Violation
 from cluster.session.operations import Delta
@@ -17,7 +17,7 @@ SPACE = "hands"
 _SECRET = re.compile(rb"for (\w+@sim)")
 
 
-class Secrets(Checker):
+class Secrets(WorkloadChecker):
     """See the module."""
 
     def changed(self, client: str, watch: int, delta: Delta) -> None:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from chaos.checkers.checker import Checker
+from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.history import Name
 from chaos.checkers.violation import Violation
 from cluster.documents.handlers.outbox import decode_conclusion, decode_delivery
@@ -29,7 +29,7 @@ COINS = 1_000
 """A new purse has so many."""
 
 
-class Sends(Checker):
+class Sends(WorkloadChecker):
     """See the module."""
 
     def __init__(self, world: World) -> None:
@@ -47,7 +47,6 @@ class Sends(Checker):
         """Where each purse was first created."""
 
     def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: Command) -> None:
-        """A replica runs a command next."""
         if not self._used or command.space != SPACE:
             return
         place = (shard, index, offset)

@@ -27,6 +27,7 @@ class Shelving(Checker):
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
+        self.needed = world.scenario.archive is not None
         self._packs: dict[str, dict[bytes, bytes]] = {}
         """Documents and their records, by the name of their pack."""
         self._rows: dict[str, dict[bytes, tuple[int, int]]] = {}

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from chaos.checkers.checker import Checker
+from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.history import Call, Name, Place
 from chaos.checkers.violation import Violation
 from cluster.documents.runtime import ADDED_CHANNEL
@@ -25,7 +25,7 @@ SPACE = "article"
 TALLY = "views"
 
 
-class Tallies(Checker):
+class Tallies(WorkloadChecker):
     """See the module."""
 
     def __init__(self, world: World) -> None:
@@ -33,7 +33,6 @@ class Tallies(Checker):
         self._told: dict[tuple[Name, Place], bytes] = {}
 
     def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: Command) -> None:
-        """A replica runs a command next."""
         if command.channel == ADDED_CHANNEL:
             self.world.marks["sums_run"] += 1
 

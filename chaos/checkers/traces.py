@@ -31,7 +31,6 @@ class Traces(Checker):
         self._last = 0
 
     def booted(self, node: SimulatedNode) -> None:
-        """A process has started."""
         traces = node.pump.directory.traces
         traces.spans = []
         traces.clock = lambda: (
@@ -49,7 +48,6 @@ class Traces(Checker):
                     node.pump.directory.traces.arrived((node.name, stream), [(operation.id, context)])
 
     def turned(self, node: SimulatedNode) -> None:
-        """A node has taken a turn."""
         traces = node.pump.directory.traces
         if not traces.spans:
             return

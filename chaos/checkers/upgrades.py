@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from chaos.checkers.checker import Checker
+from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.history import Name
 from chaos.checkers.violation import Violation
 from cluster.documents.deploy.bundle import code_hash
@@ -30,7 +30,7 @@ Life = tuple[Name, int]
 """A document in one epoch."""
 
 
-class Upgrades(Checker):
+class Upgrades(WorkloadChecker):
     """See the module. bundles: all versions of the code, oldest first. The first is deployed during warm-up."""
 
     def __init__(self, world: World, bundles: list[bytes]) -> None:

@@ -7,6 +7,7 @@ One run:
     scenario.py             draws everything that a seed decides: limits, operations, faults
     run.py                  the phases of a run and its verdict
     world.py                simulated time, the heap of events, and the parts of a run
+    observer.py             the events that these parts hear of
 
 The simulated cluster:
     node.py                 a node: the real pump on a simulated disk and simulated clocks

@@ -12,6 +12,7 @@ import msgspec
 
 from chaos.sim.clients import UnaryCall
 from chaos.sim.faults import SAFETY_MS
+from chaos.sim.observer import Observer
 from cluster.access import SigningKey
 from cluster.ids import Principal
 from cluster.session.operations import Kind, Operation, Reply
@@ -31,19 +32,17 @@ GIVEN = (SigningKey("given", "RS256", b"by an operator"),)
 _OPERATOR = str(Principal("operator", "moot"))
 
 
-class AccessChanges:
+class AccessChanges(Observer):
     """Makes the changes of one run, if the seed draws that."""
 
     def __init__(self, world: World) -> None:
-        self._world = world
+        super().__init__(world)
         self._source = world.streams.named("access")
-        self._changes = self._source.random() < SHARE and world.scenario.authored is None
+        self.needed = self._source.random() < SHARE and world.scenario.authored is None
         self._waiting = 0
 
     def begin(self) -> None:
-        """Called when the safety phase begins."""
-        if self._changes:
-            self._world.after(self._source.uniform(50.0, SAFETY_MS / 4), "call", self._add)
+        self.world.after(self._source.uniform(50.0, SAFETY_MS / 4), "call", self._add)
 
     def unfinished(self) -> list[str]:
         """Changes without an answer."""
@@ -53,12 +52,12 @@ class AccessChanges:
         self._add_issuer(_fetched(0), lambda: self._added(), fetched=True)
 
     def _added(self) -> None:
-        told = self._world.access
+        told = self.world.access
         for user in USERS:
             self._later("revoke_tokens", lambda user=user: told.revoked(user), principal=user)  # type: ignore[misc]
         for number in range(1, FETCHES + 1):
             self._later("replace_keys", lambda: None, name=AUTHORITY, url=ISSUER, keys=_fetched(number))
-        self._world.after(
+        self.world.after(
             self._source.uniform(0.0, SAFETY_MS / 2), "call", lambda: self._add_issuer(GIVEN, told.given, fetched=False)
         )
 
@@ -67,7 +66,7 @@ class AccessChanges:
         self._send({"do": "add_issuer", **about}, decided)
 
     def _later(self, what: str, decided: Callable[[], None], **about: Any) -> None:
-        self._world.after(self._source.uniform(0.0, SAFETY_MS / 2), "call", self._send, {"do": what, **about}, decided)
+        self.world.after(self._source.uniform(0.0, SAFETY_MS / 2), "call", self._send, {"do": what, **about}, decided)
 
     def _send(self, request: dict[str, Any], decided: Callable[[], None]) -> None:
         self._waiting += 1
@@ -78,10 +77,10 @@ class AccessChanges:
         def answered(reply: Reply) -> None:
             self._waiting -= 1
             if reply.failure is None:
-                self._world.marks["access_changed"] += 1
+                self.world.marks["access_changed"] += 1
                 decided()
 
-        UnaryCall(self._world, self._source, operation, answered).start()
+        UnaryCall(self.world, self._source, operation, answered).start()
 
 
 def _fetched(number: int) -> tuple[SigningKey, ...]:

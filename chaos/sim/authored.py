@@ -46,15 +46,16 @@ from chaos.checkers.history import Call as Operated
 from chaos.checkers.violation import Violation
 from chaos.sim.buggify import late_alarms
 from chaos.sim.clients import UnaryCall, asker_gone
+from chaos.sim.observer import Observer
 from chaos.sim.workload import Work
 from cluster.chaos.actor import DONE, Actor, Call, Run
 from cluster.chaos.declaration import Declaration
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.runtime import OpenAsk
 from cluster.errors import CodeMissing, StorageDamaged
-from cluster.ids import DocumentId, Position, Principal, ShardId
+from cluster.ids import DocumentId, NodeId, Position, Principal, ShardId
 from cluster.session.failures import error_of
-from cluster.session.operations import Kind, Operation, Reply
+from cluster.session.operations import Delta, Failure, Kind, Operation, Reply
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import Command, HistoryRow, decode_row
 from cluster.simulate.document import raised_by
@@ -121,19 +122,20 @@ def note_reached(marks: Iterable[str], reached: Reached) -> None:
     reached.labels |= {mark[len(REACHED) :] for mark in marks if mark.startswith(REACHED)}
 
 
-class Authored:
+class Authored(Observer):
     """Runs the author's test, if the scenario has one.
 
     log: what happened, for the author. found: the state or the view that failed a check.
     """
 
     def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self.needed = world.scenario.authored is not None
         self.log: list[str] = []
         self.found = ""
         self.refusals: dict[str, type[Exception]] = {}
         self.presence_field = ""
         """The field of the document whose value comes from viewers and not from commands."""
-        self._world = world
         self._plan = world.scenario.authored
         space, key = (SPACE, "") if self._plan is None else (next(iter(self._plan.spaces)), self._plan.declaration.key)
         self.name: Name = (space, key or KEY)
@@ -173,7 +175,7 @@ class Authored:
         self.test._moot_reached = self._reached
         self._workers = self._all_workers(self._plan.declaration)
         replies: list[Reply] = []
-        world, source = self._world, self._world.streams.named("authored/create")
+        world, source = self.world, self.world.streams.named("authored/create")
         payload = encoded(self._plan.declaration.create)
         who = self._plan.declaration.actors[0]
         operation = Operation(0, Kind.CREATE, *self.name, who, payload=payload, session=source.randbytes(16))
@@ -185,10 +187,8 @@ class Authored:
             raise Violation("create", f"{type(error).__name__}: {error}")
 
     def begin(self) -> None:
-        """Called when the safety phase begins."""
-        if self._plan is None:
-            return
-        world = self._world
+        assert self._plan is not None
+        world = self.world
         self._late = world.scenario.sites and world.streams.named("authored/late").random() < LATE
         self._seats = [_Seat(self, world, self._plan, number) for number in range(len(world.clients))]
         for step in self._plan.steps:
@@ -203,7 +203,7 @@ class Authored:
     def _pass_time(self) -> None:
         """Let time pass for the document: in the pauses of the test, and in the end until functions are tried again."""
         assert self._plan is not None
-        world, lasts_ms, workers = self._world, self._plan.declaration.lasts_ms, self._workers
+        world, lasts_ms, workers = self.world, self._plan.declaration.lasts_ms, self._workers
         ran_ms = world.now_ms - world.began_ms
         self._underway_ms = self._underway_ms + TICK_MS if workers.underway else 0.0
         left_ms = lasts_ms * self._pauses.share(ran_ms) - self._passed_ms
@@ -218,7 +218,7 @@ class Authored:
 
     def _skip(self, step_ms: float, ran_ms: float) -> None:
         """Let time pass at once, but not beyond what is due next: that comes first, as in an hour that takes an hour."""
-        world, timetable = self._world, self._workers.timetable
+        world, timetable = self.world, self._workers.timetable
         due_ms = self._until_due_ms()
         if ran_ms < WAITS_MS:
             step_ms = min(step_ms, max(due_ms, LATE_STEP_MS), timetable.due_ms - timetable.now_ms)
@@ -238,12 +238,12 @@ class Authored:
     def _until_due_ms(self) -> float:
         """How long it takes until something of a document is due."""
         times_ms: dict[ShardId, float] = {}
-        for node in self._world.running():
+        for node in self.world.running():
             for shard, replica in node.pump.replicas.items():
                 if replica.serves or shard not in times_ms:
                     times_ms[shard] = replica.time_at(node.clock_ms, node.pump.clocks.stamp(replica, node.wall_ms))
-        shard_of = self._world.splits.shard_map.shard_of
-        now_ms = self._world.true_wall_ms
+        shard_of = self.world.splits.shard_map.shard_of
+        now_ms = self.world.true_wall_ms
         return min(
             (due_ms - times_ms.get(shard_of(id.space, id.key), now_ms) for id, (_, due_ms) in self._due.items()),
             default=math.inf,
@@ -252,13 +252,13 @@ class Authored:
     def _deploy(self, version: Version) -> None:
         """Deploy a later version."""
         payload = {"space": self.name[0], "bundle": base64.b64encode(version.bundle).decode()}
-        self._world.operate("deploy", Kind.SEND, msgspec.json.encode(payload), self._deployed)
+        self.world.operate("deploy", Kind.SEND, msgspec.json.encode(payload), self._deployed)
 
     def _deployed(self, reply: Reply) -> None:
         self._waiting -= 1
         if reply.failure is not None:
             raise Violation("deploy", reply.failure.message)
-        self._world.note("actor", "a later version", "is deployed")
+        self.world.note("actor", "a later version", "is deployed")
 
     def unfinished(self) -> list[str]:
         """Names the things that the run still waits for."""
@@ -274,7 +274,7 @@ class Authored:
         if self._plan is None or not self._plan.declaration.eventually:
             return
         run = Run([seat.actor for seat in self._seats], self._calls)
-        world = self._world
+        world = self.world
         quiet_ms = QUIET_MS / min(1.0, *world.scenario.limits.drift)  # nodes wait by their own clocks
         if not world.run_until(world.now_ms + quiet_ms, lambda: self._holds(run), LOOK_MS):
             self._examine(self._newest(), self._plan.declaration.eventually, run)
@@ -298,7 +298,7 @@ class Authored:
     def _newest(self) -> LiveDocument | None:
         """The document at a replica that has come furthest. None if no node has one now."""
         found: list[LiveDocument] = []
-        for node in self._world.running():
+        for node in self.world.running():
             replica = node.pump.replicas.get(node.pump.router.shard_of(*self.name))
             if replica is not None:
                 with suppress(CodeMissing, StorageDamaged):  # others have it whole
@@ -312,7 +312,7 @@ class Authored:
     def noted(self, kind: str, who: str, what: str) -> None:
         """The world has noted something. Authors are told what users do, and what fails."""
         if self._seats and kind in _TOLD:
-            passed_ms = self._world.now_ms - self._world.began_ms
+            passed_ms = self.world.now_ms - self.world.began_ms
             told = self._fault(what) if kind == "fault" else what
             self.log.append(f"{passed_ms:7.0f} ms  {_TOLD[kind].format(who=who, what=told)}")
 
@@ -330,8 +330,7 @@ class Authored:
 
     # -- what the world tells ----------------------------------------------------------------------------------------
 
-    def ran(self, node: SimulatedNode, shard: int, command: Command) -> None:
-        """A replica runs a command next."""
+    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: Command) -> None:
         if command.space == self.name[0]:
             live = node.pump.replicas[shard].cache.peek(*self.name)  # type: ignore[index]
             self._check(live)
@@ -339,33 +338,30 @@ class Authored:
                 return  # another replica has told it
             if told := handler_of(live, command.kind, command.payload):
                 self._told = (live.epoch, live.index + 1)
-                self._world.note("actor", *told.split(" ", 1))
+                self.world.note("actor", *told.split(" ", 1))
 
     def applied(self, node: SimulatedNode) -> None:
-        """A node has applied committed entries."""
-        if self._plan is not None:
-            for replica in node.pump.replicas.values():
-                if self._late and late_alarms(node, replica, self._world.streams.named("authored/late")):
-                    node.pump.replica_changed(replica, node.clock_ms)
-                self._check(replica.cache.peek(*self.name))
-                for live in replica.cache._documents.values():  # they may have left the memory when time is to pass
-                    if live.id not in self._due or self._due[live.id][0] < live.position:
-                        self._due[live.id] = (live.position, math.inf if live.due_ms is None else live.due_ms)
+        for replica in node.pump.replicas.values():
+            if self._late and late_alarms(node, replica, self.world.streams.named("authored/late")):
+                node.pump.replica_changed(replica, node.clock_ms)
+            self._check(replica.cache.peek(*self.name))
+            for live in replica.cache._documents.values():  # they may have left the memory when time is to pass
+                if live.id not in self._due or self._due[live.id][0] < live.position:
+                    self._due[live.id] = (live.position, math.inf if live.due_ms is None else live.due_ms)
 
     def answered(self, call: Operated) -> None:
-        """A client has got the answer to a call."""
         if call.name == self.name:
             assert call.reply is not None
             seat = self._seat_of(call.client)
             # What is no part of a session may be answered after a restart, for a program that is gone.
             seat.answered(call.reply if call.client == seat.client else asker_gone())
 
-    def changed(self, client: str, watch: int) -> None:
+    def changed(self, client: str, watch: int, delta: Delta) -> None:
         """A client has got a new view."""
-        if self._world.watches.name_of(client, watch) == self.name:
+        if self.world.watches.name_of(client, watch) == self.name:
             assert self._plan is not None
             seat = self._seat_of(client)
-            view = self._world.watches.view_of(client, watch)
+            view = self.world.watches.view_of(client, watch)
             try:
                 check(self.test, self._plan.declaration.shown, seat.actor, view)
             except Violation:
@@ -373,24 +369,19 @@ class Authored:
                 raise
             seat.entered()
 
-    def watch_ended(self, client: str) -> None:
-        """A client has been told that a watch has ended."""
-        if self._plan is not None:
-            self._seat_of(client).entered()
+    def ended(self, client: str, watch: int, failure: Failure) -> None:
+        self._seat_of(client).entered()
 
     def _seat_of(self, client: str) -> _Seat:
         return self._seats[int(client.partition(".")[0].removeprefix("c"))]
 
-    def wrote(self, batch: Batch) -> None:
-        """A node writes to its disk."""
-        if self._plan is None:
-            return
+    def wrote(self, node: NodeId, batch: Batch) -> None:
         for family, key, value, _ in batch.operations:
             if family is Family.HISTORY and value is not None and self._in_key in key:
                 self._rows[keys.history_position(key)] = decode_row(keys.unseal(family, key, value)[keys.HISTORY_COUNT_BYTES :])
 
     def _reached(self, what: str) -> None:
-        self._world.marks[f"{REACHED}{what}"] += 1
+        self.world.marks[f"{REACHED}{what}"] += 1
 
     def sent(self, call: Call) -> None:
         """An actor sends a message."""
@@ -417,7 +408,7 @@ class Authored:
             raise
 
     def _all_workers(self, declaration: Declaration) -> Workers:
-        world = self._world
+        world = self.world
         ahead_ms = world.true_wall_ms - world.now_ms - world.passed_ms  # the clock itself has no fractions
         timetable = Timetable(
             lambda: ahead_ms + world.now_ms + world.passed_ms, lambda delay_ms: world.after(delay_ms, "call", self._on_time)
@@ -435,7 +426,7 @@ class Authored:
         def answered(reply: Reply) -> None:
             told(None if reply.failure is None else error_of(reply.failure))
 
-        UnaryCall(self._world, self._world.streams.named(f"authored/{key.hex()}"), operation, answered).start()
+        UnaryCall(self.world, self.world.streams.named(f"authored/{key.hex()}"), operation, answered).start()
 
     def end(self) -> None:
         """The run is over."""

@@ -18,6 +18,7 @@ from chaos.sim.clients import UnaryCall
 from chaos.sim.event_loop import SimulatedLoop
 from chaos.sim.faults import SAFETY_MS
 from chaos.sim.gateway import LIMITS, Stream, _Backend, _NodeStream
+from chaos.sim.observer import Observer
 from cluster.client.asks import Ask as LeasedAsk
 from cluster.client.working import Working
 from cluster.errors import ClusterError
@@ -57,11 +58,11 @@ class Provider:
         self.lost: set[str] = set()
 
 
-class Cashiers:
+class Cashiers(Observer):
     """The processes of one run. calm: whether nothing fails any more."""
 
     def __init__(self, world: World) -> None:
-        self.world = world
+        super().__init__(world)
         self.source = world.streams.named("cashiers")
         self.provider = Provider()
         self.needed = any(work.space == SPACE for work in world.scenario.work)
@@ -71,10 +72,8 @@ class Cashiers:
         """Also those that have ended."""
 
     def begin(self) -> None:
-        """Called when the safety phase begins."""
-        if self.needed:
-            self._processes = [self._start() for _ in range(PROCESSES)]
-            self.world.after(self.source.expovariate(1 / LIVES_MS), "call", self._replace)
+        self._processes = [self._start() for _ in range(PROCESSES)]
+        self.world.after(self.source.expovariate(1 / LIVES_MS), "call", self._replace)
 
     def _start(self) -> _Process:
         process = _Process(self)
@@ -96,7 +95,7 @@ class Cashiers:
         """All faults end."""
         self.calm = True
 
-    def unfinished(self) -> list[str]:
+    def behind(self) -> list[str]:
         """Whether money is on its way."""
         busy = any(process.working is not None and process.working.busy for process in self._all if not process.killed)
         return ["a cashier is busy"] if busy else []

@@ -296,8 +296,7 @@ class Coverage(Checker):
                 self.world.marks["transfers_resumed"] += 1
             self._pulled.add(transfer)
 
-    def committed(self, commands: list[Command]) -> None:
-        """An entry is committed."""
+    def entry_committed(self, commands: list[Command]) -> None:
         for command in commands:
             if command.kind in SHELVES:
                 shelved = command.kind == CommandKind.SHELVE
@@ -324,6 +323,5 @@ class Coverage(Checker):
             if call.gave_up and failure.applied == "unknown":
                 self.world.marks["clients_gave_up"] += 1
 
-    def watch_ended(self, failure: Failure) -> None:
-        """A watch is over."""
+    def ended(self, client: str, watch: int, failure: Failure) -> None:
         self.world.marks["watches_ended"] += 1

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 from chaos.sim.clients import SessionClient
 from chaos.sim.faults import SAFETY_MS
+from chaos.sim.observer import Observer
 from chaos.sim.randomness import Streams
 from chaos.sim.workload import Work, Workload
 from cluster.ids import ShardId
@@ -127,21 +128,20 @@ class CrowdSession(SessionClient):
                 del self.open[each.watch]
 
 
-class Crowd:
+class Crowd(Observer):
     """The crowd of one run, if it has one."""
 
     def __init__(self, world: World) -> None:
-        self._world = world
+        super().__init__(world)
         self._plan = world.scenario.crowd
         self._sessions: list[CrowdSession] = []
 
     def begin(self) -> None:
-        """Called when the safety phase begins."""
         if self._plan is not None:
-            self._world.after(self._plan.comes_ms, "call", self._come, self._plan)
+            self.world.after(self._plan.comes_ms, "call", self._come, self._plan)
 
     def _come(self, plan: CrowdPlan) -> None:
-        world = self._world
+        world = self.world
         if NAME not in world.replicas.newest:
             world.after(LOOK_MS, "call", self._come, plan)  # the document is not there yet
             return
@@ -156,10 +156,10 @@ class Crowd:
 
     def elected(self, shard: ShardId) -> None:
         """A shard has a new leader, at which its viewers must be opened again."""
-        if self._sessions and shard == self._world.splits.shard_map.shard_of(*NAME):
-            self._world.marks["crowds_moved"] += 1
+        if self._sessions and shard == self.world.splits.shard_map.shard_of(*NAME):
+            self.world.marks["crowds_moved"] += 1
 
     def finished(self) -> None:
         """Everybody was served."""
         if any(session.open for session in self._sessions):
-            self._world.marks["crowds_served"] += 1
+            self.world.marks["crowds_served"] += 1

@@ -24,6 +24,7 @@ from chaos.sim.fault_plan import COSTLY
 from chaos.sim.faults import SAFETY_MS, Fault, WrongClock
 from chaos.sim.membership import CLUSTER, SimulatedMembership, config_of, introduce, join, listed
 from chaos.sim.network import SILENCE_MS
+from chaos.sim.observer import Observer
 from chaos.sim.randomness import Streams
 from chaos.sim.secrets import SimulatedSecrets
 from chaos.sim.workload import Work
@@ -198,14 +199,14 @@ def compatible(faults: tuple[Fault, ...], plan: StoryPlan) -> tuple[Fault, ...]:
     return tuple(fault for fault in faults if plan.story is Story.ROLL or not isinstance(fault, COSTLY))
 
 
-class StoryRunner:
+class StoryRunner(Observer):
     """Carries out the story of one run, if it has one.
 
     leaving: nodes that were told to leave. loss: the share of gossip datagrams that are lost now.
     """
 
     def __init__(self, world: World) -> None:
-        self._world = world
+        super().__init__(world)
         self.plan = world.scenario.story
         self.leaving: set[NodeId] = set()
         self.loss = 0.0
@@ -245,12 +246,11 @@ class StoryRunner:
 
     def zone_of(self, name: NodeId) -> str:
         """The zone of a node. The three zones are filled in turn."""
-        return ZONES[self._world.names.index(name) % len(ZONES)]
+        return ZONES[self.world.names.index(name) % len(ZONES)]
 
     # -- the story ---------------------------------------------------------------------------------------------------
 
     def begin(self) -> None:
-        """Called when the safety phase begins."""
         if self.plan is not None:
             self._task = self._loop.begin(self._run(self.plan))
 
@@ -260,7 +260,7 @@ class StoryRunner:
             return []
         if not self._task.done():
             return [f"{self.plan.story.value} is not over: {self._step}"]
-        links = self._world.network.links
+        links = self.world.network.links
         return [
             f"{node} was removed and is heard by {other}"
             for node, other in links
@@ -269,17 +269,17 @@ class StoryRunner:
 
     def _begin_step(self, step: str) -> None:
         self._step = step
-        self._world.note("day", self.plan.story.value if self.plan is not None else "", step)
+        self.world.note("day", self.plan.story.value if self.plan is not None else "", step)
 
     async def _run(self, plan: StoryPlan) -> None:
         self._begin_step("begins")
         await asyncio.sleep(plan.begins_ms / 1000)
         await _STORIES[plan.story](self, plan)
-        self._world.marks[MARK_AT_END[plan.story]] += 1
+        self.world.marks[MARK_AT_END[plan.story]] += 1
         self._begin_step("is over")
 
     async def _grow(self, plan: StoryPlan) -> None:
-        world = self._world
+        world = self.world
         for name in world.names[len(world.first_names) :]:
             await self._join(name)
         stays = plan.which % len(world.first_names)
@@ -287,14 +287,14 @@ class StoryRunner:
             await self._decommission(name)
 
     async def _replace(self, plan: StoryPlan) -> None:
-        dead = self._world.first_names[plan.which % len(self._world.first_names)]
+        dead = self.world.first_names[plan.which % len(self.world.first_names)]
         await self._kill([dead], for_good=True)
         await asyncio.sleep(plan.away_ms / 1000)
-        await self._join(self._world.names[-1])
+        await self._join(self.world.names[-1])
         await self._decommission(dead)
 
     async def _lose_zone(self, plan: StoryPlan) -> None:
-        world = self._world
+        world = self.world
         zone = ZONES[plan.which % len(ZONES)]
         dead = [name for name in world.first_names if self.zone_of(name) == zone]
         await self._kill(dead, for_good=plan.for_good)
@@ -309,14 +309,14 @@ class StoryRunner:
             await self._decommission(name)
 
     async def _steal(self, plan: StoryPlan) -> None:
-        names = self._world.first_names
+        names = self.world.first_names
         away, stolen = (names[(plan.which + place) % len(names)] for place in range(2))
         await self._until("all nodes know each other's keys", self._know_keys)
         await self._kill([away], for_good=False)
         await self._replace_secrets()
         await asyncio.sleep(plan.away_ms / 1000)
-        self._world.nodes[away].down_until_ms = 0.0
-        self._world.nodes[away].restart()
+        self.world.nodes[away].down_until_ms = 0.0
+        self.world.nodes[away].restart()
         await self._until("all have the newest secrets", self._share_secrets)
         await self._until(f"the others can do without {stolen}", lambda: self._is_safe_without([stolen]))
         copy = replace(self._secrets[stolen])
@@ -324,15 +324,15 @@ class StoryRunner:
         await self._replace_secrets(stolen)
         thief = self._loop.begin(self._try_to_return(stolen, copy))
         newest = max(self._secrets.values(), key=lambda each: each.number)
-        newcomer = self._world.names[-1]
+        newcomer = self.world.names[-1]
         self._secrets[newcomer] = replace(newest, node=newcomer)
         await self._join(newcomer)
-        await self._until(f"{stolen} is removed", lambda: self._removed(stolen) and bool(self._world.nodes[stolen].lost))
+        await self._until(f"{stolen} is removed", lambda: self._removed(stolen) and bool(self.world.nodes[stolen].lost))
         thief.cancel()
 
     async def _roll(self, plan: StoryPlan) -> None:
-        for name in self._world.first_names:
-            node = self._world.nodes[name]
+        for name in self.world.first_names:
+            node = self.world.nodes[name]
             await self._until(f"{name} is well", lambda node=node: bool(node.lost) or self._is_healthy())  # type: ignore[misc]
             if node.lost:
                 continue
@@ -347,7 +347,7 @@ class StoryRunner:
 
     async def _disturb(self, plan: StoryPlan) -> None:
         """Cause what a healthy node may suffer without being taken for dead."""
-        world, network, names = self._world, self._world.network, self._world.first_names
+        world, network, names = self.world, self.world.network, self.world.first_names
         frozen, mute, unheard = [names[(plan.which + place) % len(names)] for place in range(3)]
         self._begin_step(f"{frozen} stands still, {mute} cannot send to {unheard}, a tenth of all packets is lost")
         self._loop.begin(self._check_that_none_is_dead())
@@ -370,7 +370,7 @@ class StoryRunner:
         """Deploy new code twice, and kill the leader each time while the code spreads. The second dies as soon as the first is
         back and has the log. It has not compiled the code of all documents by then.
         """
-        world = self._world
+        world = self.world
         victim = world.first_names[plan.which % len(world.first_names)]
         for _ in range(2):
             await self._until("any node can be missed", lambda: all(map(self._can_be_missed, world.first_names)))
@@ -392,21 +392,21 @@ class StoryRunner:
 
     def _can_be_missed(self, name: NodeId) -> bool:
         """Whether the others have a quorum without this node, and it has their log, but perhaps not applied it."""
-        held = [replica for node in self._world.running() for replica in node.pump.replicas.values()]
+        held = [replica for node in self.world.running() for replica in node.pump.replicas.values()]
         committed = {replica.id: max(each.raft.commit_index for each in held if each.id == replica.id) for replica in held}
         return self._is_safe_without([name]) and all(replica.raft.last_index >= committed[replica.id] for replica in held)
 
     def _steady_leader(self) -> NodeId | None:
         """The node that leads the document of the steady load."""
-        shard = self._world.splits.shard_map.shard_of(*STEADY)
-        return next((node.name for node in self._world.running() if node.pump.replicas[shard].serves), None)
+        shard = self.world.splits.shard_map.shard_of(*STEADY)
+        return next((node.name for node in self.world.running() if node.pump.replicas[shard].serves), None)
 
     def _check_waits(self) -> None:
         """Each write of the steady load has its answer, and soon. Its outcome is never unknown."""
-        for call in self._world.history.calls:
+        for call in self.world.history.calls:
             if call.name != STEADY or call.unary:
                 continue
-            waited_ms = (call.ended_ms or self._world.now_ms) - call.began_ms
+            waited_ms = (call.ended_ms or self.world.now_ms) - call.began_ms
             failure = call.reply.failure if call.reply is not None else None
             if waited_ms > WAIT_MS_MAX or (failure is not None and failure.applied == "unknown"):
                 raise Violation("days", f"at most one node was dead, and a write waited {waited_ms:.0f} ms: {call}")
@@ -414,10 +414,10 @@ class StoryRunner:
     async def _check_that_none_is_dead(self) -> None:
         """All nodes are healthy, so none may be published as dead, and no replica may be replaced."""
         while self.unfinished():
-            for node in self._world.running():
+            for node in self.world.running():
                 dead = [
                     other
-                    for other in self._world.first_names
+                    for other in self.world.first_names
                     if node.membership is not None and node.membership.holds_dead(other)
                 ]
                 plan = node.pump.placement.controller.plan
@@ -435,7 +435,7 @@ class StoryRunner:
 
     async def _join(self, name: NodeId) -> None:
         """Add a new node. If it is refused because a clock is wrong, an operator sets all clocks and the node asks again."""
-        world, node = self._world, self._world.nodes[name]
+        world, node = self.world, self.world.nodes[name]
         store = world.streams.named(f"node/{name}/store").randbytes(node_metadata.STORE_BYTES)
         members = [other for other in world.names if not world.nodes[other].lost]
         self._begin_step(f"{name} joins")
@@ -454,10 +454,10 @@ class StoryRunner:
 
     async def _decommission(self, name: NodeId) -> None:
         """Decommission a node. Wait until the cluster has removed it and its process, if it has one, has ended."""
-        node, why = self._world.nodes[name], "nobody was asked yet"
+        node, why = self.world.nodes[name], "nobody was asked yet"
         self.leaving.add(name)
         while why:
-            asked = next((other for other in self._world.running() if other.answers and other.membership is not None), None)
+            asked = next((other for other in self.world.running() if other.answers and other.membership is not None), None)
             if asked is not None and asked.membership is not None:
                 life, asking = asked.lives, asked.membership.loop.begin(asked.membership.decommission(name))
                 await self._until(f"{asked.name} lets {name} leave", lambda: asked.lives != life or asking.done())  # noqa: B023
@@ -466,22 +466,22 @@ class StoryRunner:
                 self._begin_step(f"{name} cannot leave: {why}")
                 await asyncio.sleep(ASK_AGAIN_S)
         await self._until(f"{name} is removed", lambda: self._removed(name) and bool(node.lost))
-        self._world.marks["nodes_removed"] += 1
+        self.world.marks["nodes_removed"] += 1
 
     # -- secrets -----------------------------------------------------------------------------------------------------
 
     def _believes(self, node: NodeId, other: NodeId) -> bool:
-        access = self._world.nodes[node].pump.directory.decisions.access
+        access = self.world.nodes[node].pump.directory.decisions.access
         return self._secrets[node].believes(self._secrets[other], access)
 
     def _know_keys(self) -> bool:
         """Whether all nodes run, and know the keys of all."""
-        nodes = [node for node in self._world.nodes.values() if not node.lost]
+        nodes = [node for node in self.world.nodes.values() if not node.lost]
         return all(node.up and len(node.pump.directory.decisions.access.nodes) == len(nodes) for node in nodes)
 
     def _share_secrets(self) -> bool:
         """Whether all nodes run and have the same secrets."""
-        nodes = [node for node in self._world.nodes.values() if not node.lost]
+        nodes = [node for node in self.world.nodes.values() if not node.lost]
         return all(node.up for node in nodes) and len({self._secrets[node.name].text for node in nodes}) == 1
 
     async def _replace_secrets(self, distrusted: str = "") -> None:
@@ -489,7 +489,7 @@ class StoryRunner:
         why, before = "nobody was asked yet", max(each.number for each in self._secrets.values())
         while why and max(each.number for each in self._secrets.values()) == before:
             self._begin_step(f"the secrets are replaced{f' because {distrusted} was stolen' if distrusted else ''}: {why}")
-            asked = next((node for node in self._world.running() if node.answers and node.name != distrusted), None)
+            asked = next((node for node in self.world.running() if node.answers and node.name != distrusted), None)
             if asked is not None and asked.membership is not None:
                 life, asking = asked.lives, asked.membership.loop.begin(asked.membership.replace_secrets(distrusted))
                 await self._until(f"{asked.name} replaces them", lambda: asked.lives != life or asking.done())  # noqa: B023
@@ -498,7 +498,7 @@ class StoryRunner:
 
     async def _try_to_return(self, stolen: NodeId, copy: SimulatedSecrets) -> None:
         """Whoever has a copy of the stolen node asks all others for the new secrets, as that node and as a new one."""
-        world, node = self._world, self._world.nodes[stolen]
+        world, node = self.world, self.world.nodes[stolen]
         store = world.streams.named(f"node/{stolen}/thief").randbytes(node_metadata.STORE_BYTES)
         while True:
             await asyncio.sleep(LOOK_S)
@@ -511,14 +511,14 @@ class StoryRunner:
 
     def _removed(self, name: NodeId) -> bool:
         """Whether every running node knows that this one was removed."""
-        found = [registry.find(node.pump.directory.decisions.nodes, name) for node in self._world.running() if not node.lost]
+        found = [registry.find(node.pump.directory.decisions.nodes, name) for node in self.world.running() if not node.lost]
         return bool(found) and all(each is not None and each.standing is Standing.REMOVED for each in found)
 
     async def _kill(self, names: list[NodeId], *, for_good: bool) -> None:
         """Kill these nodes at once, as soon as the others have a quorum without them."""
         await self._until(f"the others can do without {', '.join(names)}", lambda: self._is_safe_without(names))
         for name in names:
-            node = self._world.nodes[name]
+            node = self.world.nodes[name]
             self._begin_step(f"{name} dies{' for good' if for_good else ''}")
             node.down_until_ms = float("inf")
             node.kill(1.0, host_down=True)
@@ -530,7 +530,7 @@ class StoryRunner:
 
         All nodes must be up for this check: one that is down may know another configuration.
         """
-        nodes = [node for node in self._world.nodes.values() if not node.lost]
+        nodes = [node for node in self.world.nodes.values() if not node.lost]
         if not all(node.up for node in nodes):
             return False
         known = [replica.raft.configuration for node in nodes for replica in node.pump.replicas.values()]
@@ -538,7 +538,7 @@ class StoryRunner:
 
     def _is_healthy(self) -> bool:
         """Whether a rolling restart may go on: all nodes are connected, and all replicas have nearly caught up."""
-        nodes = [node for node in self._world.nodes.values() if not node.lost]
+        nodes = [node for node in self.world.nodes.values() if not node.lost]
         if not all(node.answers and len(node.pump.connected) >= len(nodes) - 1 for node in nodes):
             return False
         held = [replica for node in nodes for replica in node.pump.replicas.values()]

@@ -108,14 +108,14 @@ class Divergences(Checker):
             return BundleLoader(settings)
         return LeakingLoader(MARKER, lambda: str(node) if node in self.leaking else MARKER, settings)
 
-    def begin(self, fault: Divergence) -> None:
+    def cause(self, fault: Divergence) -> None:
         """Create a document, and send it commands while its handlers see wrong values."""
         key = f"d{len(self._created)}"
         self._created[key] = False
         self._acked[key] = {}
         self._send(Kind.CREATE, key, b"{}", lambda reply: self._on_created(key, fault, reply))
 
-    def end(self, fault: Divergence) -> None:
+    def end_cause(self, fault: Divergence) -> None:
         self.leaking.difference_update(self._victims(fault))
 
     def _victims(self, fault: Divergence) -> list[NodeId]:
@@ -187,7 +187,7 @@ class Divergences(Checker):
 
     def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: Command) -> None:
         """Before a command runs: note a wrong value that its handler will see, and check a thaw."""
-        if command.space != SPACE:
+        if command.space != SPACE or self.world.scenario.authored is not None:
             return
         live = node.pump.replicas[shard].cache.get(command.space, command.key)  # type: ignore[index]
         if command.kind == CommandKind.THAW:

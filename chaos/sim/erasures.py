@@ -10,6 +10,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from chaos.sim.faults import SAFETY_MS
+from chaos.sim.observer import Observer
 from chaos.sim.orders import Orders
 from cluster.ids import Principal
 from cluster.session.operations import Kind, Reply
@@ -23,18 +24,18 @@ SECRETS = (10**15, 9 * 10**15)
 PAUSE_MS = (0.0, SAFETY_MS / 4)
 
 
-class Erasures:
+class Erasures(Observer):
     """Erases DOCUMENTS documents, if the scenario says so."""
 
     def __init__(self, world: World) -> None:
-        self._world = world
+        super().__init__(world)
+        self.needed = world.scenario.erasures
         self._source = world.streams.named("erasures")
         self._orders = Orders(world, self._source, str(Principal("eraser", "sim")), "erasures")
         self._waiting = 0
 
     def begin(self) -> None:
-        """Called when the safety phase begins."""
-        for number in range(DOCUMENTS if self._world.scenario.erasures else 0):
+        for number in range(DOCUMENTS):
             self._later(partial(self._create, f"told{number}"))
 
     def unfinished(self) -> list[str]:
@@ -47,7 +48,7 @@ class Erasures:
             step()
 
         self._waiting += 1
-        self._world.after(self._source.uniform(*PAUSE_MS), "call", begin)
+        self.world.after(self._source.uniform(*PAUSE_MS), "call", begin)
 
     def _create(self, key: str) -> None:
         self._orders.ask(Kind.CREATE, key, "", {}, (1, 1), partial(self._tell, key))
@@ -70,8 +71,8 @@ class Erasures:
         history = self._source.random() < 0.5
 
         def erased(reply: Reply) -> None:
-            self._world.marks["erasures"] += 1
-            self._world.erased.secrets[key] = b"%d" % secret
+            self.world.marks["erasures"] += 1
+            self.world.erased.secrets[key] = b"%d" % secret
             if history:
                 self._orders.ask(Kind.SEND, key, "add", {"amount": 1}, (1, 5), lambda reply: None, b"1")
             elif self._source.random() < 0.5:

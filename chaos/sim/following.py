@@ -13,6 +13,7 @@ import msgspec
 from chaos.checkers import aggregates
 from chaos.checkers.violation import Violation
 from chaos.sim.clients import UnaryCall
+from chaos.sim.observer import Observer
 from cluster.errors import StorageDamaged, UnknownSpace
 from cluster.ids import Principal
 from cluster.session.operations import Kind, Operation, Reply
@@ -26,14 +27,14 @@ SAVED_SHARE = 0.1
 _WHO = str(Principal("follower", "sim"))
 
 
-class Following:
+class Following(Observer):
     """Does this in one run, if the seed has documents that are counted."""
 
     def __init__(self, world: World) -> None:
-        self._world = world
+        super().__init__(world)
         self._source = world.streams.named("following")
         asked = any(work.space == aggregates.SPACE for work in world.scenario.work)
-        self._follows = asked and world.scenario.authored is None
+        self.needed = asked and world.scenario.authored is None
         self._after = ""
         self._copy: dict[str, int] = {}
         self._saved: tuple[str, dict[str, int]] = ("", {})
@@ -43,23 +44,21 @@ class Following:
         """Whether it asks nothing for a while, so that leaders may forget what they have counted."""
 
     def begin(self) -> None:
-        """Called when the safety phase begins."""
-        if self._follows:
-            self._world.after(PAUSE_MS, "call", self._ask)
+        self.world.after(PAUSE_MS, "call", self._ask)
 
     def _ask(self) -> None:
         if self.rests:
-            self._world.after(PAUSE_MS, "call", self._ask)
+            self.world.after(PAUSE_MS, "call", self._ask)
             return
         payload = msgspec.json.encode(self._after)
         operation = Operation(0, Kind.QUERY, aggregates.SPACE, "", _WHO, aggregates.AGGREGATE, payload)
-        UnaryCall(self._world, self._source, operation, self._answered).start()
+        UnaryCall(self.world, self._source, operation, self._answered).start()
 
     def _answered(self, reply: Reply) -> None:
         if reply.failure is not None:
             if reply.failure.reason != UnknownSpace.reason:
                 raise Violation("feeds", f"a feed is refused: {reply.failure}")
-            self._world.after(PAUSE_MS, "call", self._ask)  # a wiped node knows of no space; the next one does
+            self.world.after(PAUSE_MS, "call", self._ask)  # a wiped node knows of no space; the next one does
             return
         page = msgspec.json.decode(reply.payload)
         for change in page["changes"]:
@@ -70,26 +69,26 @@ class Following:
             self._saved = (self._after, dict(self._copy))
         elif chance < 2 * SAVED_SHARE:
             self._after, self._copy = self._saved[0], dict(self._saved[1])
-        self._world.after(0.0 if page["more"] else PAUSE_MS, "call", self._ask)
+        self.world.after(0.0 if page["more"] else PAUSE_MS, "call", self._ask)
 
     def _told(self, key: str, number: int) -> None:
         """number: 0 if the document takes no part."""
         if number < self._newest.get(key, 0) and not self._deleted(key):
             raise Violation("feeds", f"a follower is told that {key} has {number}, after {self._newest[key]}")
-        self._world.marks["feeds_told"] += 1
+        self.world.marks["feeds_told"] += 1
         self._newest[key] = self._copy[key] = number
 
     def _deleted(self, key: str) -> bool:
         """Whether somebody has tried to delete a document."""
         name = (aggregates.SPACE, key)
-        return any(call.kind is Kind.DELETE and call.name == name for call in self._world.history.calls)
+        return any(call.kind is Kind.DELETE and call.name == name for call in self.world.history.calls)
 
     def behind(self) -> list[str]:
         """Documents that are not as the copy has them."""
         found = []
-        for name in self._world.aggregates.names if self._follows else ():
+        for name in self.world.aggregates.names:
             try:
-                view = self._world.final_view(name, self._world.clients[0].name)
+                view = self.world.final_view(name, self.world.clients[0].name)
             except StorageDamaged:
                 continue  # rot that has not been read before
             number = view["number"] if view is not None else 0

@@ -71,7 +71,7 @@ class Injector:
         elif isinstance(fault, faults.LeaderCrash | faults.LeaderCut | faults.LeaderPause | faults.LeaderSlow):
             self._begin_leader(fault)
         elif isinstance(fault, faults.Divergence):
-            world.divergences.begin(fault)
+            world.divergences.cause(fault)
         elif isinstance(fault, faults.ClocksAhead):
             self._set_clocks(fault.by_ms)
         elif isinstance(fault, faults.ClientBreak):
@@ -281,7 +281,7 @@ class Injector:
             for node in self._world.nodes.values():
                 node.restart()
         elif isinstance(fault, faults.Divergence):
-            self._world.divergences.end(fault)
+            self._world.divergences.end_cause(fault)
         elif isinstance(fault, faults.Break | faults.ClientBreak | faults.ClientRestart):
             pass  # these have no duration
         else:

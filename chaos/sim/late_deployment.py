@@ -23,6 +23,7 @@ import msgspec
 from chaos.sim.clients import UnaryCall
 from chaos.sim.documents import novelty
 from chaos.sim.faults import SAFETY_MS
+from chaos.sim.observer import Observer
 from cluster.documents.deploy.bundle import from_path
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.execution.program import DocumentProgram
@@ -54,14 +55,14 @@ def compiled() -> DocumentProgram:
     return program
 
 
-class LateDeployment:
+class LateDeployment(Observer):
     """Deploys the space in one run, if the seed draws that."""
 
     def __init__(self, world: World) -> None:
+        super().__init__(world)
         compiled()
-        self._world = world
         self._source = world.streams.named("late code")
-        self._deploys = self._source.random() < SHARE and world.scenario.authored is None
+        self.needed = self._source.random() < SHARE and world.scenario.authored is None
         self._at_ms = self._source.uniform(50.0, SAFETY_MS * 0.7)
         self._in_parts = world.streams.named("code in parts").random() < 0.5
         self._waiting = 0
@@ -72,9 +73,7 @@ class LateDeployment:
         return bundle == BUNDLE
 
     def begin(self) -> None:
-        """Called when the safety phase begins."""
-        if self._deploys:
-            self._world.after(self._at_ms, "call", self._deploy)
+        self.world.after(self._at_ms, "call", self._deploy)
 
     def unfinished(self) -> list[str]:
         """Operations without an answer."""
@@ -108,9 +107,9 @@ class LateDeployment:
             self._send_part(())  # a new leader may have the decisions from a snapshot, and not the parts
             return
         assert reply.failure is None, reply.failure
-        self._world.marks["spaces_deployed_late"] += 1
+        self.world.marks["spaces_deployed_late"] += 1
         if self._in_parts:
-            self._world.marks["spaces_deployed_in_parts"] += 1
+            self.world.marks["spaces_deployed_in_parts"] += 1
         for number in range(DOCUMENTS):
             self._use(f"n{number}", 0)
 
@@ -121,7 +120,7 @@ class LateDeployment:
 
     def _used(self, key: str, already: int, reply: Reply) -> None:
         if reply.failure is not None and reply.failure.reason == "UNKNOWN_SPACE":
-            self._world.after(AGAIN_MS, "call", self._use, key, already)  # the leader does not know the space yet
+            self.world.after(AGAIN_MS, "call", self._use, key, already)  # the leader does not know the space yet
             return
         if reply.failure is not None:
             return  # see the module
@@ -138,4 +137,4 @@ class LateDeployment:
             self._waiting -= 1
             on_reply(reply)
 
-        UnaryCall(self._world, self._source, operation, answered).start()
+        UnaryCall(self.world, self._source, operation, answered).start()

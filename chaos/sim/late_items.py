@@ -14,6 +14,7 @@ import msgspec
 
 from chaos.sim.clients import UnaryCall
 from chaos.sim.faults import SAFETY_MS
+from chaos.sim.observer import Observer
 from cluster.documents.handlers.outbox import decode_delivery
 from cluster.session.operations import Kind, Operation, Reply
 from cluster.shard.messages.items import HEARD_CHANNEL, WAITS_CHANNEL, Question, decode_memory, encode
@@ -28,24 +29,23 @@ SHARE = 0.3
 WITHIN_MS = (0.0, 1_500.0)
 
 
-class LateItems:
+class LateItems(Observer):
     """Does this in one run."""
 
     def __init__(self, world: World) -> None:
-        self._world = world
+        super().__init__(world)
         self._source = world.streams.named("late items")
         self._waiting = 0
 
-    def committed(self, commands: list[Command]) -> None:
-        """An entry is committed."""
+    def entry_committed(self, commands: list[Command]) -> None:
         for command in commands:
             creates = command.kind == CommandKind.CREATE and is_document(command.principal)
-            if not (creates or command.kind == CommandKind.DELIVER) or self._world.now_ms > self._world.safety_ms(SAFETY_MS):
+            if not (creates or command.kind == CommandKind.DELIVER) or self.world.now_ms > self.world.safety_ms(SAFETY_MS):
                 continue
             if self._source.random() < SHARE:
                 again = self._create if creates else self._deliver if self._source.random() < 0.5 else self._bring
                 self._waiting += 1
-                self._world.after(self._source.uniform(*WITHIN_MS), "call", self._begin, again, command)
+                self.world.after(self._source.uniform(*WITHIN_MS), "call", self._begin, again, command)
 
     def unfinished(self) -> list[str]:
         """Messages without an answer."""
@@ -92,7 +92,7 @@ class LateItems:
         space, _, key = document.partition("/")
         self._waiting += 1
         operation = Operation(0, kind, space, key, who, channel, payload)
-        UnaryCall(self._world, self._source, operation, partial(self._answered, then), once=True).start()
+        UnaryCall(self.world, self._source, operation, partial(self._answered, then), once=True).start()
 
     def _answered(self, then: Callable[[Reply], None] | None, reply: Reply) -> None:
         self._waiting -= 1

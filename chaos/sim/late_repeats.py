@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from chaos.checkers.violation import Violation
 from chaos.sim.clients import UnaryCall
 from chaos.sim.faults import SAFETY_MS
+from chaos.sim.observer import Observer
 from cluster.ids import Principal
 from cluster.session.operations import Kind, Operation, Reply
 
@@ -26,24 +27,22 @@ SPACE, KEY = "counter", "late"
 _WHO = str(Principal("tardy", "sim"))
 
 
-class LateRepeats:
+class LateRepeats(Observer):
     """Does this in one run, if the seed draws that."""
 
     def __init__(self, world: World) -> None:
-        self._world = world
+        super().__init__(world)
         self._source = world.streams.named("late repeats")
         limits = world.scenario.limits
         drawn = self._source.random() < SHARE
-        self._repeats = drawn and limits.sessions_max <= SESSIONS_MAX
+        self.needed = drawn and limits.sessions_max <= SESSIONS_MAX
         self._at_ms = self._source.uniform(50.0, SAFETY_MS * 0.5)
         self._wanted = limits.keys_max + self._source.randint(REPEATS, 2 * REPEATS)
         self._answered: list[tuple[Operation, Reply]] = []
         self._waiting = 0
 
     def begin(self) -> None:
-        """Called when the safety phase begins."""
-        if self._repeats:
-            self._world.after(self._at_ms, "call", self._send, Kind.CREATE, "", b"{}")
+        self.world.after(self._at_ms, "call", self._send, Kind.CREATE, "", b"{}")
 
     def unfinished(self) -> list[str]:
         """Operations without an answer."""
@@ -59,18 +58,18 @@ class LateRepeats:
                 self._send(Kind.SEND, "add", b'{"amount":%d}' % len(self._answered))
                 return
             for first in self._answered[:REPEATS]:
-                self._world.after(self._source.uniform(0.0, REPEATED_WITHIN_MS), "call", self._repeat, *first)
+                self.world.after(self._source.uniform(0.0, REPEATED_WITHIN_MS), "call", self._repeat, *first)
 
         self._waiting += 1
-        UnaryCall(self._world, self._source, operation, answered).start()
+        UnaryCall(self.world, self._source, operation, answered).start()
 
     def _repeat(self, operation: Operation, first: Reply) -> None:
         def answered(reply: Reply) -> None:
             self._waiting -= 1
             if reply.failure is not None and reply.failure.reason == "OUTCOME_UNKNOWN":
-                self._world.marks["keys_forgotten"] += 1
+                self.world.marks["keys_forgotten"] += 1
             elif (reply.epoch, reply.index, reply.payload) != (first.epoch, first.index, first.payload):
                 raise Violation("exactly once", f"{operation} was answered by {first}, and its repeat by {reply}")
 
         self._waiting += 1
-        UnaryCall(self._world, self._source, operation, answered).start()
+        UnaryCall(self.world, self._source, operation, answered).start()

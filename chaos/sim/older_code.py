@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from chaos.sim.observer import Observer
 from cluster.documents.deploy.bundle import Bundle, decode
 from cluster.session.operations import Kind, Reply
 
@@ -30,18 +31,17 @@ def as_of_0_2(bundle: bytes) -> bytes:
     return Bundle(new.entry, files, FORMAT).encode()
 
 
-class OlderCode:
+class OlderCode(Observer):
     """Does this in one run, if its scenario says so. newest: the code that comes in the end."""
 
     def __init__(self, world: World, newest: bytes) -> None:
-        self._world = world
+        super().__init__(world)
         self._newest = newest
         self._waits = False
 
     def begin(self) -> None:
-        """Called when the safety phase begins."""
-        if self._world.scenario.newest_code_ms is not None:
-            self._world.after(self._world.scenario.newest_code_ms, "call", self._deploy)
+        if self.world.scenario.newest_code_ms is not None:
+            self.world.after(self.world.scenario.newest_code_ms, "call", self._deploy)
 
     def unfinished(self) -> list[str]:
         """Deployments that are not acknowledged yet."""
@@ -50,9 +50,9 @@ class OlderCode:
     def _deploy(self) -> None:
         self._waits = True
         payload = {"space": SPACE, "bundle": base64.b64encode(self._newest).decode()}
-        self._world.operate("deploy", Kind.SEND, msgspec.json.encode(payload), self._answered)
+        self.world.operate("deploy", Kind.SEND, msgspec.json.encode(payload), self._answered)
 
     def _answered(self, reply: Reply) -> None:
         assert reply.failure is None, reply.failure
         self._waits = False
-        self._world.marks["semantics_raised"] += 1
+        self.world.marks["semantics_raised"] += 1

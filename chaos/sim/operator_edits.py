@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from chaos.sim.faults import SAFETY_MS
+from chaos.sim.observer import Observer
 from chaos.sim.orders import AGAIN_MS, Orders
 from chaos.sim.workload import Work
 from cluster.ids import Principal
@@ -38,11 +39,12 @@ PAUSE_MS = (5.0, 250.0)
 _WHO = str(Principal("mender", "sim"))
 
 
-class OperatorEdits:
+class OperatorEdits(Observer):
     """Changes documents by hand, if the scenario says so. There are STEPS changes, one after the other."""
 
     def __init__(self, world: World) -> None:
-        self._world = world
+        super().__init__(world)
+        self.needed = world.scenario.operator_edits
         self._source = world.streams.named("by hand")
         self._waiting = 0
         self._steps = 0
@@ -53,17 +55,15 @@ class OperatorEdits:
         self._at, self._ask = self._orders.at, self._orders.ask
 
     def begin(self) -> None:
-        """Called when the safety phase begins."""
-        if self._world.scenario.operator_edits:
-            self._code = self._world.nodes[self._world.names[0]].pump.directory.code_for(SPACE, KEY).hex()
-            self._waiting += 1
-            self._world.after(self._source.uniform(5.0, 100.0), "call", self._create)
-            self._waiting += 1
-            self._world.after(self._source.uniform(5.0, SAFETY_MS / 2), "call", self._wind_up)
-            used = {work.space for work in self._world.scenario.work}
-            for space in COPIES:
-                if space in used:
-                    self._world.after(self._source.uniform(100.0, SAFETY_MS / 2), "call", self._copy_sender, space)
+        self._code = self.world.nodes[self.world.names[0]].pump.directory.code_for(SPACE, KEY).hex()
+        self._waiting += 1
+        self.world.after(self._source.uniform(5.0, 100.0), "call", self._create)
+        self._waiting += 1
+        self.world.after(self._source.uniform(5.0, SAFETY_MS / 2), "call", self._wind_up)
+        used = {work.space for work in self.world.scenario.work}
+        for space in COPIES:
+            if space in used:
+                self.world.after(self._source.uniform(100.0, SAFETY_MS / 2), "call", self._copy_sender, space)
 
     def unfinished(self) -> list[str]:
         """Changes that are not made yet."""
@@ -74,13 +74,13 @@ class OperatorEdits:
         self._ask(Kind.CREATE, KEY, "", {}, (1, 1), self._look_on)
 
     def _look_on(self, reply: Reply) -> None:
-        client = self._source.randrange(len(self._world.clients))
-        self._world.clients[client].perform(Work(self._world.now_ms, client, Kind.WATCH, SPACE, KEY))
+        client = self._source.randrange(len(self.world.clients))
+        self.world.clients[client].perform(Work(self.world.now_ms, client, Kind.WATCH, SPACE, KEY))
         self._pause(reply)
 
     def _pause(self, reply: Reply) -> None:
         self._waiting += 1
-        self._world.after(self._source.uniform(*PAUSE_MS), "call", self._next)
+        self.world.after(self._source.uniform(*PAUSE_MS), "call", self._next)
 
     def _next(self) -> None:
         self._waiting -= 1
@@ -117,11 +117,11 @@ class OperatorEdits:
             self._ask(Kind.SEND, KEY, "add", {"amount": 1}, (epoch, index + 1), self._pause, str(self._total).encode())
 
     def _repaired(self, reply: Reply) -> None:
-        self._world.marks["repairs"] += 1
+        self.world.marks["repairs"] += 1
         self._pause(reply)
 
     def _forked(self, order: dict[str, Any], reply: Reply) -> None:
-        self._world.marks["forks"] += 1
+        self.world.marks["forks"] += 1
         self._ask(Kind.FORK, FORK, "", order, self._at[FORK], self._use_fork, refusal="DOCUMENT_EXISTS")
 
     def _use_fork(self, reply: Reply) -> None:
@@ -147,12 +147,12 @@ class OperatorEdits:
     def _copy_sender(self, space: str) -> None:
         """Fork a document while something of it is on its way."""
         found = self._fork_if(space, COPIES[space], lambda live: live.sends, COPIED)
-        if not found and self._world.now_ms < self._world.safety_ms(SAFETY_MS):
-            self._world.after(AGAIN_MS, "call", self._copy_sender, space)
+        if not found and self.world.now_ms < self.world.safety_ms(SAFETY_MS):
+            self.world.after(AGAIN_MS, "call", self._copy_sender, space)
 
     def _fork_if(self, space: str, key: str, fits: Callable[[LiveDocument], bool], fork: str) -> bool:
         """Fork a document if a replica has it as wanted. Returns whether one has."""
-        for node in self._world.running():
+        for node in self.world.running():
             replica = node.pump.replicas.get(node.pump.router.shard_of(space, key))
             live = replica.cache.peek(space, key) if replica is not None else None
             if live is not None and live.instance is not None and fits(live):

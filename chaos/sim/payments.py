@@ -14,6 +14,7 @@ from chaos.checkers.balances import LEASE_STEPS, SPACE, cost_of
 from chaos.checkers.violation import Violation
 from chaos.sim.clients import UnaryCall
 from chaos.sim.faults import SAFETY_MS
+from chaos.sim.observer import Observer
 from cluster.errors import BalanceExhausted, DocumentExists
 from cluster.pump.clients.balances import ACCOUNTS
 from cluster.session.operations import Kind, Operation, Reply
@@ -31,11 +32,11 @@ NOTICED_MS: Final = 2_000.0
 KEY: Final = "t0"
 
 
-class Payments:
+class Payments(Observer):
     """Pays in runs that have tills."""
 
     def __init__(self, world: World) -> None:
-        self._world = world
+        super().__init__(world)
         self._source = world.streams.named("payments")
         self.needed = any(work.space == SPACE for work in world.scenario.work)
 
@@ -44,18 +45,17 @@ class Payments:
         node.pump.directory.usage.lease_steps = LEASE_STEPS
 
     def begin(self) -> None:
-        """Called when the safety phase begins."""
-        for _ in range(PAYMENTS if self.needed else 0):
+        for _ in range(PAYMENTS):
             messages = self._source.choice(PAID_FOR)
-            self._world.after(self._source.uniform(0.0, SAFETY_MS), "call", self._pay, messages, lambda reply: None)
+            self.world.after(self._source.uniform(0.0, SAFETY_MS), "call", self._pay, messages, lambda reply: None)
 
     def _pay(self, messages: int, paid: object) -> None:
         request = msgspec.json.encode({"space": SPACE, "steps": messages * cost_of("ring")})
-        self._world.operate("fund", Kind.SEND, request, paid)  # type: ignore[arg-type]
+        self.world.operate("fund", Kind.SEND, request, paid)  # type: ignore[arg-type]
 
     def use_up(self) -> None:
         """Write until that is refused, read, pay, and write again. Raises Violation."""
-        world = self._world
+        world = self.world
         self._paid(10)
         while self._ask(Kind.CREATE, "").failure is not None:  # it was never there if everything failed when it was created
             self._paid(10)
@@ -78,18 +78,18 @@ class Payments:
         """Pay, and wait until all nodes know it."""
         replies: list[Reply] = []
         self._pay(messages, replies.append)
-        self._world.run_until(self._world.now_ms + ANSWERED_MS, lambda: bool(replies), 1.0)
+        self.world.run_until(self.world.now_ms + ANSWERED_MS, lambda: bool(replies), 1.0)
         if not replies or replies[0].failure is not None:
             raise Violation("balances", f"nobody takes a payment: {replies}")
-        self._world.run_until(self._world.now_ms + NOTICED_MS)
+        self.world.run_until(self.world.now_ms + NOTICED_MS)
 
     def _ask(self, kind: Kind, channel: str) -> Reply:
         """Run one operation. Raises Violation for any other refusal than that of a balance. A document may be there already."""
         replies: list[Reply] = []
         key = b"" if kind is Kind.READ else self._source.randbytes(16)
         operation = Operation(0, kind.value, SPACE, KEY, "payer@sim", channel, b"" if kind is Kind.READ else b"{}", key)
-        UnaryCall(self._world, self._source, operation, replies.append).start()
-        self._world.run_until(self._world.now_ms + ANSWERED_MS, lambda: bool(replies), 1.0)
+        UnaryCall(self.world, self._source, operation, replies.append).start()
+        self.world.run_until(self.world.now_ms + ANSWERED_MS, lambda: bool(replies), 1.0)
         if not replies:
             raise Violation("balances", f"{SPACE}/{KEY} does not answer {kind.name}")
         failure = replies[0].failure

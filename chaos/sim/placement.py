@@ -15,6 +15,7 @@ import msgspec
 
 from chaos.checkers.leaderships import Leaderships
 from chaos.sim.faults import SAFETY_MS
+from chaos.sim.observer import Observer
 from chaos.sim.randomness import Streams
 from cluster.ids import SYSTEM_SHARD, NodeId
 from cluster.placement.plan import Cause, Move, Plan, State
@@ -67,11 +68,11 @@ def draw_placement(streams: Streams, nodes: int, factor: int) -> PlacementScenar
     return PlacementScenario(rules, dies_ms, source.randrange(nodes), standing_ms, source.randrange(nodes), standing)
 
 
-class PlacementEvents:
+class PlacementEvents(Observer):
     """Causes the events, counts rare decisions of the controller, and checks the result."""
 
     def __init__(self, world: World) -> None:
-        self._world = world
+        super().__init__(world)
         self._placement = world.scenario.placement
         self._rules = world.scenario.rules
         self._leaderships = Leaderships(world)
@@ -84,12 +85,11 @@ class PlacementEvents:
         if self._rules is None:
             return {}
         ports = {"peer_port": 7401, "gossip_port": 7402, "client_port": 7400}
-        nodes = [{"do": "register", "node": name, "directory": "", "host": name, **ports} for name in self._world.first_names]
-        return {"nodes": nodes, "replication_factor": self._world.scenario.limits.replication_factor}
+        nodes = [{"do": "register", "node": name, "directory": "", "host": name, **ports} for name in self.world.first_names]
+        return {"nodes": nodes, "replication_factor": self.world.scenario.limits.replication_factor}
 
     def begin(self) -> None:
-        """Called when the safety phase begins."""
-        placement, world = self._placement, self._world
+        placement, world = self._placement, self.world
         if self._rules is not None:
             world.after(LOOK_MS, "call", self._count_decisions)
         if placement is None:
@@ -100,8 +100,8 @@ class PlacementEvents:
             world.after(placement.standing_ms, "call", self._set_standing)
 
     def _kill_for_long(self, name: NodeId) -> None:
-        node = self._world.nodes[name]
-        self._world.note("dies", name, "for long")
+        node = self.world.nodes[name]
+        self.world.note("dies", name, "for long")
         node.down_until_ms = NEVER_MS
         node.kill(1.0)
 
@@ -109,16 +109,16 @@ class PlacementEvents:
         placement = self._placement
         assert placement is not None
         assert placement.standing is not None
-        name = self._world.names[placement.leaving]
-        self._world.note("told", name, placement.standing.name.lower())
+        name = self.world.names[placement.leaving]
+        self.world.note("told", name, placement.standing.name.lower())
         payload = msgspec.json.encode({"do": "standing", "node": name, "standing": int(placement.standing)})
-        self._world.operate("node", Kind.SEND, payload, self._on_standing_set)
+        self.world.operate("node", Kind.SEND, payload, self._on_standing_set)
 
     def _on_standing_set(self, reply: Reply) -> None:
         self._standing_is_set = True
 
     def _controller(self) -> ControllerRunner | None:
-        for node in self._world.running():
+        for node in self.world.running():
             replica = node.pump.replicas.get(SYSTEM_SHARD)
             if replica is not None and replica.serves:
                 return node.pump.placement.controller
@@ -130,7 +130,7 @@ class PlacementEvents:
 
     def _count_decisions(self) -> None:
         """Count rare decisions, each once in a term."""
-        self._world.after(LOOK_MS, "call", self._count_decisions)
+        self.world.after(LOOK_MS, "call", self._count_decisions)
         controller = self._controller()
         if controller is None or controller.plan is None or controller.view is None:
             return
@@ -142,12 +142,12 @@ class PlacementEvents:
             for mark in (name, "placement_inherited" if inherited and order.cause is not Cause.LEFT_OVER else ""):
                 if mark and (plan.term, order.shard, mark) not in self._counted:
                     self._counted.add((plan.term, order.shard, mark))
-                    self._world.marks[mark] += 1
+                    self.world.marks[mark] += 1
         self._terms.add(plan.term)
 
-    def unfinished(self) -> list[str]:
+    def behind(self) -> list[str]:
         """What the controller still has to do."""
-        if self._rules is None or self._world.avoided is not None:
+        if self._rules is None or self.world.avoided is not None:
             return []  # the controller may wait for a node that has a lasting fault, because it does not look faulty
         plan = self._plan()
         if not self._standing_is_set or plan is None:
@@ -164,7 +164,7 @@ class PlacementEvents:
 
     def _misplaced(self, plan: Plan) -> list[str]:
         """Replicas that break the rules although the controller is finished. Shards that it reports as blocked are skipped."""
-        world, factor = self._world, self._world.scenario.limits.replication_factor
+        world, factor = self.world, self.world.scenario.limits.replication_factor
         found = []
         for node in world.running():
             leaving = {each.node for each in node.pump.directory.decisions.nodes if each.standing >= Standing.DECOMMISSIONING}

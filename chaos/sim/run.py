@@ -42,6 +42,7 @@ from chaos.sim.gateway_partition import partition_gateway
 from chaos.sim.gathering import gather_clients
 from chaos.sim.guard import AmbientAccess, sealed
 from chaos.sim.node import SimulatedNode
+from chaos.sim.observer import Observer
 from chaos.sim.older_code import as_of_0_2
 from chaos.sim.power_cuts import cut_power
 from chaos.sim.raft_coverage import observed
@@ -220,23 +221,8 @@ def _run_phases(world: World) -> float:
         world.after(at_ms, "upgrade")
     for errand in scenario.errands:
         world.after(errand.at_ms, "errand", errand)
-    world.late_deployment.begin()
-    world.older_code.begin()
-    world.access_changes.begin()
-    world.late_repeats.begin()
-    world.following.begin()
-    world.watchers.begin()
-    world.operator_edits.begin()
-    world.payments.begin()
-    world.cashiers.begin()
-    world.space_settings.begin()
-    world.erasures.begin()
-    world.uploading.begin()
-    world.placement.begin()
-    world.story.begin()
-    world.splits.begin()
-    world.crowd.begin()
-    world.authored.begin()
+    for observer in world.observers[Observer.begin]:
+        observer.begin()
     world.run_until(world.began_ms + scenario.lasts_ms + 1.0)
     _heal(world)
     if scenario.gateway_partition:
@@ -280,9 +266,8 @@ def _run_phases(world: World) -> float:
             node.restart()
         _converge(world)
     world.authored.settled()
-    for checker in world.checkers:
-        checker.finished()
-    world.crowd.finished()
+    for observer in world.observers[Observer.finished]:
+        observer.finished()
     if scenario.archive is not None and scenario.archive.restored:
         restore_archive(world)
     return healed_ms
@@ -409,20 +394,9 @@ def _unfinished(world: World) -> list[str]:
         f"{node.name} was wiped and is not fenced" for node in world.nodes.values() if node.wiped and _takes_part(world, node)
     ]
     found += [f"unanswered: {call}" for call in world.history.open]
-    found += world.divergences.unfinished()
     found += world.operator.unfinished()
-    found += world.story.unfinished()
-    found += world.splits.unfinished()
-    found += world.late_deployment.unfinished()
-    found += world.older_code.unfinished()
-    found += world.access_changes.unfinished()
-    found += world.late_repeats.unfinished()
-    found += world.late_items.unfinished()
-    found += world.operator_edits.unfinished()
-    found += world.erasures.unfinished()
-    found += world.uploading.unfinished()
-    found += world.upgrades.unfinished()
-    found += world.authored.unfinished()
+    for observer in world.observers[Observer.unfinished]:
+        found += observer.unfinished()
     found += world.archiving.shelved()
     if found:
         return found
@@ -436,17 +410,12 @@ def _unfinished(world: World) -> list[str]:
             found += _misplaced(world, leaders[0])
     versions = {node.name: node.pump.directory.decisions.version for node in world.running()}
     found += [f"{name} has decisions {version}" for name, version in versions.items() if version < max(versions.values())]
-    found = found or world.placement.unfinished()
     try:
-        if world.scenario.authored is not None:
-            return found or world.watches.behind()
-        found = found or world.alarms.unfinished() or world.kiosks.unfinished() or world.cashiers.unfinished()
-        found = found or world.watches.behind() or world.presence.behind()
-        found = found or world.connections.behind() or world.links.behind() or world.sends.behind() or world.following.behind()
-        found = found or world.live_pages.behind() or world.files.behind()
-        return found or world.archive.behind() or world.erased.behind() or world.known_clocks.behind() or world.flows.behind()
+        for observer in world.observers[Observer.behind]:
+            found = found or observer.behind()
     except CodeMissing as error:
         return [error.message]  # a new leader has not run the document yet, and fetches its code now
+    return found
 
 
 def _misplaced(world: World, leader: ShardReplica) -> list[str]:

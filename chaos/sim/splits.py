@@ -13,6 +13,7 @@ import msgspec
 
 from chaos.checkers.history import Name
 from chaos.sim.clients import UnaryCall
+from chaos.sim.observer import Observer
 from cluster.ids import LogIndex, Principal, ShardId
 from cluster.raft.messages import Configuration
 from cluster.session.operations import Kind, Operation, Reply
@@ -29,26 +30,25 @@ BETWEEN = 0.8
 _WHO = str(Principal("operator", "moot"))
 
 
-class Splits:
+class Splits(Observer):
     """Splits the shards of one run."""
 
     def __init__(self, world: World) -> None:
-        self._world = world
+        super().__init__(world)
         self._source = world.streams.named("splits")
         limits = world.scenario.limits
         self.shard_map: ShardMap = bootstrap(world.first_names, limits.shards, limits.replication_factor)
         self._waiting = 0
 
     def begin(self) -> None:
-        """Called when the safety phase begins."""
-        for at_ms in self._world.scenario.splits_ms:
-            self._world.after(at_ms, "call", self._split)
+        for at_ms in self.world.scenario.splits_ms:
+            self.world.after(at_ms, "call", self._split)
 
     def unfinished(self) -> list[str]:
         """Splits that are not answered, not carried out, or not known to every node."""
         if self._waiting:
             return [f"{self._waiting} splits are asked for and not answered"]
-        for node in self._world.running():
+        for node in self.world.running():
             known = node.pump.directory.decisions.shard_map
             if known is not None and known.splits:
                 return [f"{node.name} waits for {known.splits[0]}"]
@@ -62,19 +62,19 @@ class Splits:
         if self.shard_map.get(split.child) is None:
             state = apply_split(self.shard_map.state, split, LogIndex(index), _voters(entry.configuration))
             self.shard_map = ShardMap(state)
-            self._world.marks["shards_divided"] += 1
-            self._world.note("splits", f"shard {shard}", f"at {split.at:08x}: shard {split.child} begins behind entry {index}")
+            self.world.marks["shards_divided"] += 1
+            self.world.note("splits", f"shard {shard}", f"at {split.at:08x}: shard {split.child} begins behind entry {index}")
 
     def _split(self) -> None:
         shard = self._source.choice(self.shard_map.shards[1:])
-        names: list[Name] = [name for name in self._world.documents_of(shard.shard) if name[0] != SYSTEM_SPACE]
+        names: list[Name] = [name for name in self.world.documents_of(shard.shard) if name[0] != SYSTEM_SPACE]
         hashes = sorted({key_hash(*name) for name in names})
         between = len(hashes) > 1 and self._source.random() < BETWEEN
         at = self._source.choice(hashes[1:]) if between else self._source.randrange(shard.start, shard.end)
         request = msgspec.json.encode({"shard": shard.shard, "at": at})
         operation = Operation(0, Kind.SEND, SYSTEM_SPACE, "cluster", _WHO, "split", request)
         self._waiting += 1
-        UnaryCall(self._world, self._source, operation, self._answered).start()
+        UnaryCall(self.world, self._source, operation, self._answered).start()
 
     def _answered(self, reply: Reply) -> None:
         """The split is planned. Or it was refused, because the shard was split meanwhile or is being split."""

@@ -18,6 +18,7 @@ import msgspec
 from chaos.checkers.violation import Violation
 from chaos.sim.clients import UnaryCall
 from chaos.sim.faults import SAFETY_MS
+from chaos.sim.observer import Observer
 from cluster.documents.state.blob import BLOB_BYTES_MAX
 from cluster.errors import FileGone, StorageDamaged, UploadLost
 from cluster.ids import DocumentId, Principal
@@ -48,17 +49,17 @@ AGAIN_MS: Final = 20.0
 _WHO: Final = str(Principal("painter", "sim"))
 
 
-class Uploading:
+class Uploading(Observer):
     """Of one run, if the scenario says so."""
 
     def __init__(self, world: World) -> None:
-        self._world = world
+        super().__init__(world)
+        self.needed = world.scenario.uploads
         self._source = world.streams.named("uploading")
         self._open = 0
 
     def begin(self) -> None:
-        """Called when the safety phase begins."""
-        for number in range(FILES if self._world.scenario.uploads else 0):
+        for number in range(FILES):
             self._open += 1
             sizes = LARGE_SIZES if self._source.random() < LARGE else SIZES
             data = hashlib.shake_128(b"%d" % number).digest(self._source.randint(*sizes))
@@ -69,13 +70,13 @@ class Uploading:
         return [f"{self._open} files are still on their way"] if self._open else []
 
     def _later(self, step: Callable[[], None]) -> None:
-        self._world.after(self._source.uniform(*PAUSE_MS), "call", step)
+        self.world.after(self._source.uniform(*PAUSE_MS), "call", step)
 
     def _ask(self, operation: Operation, then: Callable[[Reply], None], lost: Callable[[], None]) -> None:
         """Send an operation until it is answered. lost: called if the upload is over."""
 
         def start() -> None:
-            UnaryCall(self._world, self._source, msgspec.structs.replace(operation), answered).start()
+            UnaryCall(self.world, self._source, msgspec.structs.replace(operation), answered).start()
 
         def answered(reply: Reply) -> None:
             failure = reply.failure
@@ -84,7 +85,7 @@ class Uploading:
             elif failure.reason == UploadLost.reason:
                 lost()
             elif failure.reason in LATE:
-                self._world.after(AGAIN_MS, "call", start)
+                self.world.after(AGAIN_MS, "call", start)
             else:
                 what = f"{Kind(operation.kind).name} of {operation.key} {operation.channel}"
                 raise Violation("files", f"{what} was refused: {failure.reason} {failure.message}")
@@ -120,7 +121,7 @@ class Uploading:
 
     def _hang(self, key: str, name: str, data: bytes, named: dict[str, Any]) -> None:
         def hung(reply: Reply) -> None:
-            self._world.marks["files_hung"] += 1
+            self.world.marks["files_hung"] += 1
             copies = self._source.random() < COPIED
             then = partial(self._copy, key, name, data) if copies else partial(self._end, key, name)
             self._look(key, name, data, LOOKS, then)
@@ -144,7 +145,7 @@ class Uploading:
         """Make another album that begins like this one, and look at the file there."""
         record = self._record(key)
         if record is None or not record.runs or hashlib.sha256(data).hexdigest().encode() not in record.state:
-            self._world.after(AGAIN_MS, "call", self._copy, key, name, data)
+            self.world.after(AGAIN_MS, "call", self._copy, key, name, data)
             return
         copy = f"{name}-copy"
         order = ForkOrder(f"{SPACE}/{key}", (record.epoch, record.index), "", record.code_hash.hex(), record.state)
@@ -154,18 +155,18 @@ class Uploading:
         def answered(reply: Reply) -> None:
             if reply.failure is not None and reply.failure.reason == FileGone.reason:
                 # Another picture was taken down meanwhile. If one is lost that the album still has, this never ends.
-                self._world.after(AGAIN_MS, "call", self._copy, key, name, data)
+                self.world.after(AGAIN_MS, "call", self._copy, key, name, data)
                 return
             if reply.failure is not None and reply.failure.reason != "DOCUMENT_EXISTS":
                 raise Violation("files", f"{key} was not copied: {reply.failure.reason} {reply.failure.message}")
-            self._world.marks["files_copied"] += 1
+            self.world.marks["files_copied"] += 1
             self._look(copy, name, data, 1, partial(self._end, key, name))
 
-        UnaryCall(self._world, self._source, operation, answered).start()
+        UnaryCall(self.world, self._source, operation, answered).start()
 
     def _record(self, key: str) -> Record | None:
         """The album as its leader has it."""
-        for node in self._world.running():
+        for node in self.world.running():
             replica = node.pump.replicas.get(node.pump.router.shard_of(SPACE, key))
             if replica is not None and replica.serves:
                 with suppress(StorageDamaged):  # the next leader can read it

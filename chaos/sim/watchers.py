@@ -17,6 +17,7 @@ from chaos.checkers.live_pages import LivePage
 from chaos.checkers.violation import Violation
 from chaos.sim.clients import SessionClient
 from chaos.sim.faults import SAFETY_MS
+from chaos.sim.observer import Observer
 from chaos.sim.workload import Work
 from cluster.documents.deploy.bundle import Bundle, decode
 from cluster.errors import CodeMissing, StorageDamaged, UnknownSpace
@@ -109,36 +110,35 @@ class Watcher(SessionClient):
                 raise Violation("live pages", f"{self.name} cannot watch any more: {each}")
 
 
-class Watchers:
+class Watchers(Observer):
     """Those of one run, if the seed has documents that are counted. bundle: the code of these."""
 
     def __init__(self, world: World, bundle: bytes) -> None:
-        self._world = world
+        super().__init__(world)
         self._bundle = bundle
         self._source = world.streams.named("watchers")
         counted = any(work.space == aggregates.SPACE for work in world.scenario.work) and world.scenario.authored is None
         self.all = [Watcher(world, FIRST_NUMBER + number) for number in range(WATCHERS if counted else 0)]
 
     def begin(self) -> None:
-        """Called when the safety phase begins."""
         for watcher in self.all:
             watcher.start()
             for name in dict.fromkeys(_QUESTIONS):
-                self._world.after(self._source.uniform(0.0, 500.0), "call", watcher.open_page, name)
+                self.world.after(self._source.uniform(0.0, 500.0), "call", watcher.open_page, name)
             at_ms = 500.0
             while at_ms < SAFETY_MS:
-                self._world.after(at_ms, "call", watcher.act)
+                self.world.after(at_ms, "call", watcher.act)
                 at_ms += self._source.expovariate(1 / PACE_MS)
         if self.all and self._source.random() < DEPLOYS:
-            self._world.after(self._source.uniform(500.0, SAFETY_MS), "call", self._deploy)
+            self.world.after(self._source.uniform(500.0, SAFETY_MS), "call", self._deploy)
 
     def _deploy(self) -> None:
         payload = {"space": aggregates.SPACE, "bundle": base64.b64encode(newer(self._bundle)).decode()}
-        self._world.operate("deploy", Kind.SEND, msgspec.json.encode(payload), self._deployed)
+        self.world.operate("deploy", Kind.SEND, msgspec.json.encode(payload), self._deployed)
 
     def _deployed(self, reply: Reply) -> None:
         assert reply.failure is None, reply.failure
-        self._world.marks["scores_upgraded"] += 1
+        self.world.marks["scores_upgraded"] += 1
 
     def rest_and_write(self) -> None:
         """Let all pages rest while documents come that take no part, and then change or delete one that does. Some pages end
@@ -146,22 +146,22 @@ class Watchers:
         """
         ranked: list[dict[str, Any]] = []
         with suppress(CodeMissing, StorageDamaged):  # then there are fewer pages
-            views = self._world.live_pages.documents().values()
+            views = self.world.live_pages.documents().values()
             ranked = sorted(views, key=lambda view: (view["number"], view["name"]))
         for reverse in (False, True) if len(ranked) > 1 else ():
             self.all[0].open_page("Scores.ranked", {"limit": len(ranked) - 1, "reverse": reverse})
-        self._world.following.rests = True
+        self.world.following.rests = True
         for number in range(IDLE):
-            self._world.run_until(self._world.now_ms + QUIET_MS / IDLE)
+            self.world.run_until(self.world.now_ms + QUIET_MS / IDLE)
             self._do(Kind.CREATE, f"idle{number}", "", b'{"name":"idle%d"}' % number)
-        self._world.run_until(self._world.now_ms + QUIET_MS / IDLE)
-        self._world.following.rests = False
+        self.world.run_until(self.world.now_ms + QUIET_MS / IDLE)
+        self.world.following.rests = False
         if ranked and self._source.random() < 0.5:
             self._do(Kind.DELETE, self._source.choice((ranked[0], ranked[-1]))["name"])
         else:
-            key = self._source.choice([name[1] for name in self._world.aggregates.names])
+            key = self._source.choice([name[1] for name in self.world.aggregates.names])
             self._do(Kind.CREATE, key, "", b'{"name":"%s"}' % key.encode())
             self._do(Kind.SEND, key, "put", b'{"number":1000000}')
 
     def _do(self, kind: Kind, key: str, channel: str = "", payload: bytes = b"") -> None:
-        self._world.after(0.0, "work", Work(SAFETY_MS, 0, kind, aggregates.SPACE, key, channel, payload))
+        self.world.after(0.0, "work", Work(SAFETY_MS, 0, kind, aggregates.SPACE, key, channel, payload))

@@ -25,7 +25,6 @@ from chaos.checkers.alarms import Alarms
 from chaos.checkers.answers import Answers
 from chaos.checkers.archive import Archive
 from chaos.checkers.balances import Balances
-from chaos.checkers.checker import Checker
 from chaos.checkers.commands import Commands
 from chaos.checkers.compiled_code import CompiledCode
 from chaos.checkers.connections import Connections
@@ -81,6 +80,7 @@ from chaos.sim.late_items import LateItems
 from chaos.sim.late_repeats import LateRepeats
 from chaos.sim.network import Network
 from chaos.sim.node import WALL_EPOCH_MS, SimulatedNode
+from chaos.sim.observer import Observer, by_event
 from chaos.sim.older_code import OlderCode, as_of_0_2
 from chaos.sim.operator import Operator
 from chaos.sim.operator_edits import OperatorEdits
@@ -150,25 +150,6 @@ VERSIONS: list[bytes] = [SPACES["ledger"], *(from_path(_HERE / f"ledger_{name}.p
 def _compiled() -> list[Program]:
     """The code of all spaces. It is kept, so that a process compiles it once and not once for every run."""
     return [BundleLoader().load(bundle) for bundle in (*SPACES.values(), *VERSIONS, flows.second_version(flows.BUNDLE))]
-
-
-OF_OUR_DOCUMENTS = (
-    Ledgers,
-    Upgrades,
-    NewestCode,
-    Alarms,
-    Secrets,
-    Presence,
-    Connections,
-    Links,
-    Sends,
-    Tallies,
-    Balances,
-    Flows,
-    *(Ledgers, Upgrades, NewestCode, Alarms, Kiosks),
-    *(Secrets, Presence, Connections, Links, Sends, Tallies, Balances),
-)
-"""Checkers that know what the documents of `SPACES` should do."""
 
 
 class World:
@@ -249,48 +230,6 @@ class World:
         self.files = Files(self)
         self.kiosks = Kiosks(self)
         self.fresh_instances = FreshInstances(self, remains.begin(scenario.work))
-        self.checkers: tuple[Checker, ...] = (
-            self.consensus,
-            self.elections,
-            self.commands,
-            self.replicas,
-            self.answers,
-            self.watches,
-            self.own_writes,
-            self.full_disks,
-            self.traces,
-            Ledgers(self),
-            self.divergences,
-            self.upgrades,
-            self.newest_code,
-            self.compiled_code,
-            self.alarms,
-            self.flows,
-            self.coverage,
-            self.secrets,
-            self.presence,
-            self.hanging,
-            self.connections,
-            self.links,
-            self.sends,
-            self.tallies,
-            self.aggregates,
-            self.live_pages,
-            self.access,
-            self.balances,
-            self.archive,
-            self.shelving,
-            self.erased,
-            self.files,
-            OldHistory(self),
-            Newcomers(self),
-            Copies(self),
-            self.trust,
-            self.kiosks,
-            self.fresh_instances,
-        )
-        if scenario.authored is not None:  # an author's spaces may have the names of ours
-            self.checkers = tuple(each for each in self.checkers if not isinstance(each, OF_OUR_DOCUMENTS))
         self.nodes = {
             name: SimulatedNode(
                 self, name, place, self.divergences.loader(name, self.settings), self.streams.named(f"node/{name}")
@@ -328,6 +267,7 @@ class World:
         self.sites = Sites(*[self.streams.named(name) for name in ("sites/armed", "sites/odd", "sites")])
         if not scenario.sites:
             self.sites.disarm()
+        self.observers = by_event(self._observers())
         self._handlers: dict[str, Callable[..., None]] = {
             "frame": self.network.arrive,
             "silence": self.network.silence,
@@ -344,6 +284,69 @@ class World:
             "errand": self.operator.begin,
             "upgrade": self.upgrades.deploy,
         }
+
+    def _observers(self) -> tuple[Observer, ...]:
+        """All who hear of events, in this order. Checkers that read documents at the end change what is in memory, so the order
+        is part of a run."""
+        return (
+            self.consensus,
+            self.elections,
+            self.commands,
+            self.replicas,
+            self.answers,
+            self.own_writes,
+            self.full_disks,
+            self.traces,
+            self.coverage,
+            self.divergences,
+            self.upgrades,
+            self.newest_code,
+            self.compiled_code,
+            self.late_deployment,
+            self.older_code,
+            self.access_changes,
+            self.late_repeats,
+            self.late_items,
+            self.placement,
+            self.alarms,
+            self.kiosks,
+            self.cashiers,
+            self.watches,
+            Ledgers(self),
+            self.secrets,
+            self.presence,
+            self.hanging,
+            self.connections,
+            self.links,
+            self.sends,
+            self.tallies,
+            self.aggregates,
+            self.following,
+            self.watchers,
+            self.live_pages,
+            self.operator_edits,
+            self.payments,
+            self.space_settings,
+            self.erasures,
+            self.uploading,
+            self.access,
+            self.balances,
+            self.files,
+            self.archive,
+            self.shelving,
+            self.erased,
+            self.known_clocks,
+            self.flows,
+            OldHistory(self),
+            Newcomers(self),
+            Copies(self),
+            self.trust,
+            self.fresh_instances,
+            self.story,
+            self.splits,
+            self.crowd,
+            self.authored,
+        )
 
     # -- time --------------------------------------------------------------------------------------------------------
 
@@ -426,11 +429,9 @@ class World:
 
     def booted(self, node: SimulatedNode) -> None:
         self.note("boots", node.name, str(node.generation))
-        for checker in self.checkers:
-            checker.booted(node)
-        self.payments.booted(node)
         self.network.process_new(node.name)
-        self.story.booted(node)
+        for observer in self.observers[Observer.booted]:
+            observer.booted(node)
 
     def process_gone(self, node: SimulatedNode, host_down: bool) -> None:
         self.coverage.died(node)
@@ -454,25 +455,16 @@ class World:
 
     def stepped(self, node: SimulatedNode) -> None:
         """A node's Raft cores have stepped. Called before apply, so nothing that the check needs is compacted yet."""
-        self.consensus.turned(node)
+        self.consensus.stepped(node)
 
     def applied(self, node: SimulatedNode) -> None:
         """A node has applied committed entries. Called before the results leave the node."""
-        self.replicas.turned(node)
-        self.links.applied(node)
-        self.aggregates.applied(node)
-        self.balances.applied(node)
-        self.authored.applied(node)
-        if self.scenario.archive is not None:
-            self.archive.turned(node)
+        for observer in self.observers[Observer.applied]:
+            observer.applied(node)
 
     def turned(self, node: SimulatedNode) -> None:
-        self.coverage.turned(node)
-        self.divergences.turned(node)
-        self.elections.turned(node)
-        self.full_disks.turned(node)
-        self.fresh_instances.turned(node)
-        self.traces.turned(node)
+        for observer in self.observers[Observer.turned]:
+            observer.turned(node)
         if node.membership is not None:
             node.membership.turned()
 
@@ -480,40 +472,21 @@ class World:
         """The function that a node's disk calls with each batch."""
 
         def seen(disk: object, batch: Batch) -> None:
-            if not self.nodes[name].wiped:
-                self.consensus.wrote(name, batch)
-            self.coverage.wrote(name, batch)
-            if self.scenario.uploads:
-                self.files.wrote(name, batch)
-            self.authored.wrote(batch)
-            if self.scenario.archive is not None:
-                self.shelving.wrote(name, batch)
+            for observer in self.observers[Observer.wrote]:
+                observer.wrote(name, batch)
 
         return seen
 
     def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: Command) -> None:
-        self.commands.ran(node, shard, index, offset, command)
-        self.replicas.ran(node, shard, index, offset, command)
-        if self.scenario.authored is not None:
-            self.authored.ran(node, shard, command)
-            return
-        self.upgrades.ran(node, shard, index, offset, command)
-        self.newest_code.ran(node, shard, index, offset, command)
-        self.compiled_code.ran(node, shard, index, offset, command)
-        self.divergences.ran(node, shard, index, offset, command)
-        self.sends.ran(node, shard, index, offset, command)
-        self.tallies.ran(node, shard, index, offset, command)
-        self.balances.ran(node, shard, index, offset, command)
-        self.files.ran(node, shard, index, offset, command)
+        for observer in self.observers[Observer.ran]:
+            observer.ran(node, shard, index, offset, command)
 
     def committed(self, shard: ShardId, index: int, commands: list[Command]) -> None:
         """An entry is committed. Called once for each entry."""
         for command in commands:
             self._documents[(command.space, command.key)] = None
-        self.coverage.committed(commands)
-        self.links.committed(commands)
-        self.late_items.committed(commands)
-        self.aggregates.committed(commands)
+        for observer in self.observers[Observer.entry_committed]:
+            observer.entry_committed(commands)
 
     def elected(self, node: SimulatedNode, shard: ShardId, term: Term) -> None:
         self.note("leads", node.name, f"shard {shard} in term {term}")
@@ -572,25 +545,15 @@ class World:
             self.now_ms,
             self.scenario.limits.operation_timeout_ms,
         )
-        if self.scenario.authored is None:
-            self.presence.asked(call)
-            self.newest_code.asked(call)
-            self.aggregates.asked(call)
+        for observer in self.observers[Observer.asked]:
+            observer.asked(call)
         return call
 
     def end(self, call: Call, reply: Reply) -> None:
         """A client has got its answer."""
         self.history.end(call, reply, self.now_ms)
-        self.answers.answered(call)
-        self.coverage.answered(call)
-        self.authored.answered(call)
-        if self.scenario.authored is None:
-            self.newest_code.answered(call)
-            self.alarms.answered(call)
-            self.flows.answered(call)
-            self.tallies.answered(call)
-            self.secrets.answered(call)
-            self.aggregates.answered(call)
+        for observer in self.observers[Observer.answered]:
+            observer.answered(call)
         if reply.failure is None and call.kind not in (Kind.LIST, Kind.QUERY):
             if call.unary and call.kind is not Kind.READ:
                 # A repeat gets the position of its first run. That may be old, so it is not the client's newest position.
@@ -599,20 +562,14 @@ class World:
                 self.history.learn(call.client, call.name, call.place)
 
     def changed(self, client: str, watch: int, delta: Delta) -> None:
-        self.watches.changed(client, watch, delta)
-        if self.scenario.authored is None:
-            self.newest_code.changed(client, watch, delta)
-            self.secrets.changed(client, watch, delta)
-            self.presence.changed(client, watch, delta)
-        self.authored.changed(client, watch)
+        for observer in self.observers[Observer.changed]:
+            observer.changed(client, watch, delta)
         name = self.watches.name_of(client, watch)
         self.history.learn(f"{client}/watch", name, (delta.epoch, delta.index))
 
     def watch_ended(self, client: str, watch: int, failure: Failure) -> None:
-        self.watches.ended(client, watch, failure)
-        self.connections.ended(client, watch, failure)
-        self.coverage.watch_ended(failure)
-        self.authored.watch_ended(client)
+        for observer in self.observers[Observer.ended]:
+            observer.ended(client, watch, failure)
 
     # -- the end -----------------------------------------------------------------------------------------------------
 

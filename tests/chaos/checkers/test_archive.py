@@ -31,7 +31,7 @@ class Shipped:
         world = SimpleNamespace(consensus=SimpleNamespace(committed={SHARD: committed}), marks=self.marks, running=list)
         world.scenario = SimpleNamespace(archive=True)
         self.checker = Archive(world)  # type: ignore[arg-type]
-        self.checker.turned(self.node)  # type: ignore[arg-type]
+        self.checker.applied(self.node)  # type: ignore[arg-type]
 
     def ship(self, first: int, last: int, term: int = 1) -> None:
         payloads = [b"" if index == 4 else b"%d" % index for index in range(first, last + 1)]
@@ -40,7 +40,7 @@ class Shipped:
 
     def cut(self, through: int) -> None:
         self.replica.raft.snapshot.index = through
-        self.checker.turned(self.node)  # type: ignore[arg-type]
+        self.checker.applied(self.node)  # type: ignore[arg-type]
 
 
 def test_committed_entries_may_come_twice() -> None:

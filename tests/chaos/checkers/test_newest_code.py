@@ -35,7 +35,12 @@ def read_old_view(running: str, compiled: str) -> None:
     )
     pumps = {name: SimpleNamespace(directory=directory, replicas={1: replica} if name in "abc" else {}) for name in "abcde"}
     nodes: Any = {name: SimpleNamespace(name=name, up=name in running, lives=1, pump=pump) for name, pump in pumps.items()}
-    world: Any = SimpleNamespace(nodes=nodes, marks=Counter(), divergences=SimpleNamespace(differs=lambda name, epoch: False))
+    world: Any = SimpleNamespace(
+        scenario=SimpleNamespace(authored=None),
+        nodes=nodes,
+        marks=Counter(),
+        divergences=SimpleNamespace(differs=lambda name, epoch: False),
+    )
     checker = NewestCode(world, [OLD, NEW])
     checker.ran(nodes["a"], 1, 1, 0, Command(CommandKind.CREATE, SPACE, "k", "", b"{}", "c0@sim", b"", 0, 0, code_hash(OLD)))
     call = Call(1, "c0", Kind.READ, (SPACE, "k"), "", b"", Consistency.LINEARIZABLE, False, 0.0, NOWHERE, NOWHERE)
