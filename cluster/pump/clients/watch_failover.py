@@ -60,7 +60,9 @@ class WatchFailover:
     def drop(self, number: int, watch: Watch) -> None:
         """Forget a watch, if it is here."""
         key = (number, watch.operation.id)
-        if self._queue.pop(key, None) is None and (waiting := self._leaderless.get(watch.shard)) is not None:
+        if self._queue.pop(key, None) is not None:
+            self._schedule.parts_called = True  # one behind it may be due earlier
+        elif (waiting := self._leaderless.get(watch.shard)) is not None:
             waiting.pop(key, None)
             if not waiting:
                 del self._leaderless[watch.shard]
