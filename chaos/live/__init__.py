@@ -1,7 +1,8 @@
 """Tests with clusters of real processes on this machine.
 
 processes.py       starts, kills and inspects the nodes of a cluster
-tasks.py           runs tasks until the first one ends
+tasks.py           runs tasks beside a block, or until the first one ends
+users.py           clients and their tasks, for the three loads: load.py, audience.py and full_disks.py
 load.py            clients that write without pause, and a check that no write was lost
 days.py            the stories of `chaos.sim.days` with real nodes: `moot chaos days --live`
 soak.py            these stories for minutes or hours beside many viewers: `--minutes`

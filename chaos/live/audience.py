@@ -9,14 +9,13 @@ import asyncio
 import time
 from collections import deque
 from collections.abc import Mapping
-from contextlib import AsyncExitStack
 from pathlib import Path
-from types import TracebackType
 from typing import Final
 
 from chaos.live import tally
 from chaos.live.pauses import PAUSE_S, Pause
 from chaos.live.processes import WITHIN_S, LiveCluster, NotReached, until
+from chaos.live.users import Users
 from chaos.live.viewers import KEY, SPACE, Crowd
 from cluster.client import Client, PendingAnswer
 from cluster.session.client_events import Settings
@@ -24,7 +23,7 @@ from cluster.session.client_events import Settings
 TALLY: Final = Path(tally.__file__)
 WRITERS: Final = {KEY: 5.0, "steady": 0.4, "calm": 0.4}
 """The documents, each with one writer, and the seconds between two of its messages. All viewers watch the first."""
-OPERATION_TIMEOUT_MS: Final = 60_000
+PATIENT: Final = Settings(operation_timeout_ms=60_000)
 LOOK_S: Final = 0.5
 
 
@@ -73,45 +72,26 @@ class Writer:
                 await self._arrived.wait()
 
 
-class Audience:
+class Audience(Users):
     """Writers and viewers that run inside `async with Audience(live, viewers) as audience`. writers: see WRITERS."""
 
     def __init__(self, live: LiveCluster, viewers: int, writers: Mapping[str, float] = WRITERS) -> None:
-        self._live = live
+        super().__init__(live)
         self._paces = writers
-        self._stack = AsyncExitStack()
-        self._writing: list[asyncio.Task[None]] = []
         self._writers: list[Writer] = []
         self._pauses: list[Pause] = []
         self.crowd = Crowd(viewers, writers[KEY], live.addresses)
 
-    async def __aenter__(self) -> Audience:
-        try:
-            for key, pace_s in self._paces.items():
-                settings = Settings(operation_timeout_ms=OPERATION_TIMEOUT_MS)
-                client = await self._stack.enter_async_context(self._live.client(principal=f"{key}@chaos", settings=settings))
-                await client.create(SPACE, key)
-                self._writers.append(Writer(client, key, pace_s, self._pauses))
-                self._writing.append(asyncio.create_task(self._writers[-1].run()))
-            await self._stack.enter_async_context(self.crowd)
-            await self.flows()
-            self._pauses.clear()
-            self.crowd.pauses.clear()
-        except BaseException:
-            await self._end()
-            raise
-        return self
-
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        await self._end()
-
-    async def _end(self) -> None:
-        for task in self._writing:
-            task.cancel()
-        await asyncio.gather(*self._writing, return_exceptions=True)
-        await self._stack.aclose()
+    async def _begin(self) -> None:
+        for key, pace_s in self._paces.items():
+            client = await self._connect(f"{key}@chaos", PATIENT)
+            await client.create(SPACE, key)
+            self._writers.append(Writer(client, key, pace_s, self._pauses))
+            self._start(self._writers[-1].run())
+        await self._stack.enter_async_context(self.crowd)
+        await self.flows()
+        self._pauses.clear()
+        self.crowd.pauses.clear()
 
     @property
     def pauses(self) -> list[Pause]:
@@ -120,7 +100,7 @@ class Audience:
 
     async def look(self) -> int:
         """The last number of the stage that every viewer was shown. Raises NotReached if an error has reached a client."""
-        for task in self._writing:
+        for task in self._tasks:
             error = task.done() and task.exception()
             if error:
                 raise NotReached(f"an error has reached a writer: {error}") from error
@@ -144,7 +124,7 @@ class Audience:
         """
         for writer in self._writers:
             writer.stopping = True
-        await asyncio.gather(*self._writing)
+        await asyncio.gather(*self._tasks)
         async with self._live.client(*self._live.running()) as client:
             for writer in self._writers:
                 view = (await client.read(SPACE, writer.key)).value

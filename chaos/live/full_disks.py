@@ -14,15 +14,15 @@ import tempfile
 import time
 from collections import deque
 from collections.abc import Callable
-from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
 from chaos.live import tally
-from chaos.live.processes import LiveCluster, NotReached, until
+from chaos.live.processes import PRINCIPAL, LiveCluster, NotReached, until
 from chaos.live.small_disks import SmallDisk, small_disks, stay_greedy
-from chaos.live.tasks import first_of
+from chaos.live.tasks import every_second, first_of
+from chaos.live.users import Users
 from cluster.cli.output import CommandFailed
 from cluster.client import Client, PendingAnswer, connect
 from cluster.client.client import DOCUMENTS_SERVICE
@@ -94,14 +94,13 @@ class Report:
         }
 
 
-class Clients:
+class Clients(Users):
     """Everybody who uses the cluster, inside `async with Clients(live, report) as clients`."""
 
     def __init__(self, live: LiveCluster, report: Report) -> None:
-        self._live = live
+        super().__init__(live)
         self._report = report
-        self._stack = AsyncExitStack()
-        self._tasks: list[asyncio.Task[None]] = []
+        self._writers: list[asyncio.Task[None]] = []
         self._padding = random.Random(1).randbytes(PADDING_BYTES // 2).hex()
         self._written: list[tuple[str, str]] = []
         """Documents that nobody writes to any more, each with its writer."""
@@ -110,28 +109,17 @@ class Clients:
         self.writing = asyncio.Event()
         self.stopping = False
 
-    async def __aenter__(self) -> Clients:
-        nodes = self._live.nodes
-        self._operator = await self._stack.enter_async_context(self._live.client(settings=PATIENT))
+    async def _begin(self) -> None:
+        self._operator = await self._connect(PRINCIPAL, PATIENT)
         for number in range(WRITERS):
-            nearest = nodes[number % len(nodes) :] + nodes[: number % len(nodes)]
-            client = await self._stack.enter_async_context(
-                self._live.client(*nearest, principal=f"writer-{number}@chaos", settings=PATIENT)
-            )
+            client = await self._connect(f"writer-{number}@chaos", PATIENT, first=number)
             await client.create(SPACE, f"read-{number}")
-            self._tasks.append(asyncio.create_task(self._write(client, f"writer-{number}")))
-            self._tasks.append(asyncio.create_task(self._read(client, f"read-{number}")))
+            self._writers.append(self._start(self._write(client, f"writer-{number}")))
+            self._start(self._read(client, f"read-{number}"))
         hasty = connect(*self._live.addresses, principal="prober@chaos", call_timeout_ms=HASTY_MS)
         prober = await self._stack.enter_async_context(hasty)
         await prober.create(SPACE, "probe")
-        self._tasks.append(asyncio.create_task(self._probe(prober)))
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
-        await self._stack.aclose()
+        self._writers.append(self._start(self._probe(prober)))
 
     async def _write(self, client: Client, name: str) -> None:
         """Write as fast as the cluster takes it, while `writing` is set."""
@@ -187,18 +175,12 @@ class Clients:
             before_s = now_s
             await asyncio.sleep(READ_S)
 
-    def look(self) -> None:
-        """Raises the error that has reached a client."""
-        for task in self._tasks:
-            if task.done():
-                task.result()
-
     async def taken(self, what: str) -> None:
         """Wait until a write is taken, and note how long that took."""
         began_s = time.monotonic()
 
         async def is_taken() -> bool:
-            self.look()
+            self.raise_errors()
             return self._taken_s > began_s
 
         await until(is_taken, f"a write is taken {what}", WITHIN_S, exact=True)
@@ -209,7 +191,7 @@ class Clients:
         refused = self._report.refused
 
         async def is_refused() -> bool:
-            self.look()
+            self.raise_errors()
             return self._report.refused > refused + 5
 
         await until(is_refused, "the disks are so full that writes are refused", WITHIN_S)
@@ -230,8 +212,7 @@ class Clients:
         """Stop writing, and check what is left."""
         self.stopping = True
         self.writing.set()
-        writers = [task for place, task in enumerate(self._tasks) if place % 2 == 0]
-        await asyncio.wait_for(asyncio.gather(*writers), WITHIN_S)
+        await asyncio.wait_for(asyncio.gather(*self._writers), WITHIN_S)
         for key, writer in self._written[:-WRITERS]:
             await self._check(key, writer, MESSAGES)
         await self._check("probe", "prober", self._report.taken)
@@ -256,7 +237,7 @@ async def _story(clients: Clients, disks: list[SmallDisk], until_s: float) -> No
                 disk.fill()
             await asyncio.sleep(FULL_S)
             clients.writing.clear()
-            clients.look()
+            clients.raise_errors()
             for disk in taken:
                 disk.empty()
             await clients.taken(what)
@@ -278,11 +259,6 @@ async def fill_disks(folder: Path, size_bytes: int, seconds: float, on_second: C
     live = LiveCluster(folder, shards=SHARDS, settings={"disk_free_bytes_min": size_bytes // 3})
     began_s = time.monotonic()
 
-    async def tell() -> None:
-        while True:
-            await asyncio.sleep(1)
-            on_second()
-
     async def run(clients: Clients, disks: list[SmallDisk]) -> None:
         await _story(clients, disks, began_s + seconds)
         await clients.finish()
@@ -293,7 +269,7 @@ async def fill_disks(folder: Path, size_bytes: int, seconds: float, on_second: C
                 await live.deploy(SPACE, TALLY)
                 began_s = time.monotonic()
                 async with Clients(live, report) as clients:
-                    await first_of([run(clients, disks), stay_greedy(disks), tell()])
+                    await first_of([run(clients, disks), stay_greedy(disks), every_second(on_second)])
         except (NotReached, ClusterError, CommandFailed) as error:
             report.failure = str(error)
         report.seconds = time.monotonic() - began_s

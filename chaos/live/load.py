@@ -10,13 +10,12 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import deque
-from contextlib import AsyncExitStack
 from pathlib import Path
-from types import TracebackType
 from typing import Any, Final
 
 from chaos.checkers.availability import Availability, availability
 from chaos.live.processes import WITHIN_S, LiveCluster, NotReached, until
+from chaos.live.users import Users
 from chaos.sim.documents import ledger
 from cluster.client import Client, PendingAnswer
 from cluster.session.client_events import Settings
@@ -25,13 +24,13 @@ SPACE: Final = "ledger"
 LEDGER: Final = Path(ledger.__file__)
 WRITER_STEP: Final = 1_000_000
 """The numbers of each writer start at a multiple of this. No run appends so many."""
-OPERATION_TIMEOUT_MS: Final = 60_000
+PATIENT: Final = Settings(operation_timeout_ms=60_000)
 PACE_S: Final = 0.08
 """Pause between the rounds of a writer. Together the writers send some hundred messages a second, which leaves processor time
 for what the test does to the cluster."""
 
 
-class Load:
+class Load(Users):
     """Writers that run inside `async with Load(live, keys) as load`. Entering creates the ledgers.
 
     keys: the ledgers; every client writes to each of them. clients: how many; each connects to another node first. in_flight:
@@ -39,14 +38,12 @@ class Load:
     """
 
     def __init__(self, live: LiveCluster, keys: list[str], *, clients: int = 3, in_flight: int = 2) -> None:
-        self._live = live
+        super().__init__(live)
         self._keys = keys
         self._clients = clients
         self._in_flight = in_flight
         self._stopping = False
         self._writers: list[asyncio.Task[None]] = []
-        self._viewers: list[asyncio.Task[None]] = []
-        self._stack = AsyncExitStack()
         self.acknowledged: dict[tuple[int, str], int] = {}
         self._awaited: dict[tuple[int, str], int] = {}
         """The number of acknowledgements that `flows` waits for. A writer that has fewer makes no pauses."""
@@ -56,39 +53,19 @@ class Load:
         self._began_ms = 0.0
         self._acknowledged_ms: list[float] = [0.0]
 
-    async def __aenter__(self) -> Load:
-        nodes = self._live.nodes
-        try:
-            for number in range(self._clients):
-                rotated = nodes[number % len(nodes) :] + nodes[: number % len(nodes)]
-                settings = Settings(operation_timeout_ms=OPERATION_TIMEOUT_MS)
-                connecting = self._live.client(*rotated, principal=f"writer-{number}@chaos", settings=settings)
-                client = await self._stack.enter_async_context(connecting)
+    async def _begin(self) -> None:
+        for number in range(self._clients):
+            client = await self._connect(f"writer-{number}@chaos", PATIENT, first=number)
+            if number == 0:
+                await asyncio.gather(*(client.create(SPACE, key) for key in self._keys))
+            for key in self._keys:
+                self.acknowledged[number, key] = 0
+                self._writers.append(self._start(self._write(client, number, key)))
                 if number == 0:
-                    await asyncio.gather(*(client.create(SPACE, key) for key in self._keys))
-                for key in self._keys:
-                    self.acknowledged[number, key] = 0
-                    self._writers.append(asyncio.create_task(self._write(client, number, key)))
-                    if number == 0:
-                        self._viewers.append(asyncio.create_task(self._watch(client, key)))
-            await self.flows()
-            self._longest_ms = dict.fromkeys(self._keys, 0.0)
-            self._began_ms = time.monotonic() * 1000
-        except BaseException:
-            await self._end()
-            raise
-        return self
-
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        await self._end()
-
-    async def _end(self) -> None:
-        for task in (*self._writers, *self._viewers):
-            task.cancel()
-        await asyncio.gather(*self._writers, *self._viewers, return_exceptions=True)
-        await self._stack.aclose()
+                    self._start(self._watch(client, key))
+        await self.flows()
+        self._longest_ms = dict.fromkeys(self._keys, 0.0)
+        self._began_ms = time.monotonic() * 1000
 
     async def _write(self, client: Client, number: int, key: str) -> None:
         pending: deque[PendingAnswer] = deque()
@@ -134,9 +111,7 @@ class Load:
         self._awaited = {writer: count + more for writer, count in self.acknowledged.items()}
 
         async def probe() -> bool:
-            for task in (*self._writers, *self._viewers):
-                if task.done():
-                    task.result()
+            self.raise_errors()
             return all(self.acknowledged[writer] >= count for writer, count in self._awaited.items())
 
         await until(probe, "every writer is answered", timeout_s)

@@ -12,7 +12,6 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from types import TracebackType
 from typing import Any, Final, TypeVar
 
 from chaos.live.pauses import Fault
@@ -88,6 +87,12 @@ async def until_healthy(
         raise NotReached(f"no healthy cluster within {timeout_s:.0f} s: {trouble}") from None
 
 
+def turned(places: Sequence[T], first: int) -> list[T]:
+    """The same nodes or addresses, from another one on."""
+    at = first % len(places)
+    return [*places[at:], *places[:at]]
+
+
 def patient_client(addresses: Sequence[str], proof: Mapping[str, Any], settings: Settings | None = None) -> connect:
     """A client that begins at the first address. Its time limits are long, because tests cause failovers."""
     return connect(*addresses, **proof, settings=settings, open_timeout_ms=20_000, call_timeout_ms=30_000, in_order=True)
@@ -144,9 +149,7 @@ class LiveCluster:
             raise
         return self
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    async def __aexit__(self, *error: object) -> None:
         for node in self.local.nodes:
             self.local.resume(node)
         self.local.kill_all()

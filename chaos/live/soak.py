@@ -20,6 +20,7 @@ from chaos.live.audience import TALLY, Audience
 from chaos.live.days import RUN, SETTINGS, SHARDS
 from chaos.live.pauses import Fault, Pause, explanation, merged
 from chaos.live.processes import LiveCluster, NotReached
+from chaos.live.tasks import every_second
 from chaos.live.usage import Sample, Trend, sample, trends
 from chaos.live.viewers import KEY, SPACE, Stalls
 from chaos.sim.days import ZONES, Story
@@ -99,7 +100,8 @@ async def soak(stories: list[Story], folder: Path, seconds: float, viewers: int,
             async with Audience(live, viewers) as audience:
                 report.began_s = time.monotonic()
                 observing = [
-                    asyncio.create_task(each) for each in (_sample(live, audience, report), stalls.run(), _tell(on_second))
+                    asyncio.create_task(each)
+                    for each in (_sample(live, audience, report), stalls.run(), every_second(on_second))
                 ]
                 try:
                     await _run(live, audience, stories, report, report.began_s + seconds)
@@ -148,12 +150,6 @@ async def _sample(live: LiveCluster, audience: Audience, report: Report) -> None
             if seen:
                 report.samples.append(seen)
         await asyncio.sleep(SAMPLE_S)
-
-
-async def _tell(on_second: Callable[[], None]) -> None:
-    while True:
-        await asyncio.sleep(1)
-        on_second()
 
 
 def run_soak(stories: list[Story], seconds: float, viewers: int, on_second: Callable[[], None]) -> dict[str, Any]:

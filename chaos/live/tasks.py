@@ -3,18 +3,40 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine, Iterable
+from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Iterable
+from contextlib import asynccontextmanager
 from typing import Any
 
+Work = Coroutine[Any, Any, None]
 
-async def first_of(coroutines: Iterable[Coroutine[Any, Any, None]]) -> None:
-    """Run all until the first one ends. Raises its error."""
-    tasks = [asyncio.create_task(each) for each in coroutines]
+
+async def end(tasks: Collection[asyncio.Task[None]]) -> None:
+    """Cancel tasks, and wait until they are over. Their errors are not raised."""
+    for task in tasks:
+        task.cancel()
+    await asyncio.gather(*tasks, return_exceptions=True)
+
+
+@asynccontextmanager
+async def meanwhile(*works: Work) -> AsyncIterator[list[asyncio.Task[None]]]:
+    """Run these as tasks until the end of an `async with` block. Their errors are not raised."""
+    tasks = [asyncio.create_task(each) for each in works]
     try:
+        yield tasks
+    finally:
+        await end(tasks)
+
+
+async def first_of(works: Iterable[Work]) -> None:
+    """Run all until the first one ends. Raises its error."""
+    async with meanwhile(*works) as tasks:
         done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
         for task in done:
             task.result()
-    finally:
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+
+
+async def every_second(tell: Callable[[], None]) -> None:
+    """Call a function every second, until cancelled."""
+    while True:
+        await asyncio.sleep(1)
+        tell()

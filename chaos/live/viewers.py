@@ -11,13 +11,13 @@ import sys
 import time
 from collections import Counter, deque
 from collections.abc import Sequence
-from types import TracebackType
 from typing import Final
 
 import msgspec
 
 from chaos.live.pauses import PAUSE_S, Fault, Pause, merged
-from chaos.live.processes import NotReached
+from chaos.live.processes import NotReached, turned
+from chaos.live.tasks import end
 from cluster.client import Client, connect
 from cluster.ids import Position
 
@@ -107,8 +107,7 @@ async def _serve(count: int, pace_s: float) -> None:
     error = ""
 
     def welcome(number: int) -> None:
-        turn = number % len(addresses)
-        viewers.append(Viewer([*addresses[turn:], *addresses[:turn]], number, pace_s, pauses))
+        viewers.append(Viewer(turned(addresses, number), number, pace_s, pauses))
 
     async def renew() -> None:
         for number in range(count):
@@ -119,9 +118,7 @@ async def _serve(count: int, pace_s: float) -> None:
             await asyncio.sleep(RENEW_S)
             welcome(number)
             number += 1
-            oldest = viewers.popleft()
-            oldest.task.cancel()
-            await asyncio.gather(oldest.task, return_exceptions=True)
+            await end([viewers.popleft().task])
 
     tasks = [asyncio.create_task(renew()), asyncio.create_task(stalls.run())]
     while line := await reader.readline():
@@ -165,9 +162,7 @@ class Crowd:
         self._send(self._addresses)
         return self
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    async def __aexit__(self, *error: object) -> None:
         assert self._process is not None
         self._process.kill()
         await self._process.wait()

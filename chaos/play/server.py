@@ -36,6 +36,7 @@ from websockets.exceptions import WebSocketException
 from websockets.frames import CloseCode
 
 from chaos.live.processes import LiveCluster, NotReached
+from chaos.live.tasks import meanwhile
 from chaos.play.guests import Guests, name_of
 from chaos.play.house import House
 from chaos.play.nodes import Nodes
@@ -225,13 +226,8 @@ async def _pass_on(browser: WebSocket, node: ClientConnection) -> int:
             assert isinstance(text, str), "the protocol has text frames"
             await browser.send_text(_without_nodes(text))
 
-    carrying = [asyncio.create_task(up()), asyncio.create_task(down())]
-    try:
+    async with meanwhile(up(), down()) as carrying:
         await asyncio.wait(carrying, return_when=asyncio.FIRST_COMPLETED)
-    finally:
-        for task in carrying:
-            task.cancel()
-        await asyncio.gather(*carrying, return_exceptions=True)
     return code
 
 

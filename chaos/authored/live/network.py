@@ -21,13 +21,12 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from random import Random
-from types import TracebackType
 from typing import Final
 
 import msgspec
 
 from chaos.authored.live.links import WHOLE, Link, Pace, Way
-from chaos.live.tasks import first_of
+from chaos.live.tasks import end, first_of
 from cluster.cli.local import LocalCluster, LocalNode
 from cluster.cli.ports import HOST, choose_ports
 from cluster.config import InitialNode
@@ -104,10 +103,7 @@ class Network:
         self._changed = asyncio.Event()
         """Set, and replaced, when links change."""
         self._connections: dict[asyncio.Task[None], _Connection] = {}
-        taken = {port for node in local.nodes for port, _ in node.ports}
-        ports = choose_ports(len(local.nodes), 2)
-        while taken & {port for pair in ports for port in pair}:
-            ports = choose_ports(len(local.nodes), 2)
+        ports = choose_ports(len(local.nodes), 2, kept=[port for node in local.nodes for port, _ in node.ports])
         self._gates = {node.node_id: _Gate(node, peer, gossip) for node, (peer, gossip) in zip(local.nodes, ports, strict=True)}
         told = tuple(
             InitialNode(NodeId(name), HOST, gate.node.client_port, gate.peer_port, gate.gossip_port)
@@ -122,14 +118,10 @@ class Network:
             await self.open(name)
         return self
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    async def __aexit__(self, *error: object) -> None:
         for name in self._gates:
             self.close(name)
-        for task in self._connections:
-            task.cancel()
-        await asyncio.gather(*self._connections, return_exceptions=True)
+        await end(self._connections)
 
     async def open(self, name: str) -> None:
         """Take connections for a node, unless it is done already."""

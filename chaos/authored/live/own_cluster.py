@@ -9,8 +9,8 @@ from typing import Any
 
 from chaos.authored.live.links import links_of
 from chaos.authored.live.network import Network
-from chaos.authored.live.tested import Entrance, FaultOn, turned
-from chaos.live.processes import LiveCluster
+from chaos.authored.live.tested import Entrance, FaultOn
+from chaos.live.processes import LiveCluster, turned
 from cluster.cli.local import LocalNode
 from cluster.node.membership.data_directory import STORE
 

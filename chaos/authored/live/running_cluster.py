@@ -13,8 +13,8 @@ from contextlib import suppress
 from typing import Any, Final
 
 from chaos.authored.live.schedule import PlannedFault
-from chaos.authored.live.tested import Entrance, FaultOn, turned
-from chaos.live.processes import deploy_to, patient_client, until_healthy
+from chaos.authored.live.tested import Entrance, FaultOn
+from chaos.live.processes import deploy_to, patient_client, turned, until_healthy
 from cluster.client import connect
 from cluster.errors import InvalidRequest, OutcomeUnknown, Unavailable
 from cluster.node.admin.chaos import ANSWER_S, DURATION_MS_MAX

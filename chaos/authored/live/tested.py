@@ -22,12 +22,6 @@ class FaultOn:
     ways: frozenset[Way]
 
 
-def turned(addresses: Sequence[str], first: int) -> Sequence[str]:
-    """The same addresses, from another one on."""
-    place = first % len(addresses)
-    return [*addresses[place:], *addresses[:place]]
-
-
 class TestedCluster(Protocol):
     """Its nodes go by their names."""
 
