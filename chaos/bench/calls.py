@@ -8,8 +8,9 @@ from __future__ import annotations
 import asyncio
 import subprocess
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import asdict
-from types import TracebackType
 from typing import Any, Final
 
 import grpc
@@ -53,18 +54,15 @@ def load_echo(port: int, in_flight: int, seconds: float) -> dict[str, Any]:
     return asdict(h2load.run(port, ECHO, request, Shape.of(in_flight), requests))
 
 
-class EchoServer:
-    """The echo as a process of its own, while the `with` block runs."""
-
-    def __enter__(self) -> EchoServer:
-        command = [sys.executable, "-m", "chaos.bench.calls"]
-        self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
-        assert self._process.stdout is not None
-        self.port = int(self._process.stdout.readline())
-        return self
-
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
-        self._process.communicate(timeout=10)
+@contextmanager
+def echo_server() -> Iterator[int]:
+    """The port of the echo, which is a process of its own while the `with` block runs."""
+    process = subprocess.Popen([sys.executable, "-m", "chaos.bench.calls"], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+    assert process.stdout is not None
+    try:
+        yield int(process.stdout.readline())
+    finally:
+        process.communicate(timeout=10)
 
 
 async def serve_echo() -> None:

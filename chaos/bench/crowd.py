@@ -75,7 +75,7 @@ async def bench_crowd(folder: Path, say: Say, *, users: int, rounds: int) -> dic
         await live.deploy(SPACE, example(SPACE))
         for way, text in WAYS.items():
             say(f"{users:,} users send at the same moment, {rounds} times: {text}")
-            job = Job(way, live.addresses, {node.node_id: node.pid for node in live.nodes}, users, rounds)
+            job = Job(way, live.addresses, live.pids, users, rounds)
             found[way] = await asyncio.to_thread(generate, job)
     return found
 

@@ -16,16 +16,13 @@ import json
 import os
 import platform
 import re
-import socket
 import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterable
-from contextlib import ExitStack
+from collections.abc import Iterable, Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
-from types import TracebackType
 
 import grpc
 import psutil
@@ -33,6 +30,7 @@ import psutil
 from chaos.bench import h2load
 from chaos.bench.h2load import Load, Shape
 from chaos.bench.measuring import RunFailed, cpu_s
+from cluster.cli.ports import choose_ports
 
 PUT = "etcdserverpb.KV/Put"
 RANGE = "etcdserverpb.KV/Range"
@@ -175,10 +173,27 @@ class EtcdResult:
         return {**asdict(self), "in_flight": self.load.shape.in_flight}
 
 
+def command_of(program: str, folder: Path, ports: Sequence[Sequence[int]], place: int) -> list[str]:
+    """What starts one member. ports: of each member, for clients and for peers."""
+    client, peer = (f"http://127.0.0.1:{port}" for port in ports[place])
+    initial = ",".join(f"etcd{each}=http://127.0.0.1:{port}" for each, (_, port) in enumerate(ports))
+    return [
+        program,
+        f"--name=etcd{place}",
+        f"--data-dir={folder}/etcd{place}",
+        f"--listen-client-urls={client}",
+        f"--advertise-client-urls={client}",
+        f"--listen-peer-urls={peer}",
+        f"--initial-advertise-peer-urls={peer}",
+        f"--initial-cluster={initial}",
+        "--initial-cluster-token=bench",
+    ]
+
+
 class EtcdCluster:
     """Three members with data in one folder. Entering starts them and waits until they are healthy; leaving stops them."""
 
-    def __init__(self, folder: Path, size: int = 3, *, loaded: bool = True) -> None:
+    def __init__(self, folder: Path, *, loaded: bool = True) -> None:
         """folder: an existing directory. loaded: whether `put` will be used, which needs h2load.
 
         Raises ToolMissing if a program is not installed.
@@ -187,15 +202,14 @@ class EtcdCluster:
         if loaded:
             h2load.require("h2load", "nghttp2-client")
         self._folder = folder
-        self._size = size
         self.members: list[Member] = []
-        self._peers: dict[str, int] = {}
+        self._ports: list[tuple[int, ...]] = []
 
     def __enter__(self) -> EtcdCluster:
         self.start()
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+    def __exit__(self, *error: object) -> None:
         self.stop()
 
     def version(self) -> str:
@@ -206,13 +220,10 @@ class EtcdCluster:
 
     def start(self) -> None:
         """Start all members, and wait until there is a leader and a put succeeds. If not, stop them and raise EtcdFailed."""
-        ports = free_ports(2 * self._size)
-        names = [f"etcd{place}" for place in range(self._size)]
-        peers = dict(zip(names, ports[: self._size], strict=True))
-        self._peers = peers
+        self._ports = choose_ports(3, 2)
         try:
-            for name, client_port in zip(names, ports[self._size :], strict=True):
-                self.members.append(self._spawn(name, client_port))
+            for place in range(3):
+                self.members.append(self._spawn(place))
             self._wait_healthy()
         except BaseException:
             self.stop()
@@ -220,29 +231,16 @@ class EtcdCluster:
 
     def restart(self, place: int) -> None:
         """Start a member again whose process has ended. It keeps its data."""
-        dead = self.members[place]
-        assert dead.process.poll() is not None, "it still runs"
-        self.members[place] = self._spawn(dead.name, dead.client_port)
+        assert self.members[place].process.poll() is not None, "it still runs"
+        self.members[place] = self._spawn(place)
 
-    def _spawn(self, name: str, client_port: int) -> Member:
-        data, peer_port = self._folder / name, self._peers[name]
-        initial = ",".join(f"{each}=http://127.0.0.1:{port}" for each, port in self._peers.items())
-        command = [
-            self._program,
-            f"--name={name}",
-            f"--data-dir={data}",
-            f"--listen-client-urls=http://127.0.0.1:{client_port}",
-            f"--advertise-client-urls=http://127.0.0.1:{client_port}",
-            f"--listen-peer-urls=http://127.0.0.1:{peer_port}",
-            f"--initial-advertise-peer-urls=http://127.0.0.1:{peer_port}",
-            f"--initial-cluster={initial}",
-            "--initial-cluster-token=bench",
-        ]
+    def _spawn(self, place: int) -> Member:
+        name, command = f"etcd{place}", command_of(self._program, self._folder, self._ports, place)
         # The environment can have settings for another etcd on this machine.
         environment = {name: value for name, value in os.environ.items() if not name.startswith("ETCD")}
         with (self._folder / f"{name}.log").open("ab") as log:
             process = subprocess.Popen(command, stdout=log, stderr=subprocess.STDOUT, env=environment, start_new_session=True)
-        return Member(name, client_port, process)
+        return Member(name, self._ports[place][0], process)
 
     def _wait_healthy(self) -> None:
         deadline = time.monotonic() + HEALTHY_WITHIN_S
@@ -300,15 +298,6 @@ def measure(in_flight: Iterable[int], seconds: float, folder: Path) -> tuple[str
     """Run each load once on a new cluster below `folder`. Returns etcd's version and the results."""
     with EtcdCluster(folder) as cluster:
         return cluster.version(), [cluster.put(count, seconds) for count in in_flight]
-
-
-def free_ports(count: int) -> list[int]:
-    """Different ports that are free now, chosen by the operating system."""
-    with ExitStack() as stack:
-        sockets = [stack.enter_context(socket.socket()) for _ in range(count)]
-        for each in sockets:
-            each.bind(("127.0.0.1", 0))
-        return [each.getsockname()[1] for each in sockets]
 
 
 def _row(result: EtcdResult) -> str:

@@ -17,20 +17,21 @@ import asyncio
 import random
 import signal
 import time
-from collections.abc import Awaitable, Callable
-from contextlib import AsyncExitStack
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, Protocol
 
 import grpc
 from grpc import aio
 
-from chaos.bench.etcd import MOVE_LEADER, PUT, EtcdCluster, Member, encode_id, encode_put
-from chaos.bench.load import PRINCIPAL, SPACE, payload
+from chaos.bench.etcd import MOVE_LEADER, PUT, EtcdCluster, encode_id, encode_put
+from chaos.bench.load import PRINCIPAL, SPACE, payload, send_call
 from chaos.bench.measuring import RunFailed, Say, machine, pauses
 from chaos.live.processes import LiveCluster, NotReached, until
-from cluster.cli.local import LocalNode
+from chaos.live.tasks import meanwhile
 from cluster.cli.local_commands import example
 from cluster.v1 import documents_pb2 as wire
 
@@ -51,15 +52,15 @@ Write = Callable[[], Awaitable[Any]]
 
 
 class Contender(Protocol):
-    """A cluster of three members that is measured. Their names are "0", "1" and "2"."""
+    """A cluster of three members that is measured: 0, 1 and 2. writes: for each of them, what sends it one write."""
 
     name: str
+    writes: list[Write]
 
-    async def leader(self) -> str: ...
-    def write_at(self, member: str) -> Write: ...
-    async def kill(self, member: str) -> None: ...
-    async def start(self, member: str) -> None: ...
-    def signal(self, member: str, number: signal.Signals) -> None: ...
+    async def leader(self) -> int: ...
+    async def kill(self, member: int) -> None: ...
+    def start(self, member: int) -> None: ...
+    def signal(self, member: int, number: signal.Signals) -> None: ...
     async def transfer(self) -> None: ...
     async def healthy(self) -> None: ...
     async def applied(self) -> int: ...
@@ -74,7 +75,7 @@ class Writers:
     """
 
     contender: Contender
-    members: list[str] = field(default_factory=list)
+    members: list[int] = field(default_factory=list)
     sent: int = 0
     acknowledged: int = 0
     last_s: float = 0.0
@@ -87,7 +88,7 @@ class Writers:
         due_s = time.monotonic()
         while True:
             if self.members and len(self._open) < WRITES_OPEN_MAX:
-                task = asyncio.create_task(self._one(self.contender.write_at(self.members[self.sent % len(self.members)])))
+                task = asyncio.create_task(self._one(self.contender.writes[self.members[self.sent % len(self.members)]]))
                 self._open.add(task)
                 task.add_done_callback(self._open.discard)
                 self.sent += 1
@@ -145,14 +146,18 @@ async def bench_failover(
         "kinds": {kind: {} for kind in kinds},
     }
     # Made first, because it raises ToolMissing if etcd is not installed.
-    other = EtcdContender(folder / "etcd") if etcd else None
-    async with MootCluster(folder / "moot") as moot:
-        await _measure(moot, say, kills, kinds, random.Random(seed), found["kinds"])
+    other = EtcdCluster(folder / "etcd", loaded=False) if etcd else None
+    async with LiveCluster(folder / "moot", 3, shards=1) as live, _channels(live.addresses) as channels:
+        await live.deploy(SPACE, example(SPACE))
+        async with live.client() as client:
+            await client.create(SPACE, KEY)
+        await _measure(MootContender(live, channels), say, kills, kinds, random.Random(seed), found["kinds"])
     if other is not None:
         (folder / "etcd").mkdir()
-        async with other:
-            found["etcd_version"] = other.cluster.version()
-            await _measure(other, say, kills, kinds, random.Random(seed), found["kinds"])
+        with other:
+            found["etcd_version"] = other.version()
+            async with _channels(f"127.0.0.1:{member.client_port}" for member in other.members) as channels:
+                await _measure(EtcdContender(other, channels), say, kills, kinds, random.Random(seed), found["kinds"])
         for values in found["kinds"].values():
             values["ratio_p50"] = round(values["moot"]["p50_ms"] / values["etcd"]["p50_ms"], 3)
     return found
@@ -162,17 +167,15 @@ async def _measure(
     contender: Contender, say: Say, kills: int, kinds: tuple[str, ...], source: random.Random, found: dict[str, Any]
 ) -> None:
     writers = Writers(contender)
-    running = asyncio.create_task(writers.run())
     try:
-        for kind in kinds:
-            gaps_ms = []
-            for number in range(1, kills + 1):
-                gaps_ms.append(1000 * await _event(contender, writers, kind, source))
-                say(f"{contender.name}: {kind} {number} of {kills}: {gaps_ms[-1]:.0f} ms")
-            found[kind][contender.name] = pauses("gaps_ms", gaps_ms)
+        async with meanwhile(writers.run()):
+            for kind in kinds:
+                gaps_ms = []
+                for number in range(1, kills + 1):
+                    gaps_ms.append(1000 * await _event(contender, writers, kind, source))
+                    say(f"{contender.name}: {kind} {number} of {kills}: {gaps_ms[-1]:.0f} ms")
+                found[kind][contender.name] = pauses("gaps_ms", gaps_ms)
     finally:
-        running.cancel()
-        await asyncio.gather(running, return_exceptions=True)
         await writers.settle()
     applied = await contender.applied()
     if not writers.acknowledged <= applied <= writers.sent:
@@ -182,14 +185,14 @@ async def _measure(
 async def _event(contender: Contender, writers: Writers, kind: str, source: random.Random) -> float:
     await contender.healthy()
     leader = await contender.leader()
-    writers.members = [member for member in ("0", "1", "2") if member != leader]
+    writers.members = [member for member in range(3) if member != leader]
     writers.began()
     await writers.flow(source.uniform(0, PHASE_S_MAX))
     if kind == "kill":
         await contender.kill(leader)
         writers.began()
         gap_s = await writers.flow(FLOWING_S)
-        await contender.start(leader)
+        contender.start(leader)
     elif kind == "pause":
         contender.signal(leader, signal.SIGSTOP)
         writers.began()
@@ -204,58 +207,33 @@ async def _event(contender: Contender, writers: Writers, kind: str, source: rand
     return gap_s
 
 
-class MootCluster:
+class MootContender:
     """Three nodes and one shard. A write is a unary send to one document."""
 
     name = "moot"
 
-    def __init__(self, folder: Path) -> None:
-        self._live = LiveCluster(folder, 3, shards=1)
-        self._stack = AsyncExitStack()
-        self._request = wire.SendRequest(channel="put", payload=payload())
-        self._request.document.space, self._request.document.key = SPACE, KEY
+    def __init__(self, live: LiveCluster, channels: list[aio.Channel]) -> None:
+        self._live = live
+        request = wire.SendRequest(document=wire.Document(space=SPACE, key=KEY), channel="put", payload=payload())
+        metadata = (("moot-principal", PRINCIPAL),)
+        self.writes: list[Write] = [
+            partial(send_call(channel), request, metadata=metadata, timeout=WRITE_TIMEOUT_S) for channel in channels
+        ]
 
-    async def __aenter__(self) -> MootCluster:
-        live = await self._stack.enter_async_context(self._live)
-        await live.deploy(SPACE, example(SPACE))
-        async with live.client() as client:
-            await client.create(SPACE, KEY)
-        self._calls = []
-        for node in live.nodes:
-            channel = await self._stack.enter_async_context(_channel(node.address))
-            self._calls.append(
-                channel.unary_unary(
-                    "/cluster.v1.DocumentService/Send",
-                    request_serializer=wire.SendRequest.SerializeToString,
-                    response_deserializer=wire.SendResponse.FromString,
-                )
-            )
-        return self
+    async def leader(self) -> int:
+        return self._live.nodes.index(await self._live.leader_of(SPACE, KEY))
 
-    async def __aexit__(self, *error: Any) -> None:
-        await self._stack.aclose()
+    async def kill(self, member: int) -> None:
+        await self._live.kill(self._live.nodes[member])
 
-    def _node(self, member: str) -> LocalNode:
-        return self._live.nodes[int(member)]
+    def start(self, member: int) -> None:
+        self._live.local.start(self._live.nodes[member])
 
-    async def leader(self) -> str:
-        return str(self._live.nodes.index(await self._live.leader_of(SPACE, KEY)))
-
-    def write_at(self, member: str) -> Write:
-        call = self._calls[int(member)]
-        return lambda: call(self._request, metadata=(("moot-principal", PRINCIPAL),), timeout=WRITE_TIMEOUT_S)
-
-    async def kill(self, member: str) -> None:
-        await self._live.kill(self._node(member))
-
-    async def start(self, member: str) -> None:
-        self._live.local.start(self._node(member))
-
-    def signal(self, member: str, number: signal.Signals) -> None:
+    def signal(self, member: int, number: signal.Signals) -> None:
         if number is signal.SIGSTOP:
-            self._live.local.pause(self._node(member))
+            self._live.local.pause(self._live.nodes[member])
         else:
-            self._live.local.resume(self._node(member))
+            self._live.local.resume(self._live.nodes[member])
 
     async def transfer(self) -> None:
         leader = await self._live.leader_of(SPACE, KEY)
@@ -275,46 +253,30 @@ class EtcdContender:
 
     name = "etcd"
 
-    def __init__(self, folder: Path) -> None:
-        self.cluster = EtcdCluster(folder, loaded=False)
-        self._stack = AsyncExitStack()
-        self._request = encode_put(KEY.encode(), payload())
+    def __init__(self, cluster: EtcdCluster, channels: list[aio.Channel]) -> None:
+        self._cluster = cluster
+        request = encode_put(KEY.encode(), payload())
+        self.writes: list[Write] = [
+            partial(channel.unary_unary(f"/{PUT}", bytes, bytes), request, timeout=WRITE_TIMEOUT_S) for channel in channels
+        ]
 
-    async def __aenter__(self) -> EtcdContender:
-        await asyncio.to_thread(self.cluster.start)
-        self._calls = []
-        for member in self.cluster.members:
-            channel = await self._stack.enter_async_context(_channel(f"127.0.0.1:{member.client_port}"))
-            self._calls.append(channel.unary_unary(f"/{PUT}", request_serializer=bytes, response_deserializer=bytes))
-        return self
+    async def leader(self) -> int:
+        return self._cluster.members.index(await asyncio.to_thread(self._cluster.leader))
 
-    async def __aexit__(self, *error: Any) -> None:
-        await self._stack.aclose()
-        await asyncio.to_thread(self.cluster.stop)
+    async def kill(self, member: int) -> None:
+        process = self._cluster.members[member].process
+        process.kill()
+        await asyncio.to_thread(process.wait)
 
-    def _member(self, member: str) -> Member:
-        return self.cluster.members[int(member)]
+    def start(self, member: int) -> None:
+        self._cluster.restart(member)
 
-    async def leader(self) -> str:
-        return str(self.cluster.members.index(await asyncio.to_thread(self.cluster.leader)))
-
-    def write_at(self, member: str) -> Write:
-        call = self._calls[int(member)]
-        return lambda: call(self._request, timeout=WRITE_TIMEOUT_S)
-
-    async def kill(self, member: str) -> None:
-        self._member(member).process.kill()
-        await asyncio.to_thread(self._member(member).process.wait)
-
-    async def start(self, member: str) -> None:
-        self.cluster.restart(int(member))
-
-    def signal(self, member: str, number: signal.Signals) -> None:
-        self._member(member).process.send_signal(number)
+    def signal(self, member: int, number: signal.Signals) -> None:
+        self._cluster.members[member].process.send_signal(number)
 
     async def transfer(self) -> None:
-        leader = await asyncio.to_thread(self.cluster.leader)
-        successor = next(member for member in self.cluster.members if member is not leader)
+        leader = await asyncio.to_thread(self._cluster.leader)
+        successor = next(member for member in self._cluster.members if member is not leader)
         await asyncio.to_thread(lambda: leader.call(MOVE_LEADER, encode_id(successor.member_id())))
 
     async def healthy(self) -> None:
@@ -322,7 +284,7 @@ class EtcdContender:
 
         async def probe() -> bool:
             try:
-                states = await asyncio.to_thread(lambda: [member.state() for member in self.cluster.members])
+                states = await asyncio.to_thread(lambda: [member.state() for member in self._cluster.members])
             except grpc.RpcError:
                 return False
             return (
@@ -332,12 +294,13 @@ class EtcdContender:
         await until(probe, "a healthy etcd", RECOVER_TIMEOUT_S)
 
     async def applied(self) -> int:
-        return await asyncio.to_thread(self._member("0").versions, KEY.encode())
+        return await asyncio.to_thread(self._cluster.members[0].versions, KEY.encode())
 
 
-def _channel(address: str) -> aio.Channel:
-    """A channel that reconnects quickly, so that gRPC's backoff has no influence on the result."""
+@asynccontextmanager
+async def _channels(addresses: Iterable[str]) -> AsyncIterator[list[aio.Channel]]:
+    """Channels that reconnect quickly, so that gRPC's backoff has no influence on the result."""
     waits = {"initial": 50, "min": 50, "max": 100}
-    return aio.insecure_channel(
-        address, options=[(f"grpc.{which}_reconnect_backoff_ms", value) for which, value in waits.items()]
-    )
+    options = [(f"grpc.{which}_reconnect_backoff_ms", value) for which, value in waits.items()]
+    async with AsyncExitStack() as stack:
+        yield [await stack.enter_async_context(aio.insecure_channel(address, options=options)) for address in addresses]

@@ -15,10 +15,10 @@ import time
 from pathlib import Path
 from typing import Any, Final, Protocol
 
-from chaos.bench.etcd import free_ports
 from chaos.bench.h2load import require
 from chaos.bench.measuring import Say, machine, pauses
 from chaos.live.processes import LiveCluster, until
+from cluster.cli.ports import choose_ports
 from cluster.errors import ClusterError
 from cluster.v1 import admin_pb2
 
@@ -30,14 +30,13 @@ ASK_TIMEOUT_S: Final = 5.0
 
 
 class Contender(Protocol):
-    """A cluster of three members that is measured. `alive` and `dead`: the members that `observer` sees in that state."""
+    """A cluster of three members that is measured. `seen`: the members that `observer` holds alive, or dead."""
 
     name: str
 
     async def kill(self, member: int) -> None: ...
     async def start(self, member: int) -> None: ...
-    async def alive(self, observer: int) -> set[int]: ...
-    async def dead(self, observer: int) -> set[int]: ...
+    async def seen(self, observer: int, *, alive: bool) -> set[int]: ...
 
 
 async def bench_gossip(folder: Path, say: Say, *, rounds: int, serf: bool, seed: int | None) -> dict[str, Any]:
@@ -71,7 +70,7 @@ async def _measure(contender: Contender, say: Say, rounds: int, source: random.R
         began_s = time.monotonic()
 
         async def known(others: list[int] = others, victim: int = victim) -> bool:
-            return all([victim in await contender.dead(observer) for observer in others])
+            return all([victim in await contender.seen(observer, alive=False) for observer in others])
 
         await until(known, f"{contender.name} holds the victim dead", DEAD_WITHIN_S, exact=True)
         times_ms.append(1000 * (time.monotonic() - began_s))
@@ -81,7 +80,7 @@ async def _measure(contender: Contender, say: Say, rounds: int, source: random.R
 
 
 async def _all_alive(contender: Contender) -> bool:
-    return all([await contender.alive(observer) >= {0, 1, 2} for observer in range(3)])
+    return all([await contender.seen(observer, alive=True) >= {0, 1, 2} for observer in range(3)])
 
 
 class MootMembers:
@@ -98,13 +97,8 @@ class MootMembers:
     async def start(self, member: int) -> None:
         self._live.local.start(self._live.nodes[member])
 
-    async def alive(self, observer: int) -> set[int]:
-        return await self._members_in(observer, admin_pb2.NODE_STATE_ALIVE)
-
-    async def dead(self, observer: int) -> set[int]:
-        return await self._members_in(observer, admin_pb2.NODE_STATE_DEAD)
-
-    async def _members_in(self, observer: int, state: int) -> set[int]:
+    async def seen(self, observer: int, *, alive: bool) -> set[int]:
+        state = admin_pb2.NODE_STATE_ALIVE if alive else admin_pb2.NODE_STATE_DEAD
         numbers = {node.node_id: number for number, node in enumerate(self._live.nodes)}
         try:
             listed = await self._live.ask(self._live.nodes[observer], "ListNodes")
@@ -121,9 +115,7 @@ class SerfMembers:
     def __init__(self, folder: Path) -> None:
         self._program = require("serf", "serf")
         self._folder = folder
-        ports = free_ports(6)
-        self._bind = ports[:3]
-        self._rpc = ports[3:]
+        self._bind, self._rpc = choose_ports(2, 3)
         self._agents: list[subprocess.Popen[bytes] | None] = [None, None, None]
         self.version = ""
 
@@ -159,14 +151,9 @@ class SerfMembers:
         command = [self._program, *arguments]
         return subprocess.run(command, capture_output=True, text=True, check=False, timeout=ASK_TIMEOUT_S)
 
-    async def alive(self, observer: int) -> set[int]:
-        return await asyncio.to_thread(self._members_in, observer, "alive")
-
-    async def dead(self, observer: int) -> set[int]:
-        return await asyncio.to_thread(self._members_in, observer, "failed")
-
-    def _members_in(self, observer: int, status: str) -> set[int]:
-        done = self._run("members", f"-rpc-addr=127.0.0.1:{self._rpc[observer]}", "-format=json")
+    async def seen(self, observer: int, *, alive: bool) -> set[int]:
+        status = "alive" if alive else "failed"
+        done = await asyncio.to_thread(self._run, "members", f"-rpc-addr=127.0.0.1:{self._rpc[observer]}", "-format=json")
         if done.returncode:
             return set()
         return {int(each["name"][1:]) for each in json.loads(done.stdout)["members"] if each["status"] == status}

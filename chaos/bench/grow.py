@@ -29,7 +29,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, Final
 
-from chaos.bench.idle import process_of, quiet
+from chaos.bench.idle import quiet
 from chaos.bench.load import KEY_PREFIX, SPACE
 from chaos.bench.measuring import Say
 from chaos.bench.send import load
@@ -203,7 +203,7 @@ class _Cluster:
         }
 
     def _rss(self, node: LocalNode) -> int:
-        return int(process_of(self._live, node.node_id).memory_info().rss)
+        return int(self._live.process(node).memory_info().rss)
 
     async def _restart(self, node: LocalNode) -> dict[str, float]:
         """Kill a node and start it again. Then give it its leaderships back, so that all steps begin in the same state."""

@@ -9,7 +9,6 @@ The result includes the CPU time of h2load, because it shares the machine with t
 
 from __future__ import annotations
 
-import math
 import re
 import resource
 import shutil
@@ -19,6 +18,8 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from types import MappingProxyType
+
+from chaos.bench.measuring import percentile
 
 TIMEOUT_S = 300
 _TIME = {"us": 1e-3, "ms": 1.0, "s": 1e3}
@@ -108,13 +109,6 @@ def parse_log(text: str) -> list[float]:
     """Sorted response times of successful requests in ms. The log has the start (us), the status and the response time (us)."""
     rows = (line.split("\t") for line in text.splitlines())
     return sorted(int(row[2]) / 1e3 for row in rows if len(row) >= 3 and row[1].startswith("2"))
-
-
-def percentile(ascending: list[float], percent: float) -> float:
-    """Nearest-rank percentile of a sorted, non-empty list."""
-    assert ascending
-    rank = max(1, math.ceil(percent / 100 * len(ascending)))
-    return ascending[rank - 1]
 
 
 def run(

@@ -19,7 +19,6 @@ from typing import Any, Final
 from chaos.bench import h2load
 from chaos.bench.calls import METADATA, SERVICE
 from chaos.bench.h2load import Load, Shape
-from chaos.bench.idle import process_of
 from chaos.bench.load import payload
 from chaos.bench.measuring import RunFailed, Say, cpu_s, machine
 from chaos.live.processes import LiveCluster
@@ -60,7 +59,7 @@ async def bench_http(folder: Path, say: Say, *, levels: Sequence[int], seconds: 
     async with LiveCluster(folder, 1, shards=1) as live, live.client() as client:
         await live.deploy_bundle(SPACE, bundle.from_source(SOURCE, name=SPACE).encode())
         first = await client.create(SPACE, KEY)
-        node = process_of(live, live.nodes[0].node_id)
+        node = live.process(live.nodes[0])
         ways = ways_to(live.nodes[0].client_port)
         found, sent = [], 0
         for in_flight in levels:

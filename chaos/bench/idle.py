@@ -21,8 +21,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-import psutil
-
 from chaos.bench.measuring import Say, cpu_s
 from chaos.live.processes import LiveCluster, NotReached, until
 from cluster.cli.local_commands import example, exited
@@ -104,7 +102,7 @@ async def _measured(folder: Path, say: Say, *, groups: int, nodes: int, seconds:
         held = await _held(live)
         say(f"measuring for {seconds:g} s")
         cpu = await _cpu_percent(live, seconds)
-        rss = {node.node_id: process_of(live, node.node_id).memory_info().rss for node in live.nodes}
+        rss = {node.node_id: live.process(node).memory_info().rss for node in live.nodes}
         first_use_ms = await _first_uses(live, wakes) if wakes else []
         return Usage(start_s, leaders_s, quiet_s, rss, cpu, held, first_use_ms)
     finally:
@@ -188,21 +186,13 @@ async def quiet(live: LiveCluster, say: Say, seconds: float) -> None:
 
 async def _cpu_percent(live: LiveCluster, seconds: float) -> dict[str, float]:
     """CPU time of each node during some seconds, in percent of one core."""
-    processes = {node.node_id: process_of(live, node.node_id) for node in live.nodes}
+    processes = {node.node_id: live.process(node) for node in live.nodes}
     began = {name: (time.monotonic(), cpu_s(process)) for name, process in processes.items()}
     await asyncio.sleep(seconds)
     return {
         name: round(100 * (cpu_s(process) - began[name][1]) / (time.monotonic() - began[name][0]), 2)
         for name, process in processes.items()
     }
-
-
-def process_of(live: LiveCluster, name: str) -> psutil.Process:
-    """The process of a node. Raises CommandFailed if it is not running."""
-    process = live.local.process(live.local.find(name))
-    if process is None:
-        raise CommandFailed(exited(live.local) or f"{name} does not run")
-    return process
 
 
 async def _first_uses(live: LiveCluster, count: int) -> list[float]:

@@ -19,9 +19,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from chaos.bench import relay
-from chaos.bench.h2load import percentile
-from chaos.bench.idle import process_of
-from chaos.bench.measuring import Say, cpu_s
+from chaos.bench.measuring import Say, cpu_s, percentile
 from chaos.live.processes import LiveCluster, until
 from cluster.client import Client
 from cluster.client.watch import Watch
@@ -72,7 +70,7 @@ async def _measured(live: LiveCluster, client: Client, keys: Sequence[str], seco
         for number in range(1, WARM_UP + 1):
             await _pass_on(client, keys[0], number, last)
         took_ms: list[float] = []
-        nodes = [process_of(live, node.node_id) for node in live.nodes]
+        nodes = [live.process(node) for node in live.nodes]
         began_s, before_s = time.perf_counter(), cpu_s(*nodes)
         while time.perf_counter() - began_s < seconds:
             took_ms.append(await _pass_on(client, keys[0], WARM_UP + 1 + len(took_ms), last))

@@ -14,9 +14,9 @@ from typing import Any, Final
 
 import psutil
 
-from chaos.bench.h2load import percentile
-from chaos.bench.measuring import cpu_s, do_job
+from chaos.bench.measuring import cpu_s, do_job, percentile
 from chaos.bench.pages import SETTLE_S, Deltas, Waiting, open_pages, opening
+from chaos.live.tasks import meanwhile
 from cluster.client import Client, connect
 
 SPACE: Final = "score"
@@ -105,10 +105,8 @@ async def _batches(client: Client, job: Job, nodes: list[psutil.Process], watche
     before = 0.0 if watched_first else await _batch(client, job, nodes)
     async with client.query(SPACE, LIST, limit=ROWS, reverse=True) as watch:
         await anext(watch)
-        taking = asyncio.ensure_future(_take(watch))
-        watched = await _batch(client, job, nodes)
-        taking.cancel()
-        await asyncio.gather(taking, return_exceptions=True)
+        async with meanwhile(_take(watch)):
+            watched = await _batch(client, job, nodes)
     return [before or await _batch(client, job, nodes), watched]
 
 

@@ -16,8 +16,7 @@ from typing import Any, Final
 
 import psutil
 
-from chaos.bench.h2load import percentile
-from chaos.bench.measuring import cpu_of, do_job
+from chaos.bench.measuring import cpu_of, do_job, percentile
 from cluster.client import Client, PendingAnswer, connect
 from cluster.client.channel import open_channel
 from cluster.client.credentials import Credentials, Metadata
@@ -70,6 +69,15 @@ def payload() -> bytes:
     """The payload of `put`, of PAYLOAD_BYTES bytes."""
     empty = len(b'{"value":""}')
     return b'{"value":"' + b"v" * (PAYLOAD_BYTES - empty) + b'"}'
+
+
+def send_call(channel: Any) -> Any:
+    """The single call that sends a message, over a channel of gRPC."""
+    return channel.unary_unary(
+        "/cluster.v1.DocumentService/Send",
+        request_serializer=wire.SendRequest.SerializeToString,
+        response_deserializer=wire.SendResponse.FromString,
+    )
 
 
 def windows(in_flight: int, documents: int) -> list[int]:
@@ -127,11 +135,7 @@ async def run(job: Job) -> Report:
     async with connect(*job.addresses, **proof, settings=Settings(operation_timeout_ms=60_000), in_order=True) as client:
         await asyncio.gather(*(_create(client, key) for key in keys))
         async with open_channel(job.addresses[0], credentials) as channel:
-            call = channel.unary_unary(
-                "/cluster.v1.DocumentService/Send",
-                request_serializer=wire.SendRequest.SerializeToString,
-                response_deserializer=wire.SendResponse.FromString,
-            )
+            call = send_call(channel)
             if job.mode == "session":
                 tasks = [loop.session(client, key, share, body) for key, share in zip(keys, shares, strict=False)]
             else:

@@ -1,4 +1,4 @@
-"""What all benchmarks need: their failure, CPU times, the machine, and load generators in processes of their own.
+"""What all benchmarks need: their failure, CPU times, percentiles, the machine, and load generators in processes of their own.
 
 A benchmark is a coroutine `bench_NAME(folder, say, **options)`. It gets an empty folder, and returns what `--json` prints. Its
 options, their defaults and its table are in `cluster/cli/bench.py`.
@@ -7,6 +7,7 @@ options, their defaults and its table are in `cluster/cli/bench.py`.
 from __future__ import annotations
 
 import json
+import math
 import os
 import platform
 import statistics
@@ -45,6 +46,13 @@ def cpu_s(*processes: psutil.Process) -> float:
 def cpu_of(processes: Mapping[str, psutil.Process]) -> dict[str, float]:
     """The same for each of them."""
     return {name: cpu_s(process) for name, process in processes.items()}
+
+
+def percentile(ascending: list[float], percent: float) -> float:
+    """Nearest-rank percentile of a sorted, non-empty list."""
+    assert ascending
+    rank = max(1, math.ceil(percent / 100 * len(ascending)))
+    return ascending[rank - 1]
 
 
 def pauses(name: str, times_ms: list[float]) -> dict[str, Any]:

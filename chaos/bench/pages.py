@@ -25,8 +25,8 @@ from typing import Final, cast
 
 import psutil
 
-from chaos.bench.h2load import percentile
-from chaos.bench.measuring import cpu_of, do_job
+from chaos.bench.measuring import cpu_of, do_job, percentile
+from chaos.live.tasks import end
 from cluster.client import Client, connect
 from cluster.session.identity import RANDOM_BYTES, new_identity
 
@@ -275,8 +275,7 @@ async def run(job: Job) -> Report:
         wall_s, after, waited_after = time.perf_counter() - began, cpu_of(processes), _waited(waiting)
         found: list[float] = sorted(chain.from_iterable(each.times for each in deltas))
         own: list[float] = sorted(chain.from_iterable(each.own for each in deltas))
-        changing.cancel()
-        await asyncio.gather(changing, return_exceptions=True)
+        await end([changing])
         if not found:
             raise SystemExit("no delta came in the measured time")
         stuck_bytes, stuck_ended_s = await _never_read(client, job, nodes) if job.stuck else (0, 0.0)

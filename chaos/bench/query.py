@@ -42,7 +42,7 @@ async def bench_query(
                 await client.send(SPACE, f"d{number}", "put", {"number": number + 1})
         job = Job(
             ports=[node.client_port for node in live.nodes],
-            pids={node.node_id: node.pid for node in live.nodes},
+            pids=live.pids,
             documents=documents,
             connections=max(1, pages // watches),
             watches=watches,

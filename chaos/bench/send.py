@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import statistics
-from dataclasses import dataclass, field
+from collections import defaultdict
 from pathlib import Path
 from typing import Any, Final
 
@@ -29,50 +29,35 @@ TOKEN_MS: Final = 86_400_000
 Proof = dict[str, str]
 """For a secure cluster, `token` and `ca` of a `Job`; empty for a plain one."""
 
+Runs = dict[str, list[dict[str, Any]]]
+"""All runs with the same number of messages in flight, by their way.
 
-@dataclass(slots=True)
-class Level:
-    """All runs with the same number of messages in flight. session, unary: reports of load.py. etcd: results of etcd.py.
+session, unary: reports of load.py. session_tls, unary_tls: the same at a secure cluster. etcd: results of etcd.py. calls, echo:
+h2load's single calls to Moot, and to the smallest server that `grpc.aio` can make.
+"""
 
-    session_tls, unary_tls: the same at a secure cluster. calls, echo: h2load's single calls to Moot, and to the smallest server
-    that `grpc.aio` can make.
-    """
 
-    in_flight: int
-    session: list[dict[str, Any]] = field(default_factory=list)
-    unary: list[dict[str, Any]] = field(default_factory=list)
-    session_tls: list[dict[str, Any]] = field(default_factory=list)
-    unary_tls: list[dict[str, Any]] = field(default_factory=list)
-    etcd: list[dict[str, Any]] = field(default_factory=list)
-    calls: list[dict[str, Any]] = field(default_factory=list)
-    echo: list[dict[str, Any]] = field(default_factory=list)
+def _row(in_flight: int, runs: Runs) -> dict[str, Any]:
+    """The medians for each way of sending, and their ratio to etcd."""
+    row: dict[str, Any] = {"in_flight": in_flight}
+    for way in ("session", "unary"):
+        if way in runs:
+            row[way] = _summary(runs[way])
+        if f"{way}_tls" in runs:
+            row[f"{way}_tls"] = secure = _summary(runs[f"{way}_tls"])
+            secure["cpu_ratio"] = round(secure["cpu_us_per_message_all"] / row[way]["cpu_us_per_message_all"], 2)
+    if "etcd" in runs:
+        cpu_us = statistics.median(1e6 * run["server_cpu_s"] / run["verified"] for run in runs["etcd"])
+        row["etcd"] = {**_load_summary([run["load"] for run in runs["etcd"]]), "servers_cpu_us_per_message": round(cpu_us, 1)}
+        row["ratio"] = _ratio(row, "session")
+        row |= {way: _load_summary(runs[way]) for way in ("calls", "echo") if way in runs}
+        for way in row.keys() & {"session", "unary", "calls", "echo"}:
+            row[way]["ratio"] = _ratio(row, way)
+    return row
 
-    def to_dict(self) -> dict[str, Any]:
-        """The medians for each way of sending, and their ratio to etcd."""
-        row: dict[str, Any] = {"in_flight": self.in_flight}
-        for name, runs, secure in (("session", self.session, self.session_tls), ("unary", self.unary, self.unary_tls)):
-            if runs:
-                row[name] = _summary(runs)
-            if secure:
-                row[f"{name}_tls"] = found = _summary(secure)
-                found["cpu_ratio"] = round(found["cpu_us_per_message_all"] / row[name]["cpu_us_per_message_all"], 2)
-        if self.etcd:
-            row["etcd"] = {
-                **_load_summary([run["load"] for run in self.etcd]),
-                "servers_cpu_us_per_message": round(
-                    statistics.median(1e6 * run["server_cpu_s"] / run["verified"] for run in self.etcd), 1
-                ),
-            }
-            for name in ("session", "unary"):
-                if name in row:
-                    row[name]["ratio"] = round(row[name]["acked_per_s"] / row["etcd"]["acked_per_s"], 2)
-            if "session" in row:
-                row["ratio"] = row["session"]["ratio"]
-        for name, runs in (("calls", self.calls), ("echo", self.echo)):
-            if runs:
-                row[name] = _load_summary(runs)
-                row[name]["ratio"] = round(row[name]["acked_per_s"] / row["etcd"]["acked_per_s"], 2)
-        return row
+
+def _ratio(row: dict[str, Any], way: str) -> Any:
+    return round(row[way]["acked_per_s"] / row["etcd"]["acked_per_s"], 2)
 
 
 def _median(runs: list[dict[str, Any]], name: str) -> float:
@@ -124,19 +109,17 @@ async def bench_send(
     tls: measure a secure cluster too, in turn with the plain one.
     """
 
-    async def measure(live: LiveCluster, proof: Proof, row: Level, turn: int) -> None:
-        kind = " to the secure cluster" if proof else ""
-        runs = {"session": row.session_tls, "unary": row.unary_tls} if proof else {"session": row.session, "unary": row.unary}
-        for mode, reports in runs.items():
-            if mode == "session" or (unary and row.in_flight <= UNARY_IN_FLIGHT_MAX):
-                say(f"run {turn + 1}/{repeat}: {mode}{kind}, {row.in_flight} in flight")
-                reports.append(load(live, mode, row.in_flight, documents, seconds, await _leader_first(live), proof))
+    async def measure(live: LiveCluster, proof: Proof, in_flight: int, runs: Runs, turn: int) -> None:
+        kind, suffix = (" to the secure cluster", "_tls") if proof else ("", "")
+        for mode in ("session", "unary") if unary and in_flight <= UNARY_IN_FLIGHT_MAX else ("session",):
+            say(f"run {turn + 1}/{repeat}: {mode}{kind}, {in_flight} in flight")
+            runs[mode + suffix].append(load(live, mode, in_flight, documents, seconds, await _leader_first(live), proof))
 
-    rows = [Level(in_flight) for in_flight in levels]
+    rows: list[tuple[int, Runs]] = [(in_flight, defaultdict(list)) for in_flight in levels]
     (folder / "etcd").mkdir()
     async with contextlib.AsyncExitStack() as stack:
         other = stack.enter_context(EtcdCluster(folder / "etcd")) if etcd else None
-        echo = stack.enter_context(calls.EchoServer()) if etcd and unary else None
+        echo = stack.enter_context(calls.echo_server()) if etcd and unary else None
         version = other.version() if other is not None else ""
         async with LiveCluster(folder / "moot", nodes, shards=shards) as live:
             await live.deploy("counter", example("counter"))
@@ -148,17 +131,17 @@ async def bench_send(
                 await secure.deploy("counter", example("counter"))
                 clusters.append((secure, await _proof(secure)))
             for turn in range(repeat):
-                for row in rows:
+                for in_flight, runs in rows:
                     for cluster, proof in clusters if turn % 2 == 0 else reversed(clusters):
-                        await measure(cluster, proof, row, turn)
+                        await measure(cluster, proof, in_flight, runs, turn)
                     if other is not None:
-                        say(f"run {turn + 1}/{repeat}: etcd, {row.in_flight} in flight")
-                        row.etcd.append(other.put(row.in_flight, seconds).to_dict())
-                    if echo is not None and row.in_flight <= UNARY_IN_FLIGHT_MAX:
-                        say(f"run {turn + 1}/{repeat}: single calls by h2load, {row.in_flight} in flight")
+                        say(f"run {turn + 1}/{repeat}: etcd, {in_flight} in flight")
+                        runs["etcd"].append(other.put(in_flight, seconds).to_dict())
+                    if echo is not None and in_flight <= UNARY_IN_FLIGHT_MAX:
+                        say(f"run {turn + 1}/{repeat}: single calls by h2load, {in_flight} in flight")
                         leader = await live.leader_of(SPACE, f"{KEY_PREFIX}0")
-                        row.calls.append(calls.load_moot(leader.client_port, row.in_flight, seconds))
-                        row.echo.append(calls.load_echo(echo.port, row.in_flight, seconds))
+                        runs["calls"].append(calls.load_moot(leader.client_port, in_flight, seconds))
+                        runs["echo"].append(calls.load_echo(echo, in_flight, seconds))
     found: dict[str, Any] = {
         "nodes": nodes,
         "shards": shards,
@@ -168,7 +151,7 @@ async def bench_send(
         "seconds": seconds,
         "repeat": repeat,
         **machine(),
-        "levels": [row.to_dict() for row in rows],
+        "levels": [_row(*each) for each in rows],
     }
     if etcd:
         found["etcd_version"] = version
@@ -202,5 +185,4 @@ def load(
 
     Raises RunFailed.
     """
-    pids = {node.node_id: node.pid for node in live.nodes}
-    return generate(Job(addresses or live.addresses, pids, mode, in_flight, documents, seconds, **proof or {}))
+    return generate(Job(addresses or live.addresses, live.pids, mode, in_flight, documents, seconds, **proof or {}))

@@ -31,8 +31,7 @@ import psutil
 from grpc import aio
 
 from chaos.bench import grpc_shop
-from chaos.bench.h2load import percentile
-from chaos.bench.measuring import RunFailed, Say, cpu_of, machine
+from chaos.bench.measuring import RunFailed, Say, cpu_of, machine, percentile
 from chaos.live.processes import LiveCluster
 from cluster.cli.local import environment_of_children
 from cluster.client.watch import Watch

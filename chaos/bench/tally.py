@@ -15,10 +15,8 @@ import time
 from pathlib import Path
 from typing import Any, Final
 
-from chaos.bench.h2load import percentile
-from chaos.bench.idle import process_of
-from chaos.bench.measuring import RunFailed, Say, cpu_s
-from chaos.live.processes import LiveCluster
+from chaos.bench.measuring import RunFailed, Say, cpu_s, percentile
+from chaos.live.processes import LiveCluster, turned
 from cluster.client import Client
 from cluster.examples import article
 from cluster.session.client_events import Settings
@@ -39,11 +37,11 @@ async def bench_tally(folder: Path, say: Say, *, rate: int, seconds: float, clie
         leader = await live.leader_of(SPACE, KEY)
         others = [node for node in live.nodes if node is not leader]
         say(f"{clients} clients add {rate:,} times a second, at the nodes that do not lead")
-        lasting = [process_of(live, node.node_id) for node in live.nodes if not kill_gateway or node is not others[0]]
+        lasting = [live.process(node) for node in live.nodes if not kill_gateway or node is not others[0]]
         began_s, before_s = time.perf_counter(), cpu_s(*lasting)
 
         async def load(number: int) -> tuple[int, list[float]]:
-            async with live.client(*others[number % 2 :], *others[: number % 2], leader, settings=PATIENT) as client:
+            async with live.client(*turned(others, number), leader, settings=PATIENT) as client:
                 return await _add(client, rate / clients, began_s + seconds)
 
         loads = [asyncio.ensure_future(load(number)) for number in range(clients)]

@@ -14,6 +14,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
+import psutil
+
 from chaos.live.pauses import Fault
 from cluster.cli.local import LocalCluster, LocalNode
 from cluster.cli.local_commands import exited, last_words
@@ -163,6 +165,18 @@ class LiveCluster:
     def addresses(self) -> list[str]:
         """The gateway addresses of all nodes."""
         return [node.address for node in self.nodes]
+
+    @property
+    def pids(self) -> dict[str, int]:
+        """The process id of each node."""
+        return {node.node_id: node.pid for node in self.nodes}
+
+    def process(self, node: LocalNode) -> psutil.Process:
+        """The process of a node. Raises CommandFailed if it is not running."""
+        process = self.local.process(node)
+        if process is None:
+            raise CommandFailed(exited(self.local) or f"{node.node_id} does not run")
+        return process
 
     def running(self) -> list[LocalNode]:
         """The nodes whose process runs."""

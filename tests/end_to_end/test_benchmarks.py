@@ -14,8 +14,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from chaos.bench import load
-from chaos.bench.h2load import percentile
 from chaos.bench.load import PAYLOAD_BYTES, payload, windows
+from chaos.bench.measuring import percentile
 from cluster.cli.output import Exit
 from tests.cli.terminal import Finished, called
 from tests.seeds import share

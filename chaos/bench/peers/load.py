@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import psutil
 
-from chaos.bench.h2load import percentile
+from chaos.bench.measuring import percentile
 from chaos.bench.peers.callers import Call
 
 WARM_UP_S: Final = 0.3

@@ -24,7 +24,7 @@ import cluster
 from chaos.bench import etcd as etcd_bench
 from chaos.bench import services
 from chaos.bench.calls import METADATA, SERVICE
-from chaos.bench.etcd import Member, encode_put
+from chaos.bench.etcd import Member, command_of, encode_put
 from chaos.bench.peers.callers import Call, CallFailed, Open, by_connections, by_grpc, increase, post, publish, subscribe
 from chaos.bench.peers.programs import HERE, Programs, version_of
 from chaos.bench.peers.server import ServerFailed, server
@@ -164,22 +164,12 @@ async def _accepted(port: int, path: str, body: bytes) -> bool:
 async def etcd(folder: Path, programs: Programs) -> AsyncIterator[System]:
     """Three members. There are no counters, so the leader puts a key, and numbers what it puts: its revision."""
     program = await programs.native("etcd")
-    ports, peer_ports = choose_ports(2, 3)
-    clients, peers = ([f"http://{HOST}:{port}" for port in each] for each in (ports, peer_ports))
+    ports = choose_ports(3, 2)
     async with AsyncExitStack() as stack:
         members = []
-        for name, (port, client, peer) in enumerate(zip(ports, clients, peers, strict=True)):
-            options = {
-                "name": name,
-                "data-dir": folder / str(name),
-                "listen-client-urls": client,
-                "advertise-client-urls": client,
-                "listen-peer-urls": peer,
-                "initial-advertise-peer-urls": peer,
-                "initial-cluster": ",".join(f"{number}={url}" for number, url in enumerate(peers)),
-            }
-            command = [program, *(f"--{option}={value}" for option, value in options.items())]
-            members.append(Member(str(name), port, await stack.enter_async_context(server(folder, command, [port]))))
+        for place, (port, _) in enumerate(ports):
+            process = await stack.enter_async_context(server(folder, command_of(program, folder, ports, place), [port]))
+            members.append(Member(f"etcd{place}", port, process))
 
         async def leader() -> Member | None:
             with suppress(grpc.RpcError):  # it has not begun to serve

@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 from chaos.bench import etcd, h2load
 from chaos.bench.etcd import EtcdCluster, EtcdFailed
 from chaos.bench.h2load import Shape, ToolMissing
+from chaos.bench.measuring import percentile
 
 REPORT = """\
 starting benchmark...
@@ -92,7 +93,7 @@ def test_log_gives_sorted_milliseconds_of_successes() -> None:
 
 @pytest.mark.parametrize(("percent", "expected"), [(1, 1.0), (50, 5.0), (90, 9.0), (99, 10.0), (100, 10.0)])
 def test_percentile_is_the_nearest_rank(percent: float, expected: float) -> None:
-    assert h2load.percentile([float(value) for value in range(1, 11)], percent) == expected
+    assert percentile([float(value) for value in range(1, 11)], percent) == expected
 
 
 @given(st.integers(1, 4000))

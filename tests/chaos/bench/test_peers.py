@@ -15,7 +15,6 @@ from typing import Any
 
 import pytest
 
-from chaos.bench.etcd import free_ports
 from chaos.bench.h2load import ToolMissing
 from chaos.bench.peers import programs
 from chaos.bench.peers.callers import Call, CallFailed, Exchange, by_connections, increase, post, publish, subscribe
@@ -25,6 +24,7 @@ from chaos.bench.peers.rounds import WAYS
 from chaos.bench.peers.server import ServerFailed, server
 from chaos.bench.peers.summary import Measured, cells, markdown, ratios, rows, sentences
 from cluster.cli.output import Exit
+from cluster.cli.ports import choose_ports
 from tests.cli.terminal import called
 
 LOCKS = ("package-lock.json", "conda.lock")
@@ -150,7 +150,7 @@ async def test_a_server_that_exits_is_named_with_the_end_of_its_log(tmp_path: Pa
 
 
 async def test_a_server_must_listen_where_only_this_machine_reaches_it(tmp_path: Path) -> None:
-    (port,) = free_ports(1)
+    ((port,),) = choose_ports(1, 1)
     listen = "import socket, sys, time; s = socket.create_server((sys.argv[1], int(sys.argv[2]))); time.sleep(60)"
     async with server(tmp_path, [sys.executable, "-c", listen, "127.0.0.1", str(port)], [port]) as process:
         assert process.poll() is None
