@@ -43,18 +43,6 @@ class Audit:
         sound = self.in_order and self.text_matches and self.hashes_equal
         return not self.lost and not self.duplicated and sound and not self.trouble
 
-    def to_dict(self) -> dict[str, Any]:
-        """The result as plain values, for JSON."""
-        return {
-            "lost": self.lost,
-            "duplicated": self.duplicated,
-            "in_order": self.in_order,
-            "text_matches": self.text_matches,
-            "hashes_equal": self.hashes_equal,
-            "position": self.position,
-            "trouble": self.trouble,
-        }
-
 
 async def audit(live: LiveCluster, space: str, key: str, text: str, payloads: list[bytes]) -> Audit:
     """Check every node. text: the expected text. payloads: the acknowledged messages, in order."""

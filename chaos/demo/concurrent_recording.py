@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from chaos.demo.recording import NotARecording, unpacked
+from chaos.demo.recording import NotARecording, Patch, patch_of, unpacked
 
 CONCURRENT: Final = "concurrent"
 AUTHORS: Final = 2
@@ -29,6 +29,11 @@ START: Final = -1
 
 Character = int
 """The name of a character: its number among all that its author typed, times AUTHORS, plus the author."""
+
+
+def names_of(author: int, typed: int, text: str) -> list[Character]:
+    """The names of the characters of a text. typed: how many its author had typed before."""
+    return [(typed + each) * AUTHORS + author for each in range(len(text))]
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,26 +109,36 @@ class Characters:
         self.names[at : at + delete] = names
 
 
-class _Replica:
-    """The text as one author saw it. typed: its number of characters. others_seen: strokes seen of the other author."""
+class _Typist:
+    """One author, and the text as it sees it.
 
-    __slots__ = ("characters", "others_seen", "typed")
+    strokes: its own. names: of the characters that each of them inserted. seen: how many strokes of the other author it has.
+    """
 
-    def __init__(self) -> None:
+    def __init__(self, author: int) -> None:
+        self._author = author
+        self._typed = 0
         self.characters = Characters()
-        self.typed = 0
-        self.others_seen = 0
+        self.strokes: list[Stroke] = []
+        self.names: list[list[Character]] = []
+        self.seen = 0
 
-    def apply(self, strokes: list[Stroke], author: int, count: int, typed: list[int]) -> None:
-        """Apply the other author's strokes up to `count`. typed: how many characters that author had typed before each."""
-        for number in range(self.others_seen, count):
-            stroke = strokes[number]
+    def see(self, other: _Typist, count: int) -> None:
+        """Apply the other author's strokes up to `count`."""
+        for stroke, names in zip(other.strokes[self.seen : count], other.names[self.seen : count], strict=True):
             for name in stroke.deletes:
                 if (place := self.characters.place(name)) is not None:
                     self.characters.splice(place, 1, ())
-            names = [(typed[number] + each) * AUTHORS + author for each in range(len(stroke.inserts))]
             self.characters.splice(self.characters.position_after(stroke.after), 0, names)
-        self.others_seen = max(self.others_seen, count)
+        self.seen = max(self.seen, count)
+
+    def edit(self, needs: int, at: int, deleted: int, inserted: str) -> None:
+        """Make a stroke of a patch. needs: see Stroke."""
+        text = self.characters.names
+        self.strokes.append(Stroke(needs, text[at - 1] if at else START, tuple(text[at : at + deleted]), inserted))
+        self.names.append(names_of(self._author, self._typed, inserted))
+        self.characters.splice(at, deleted, self.names[-1])
+        self._typed += len(inserted)
 
 
 def is_concurrent(path: Path) -> bool:
@@ -148,7 +163,7 @@ def load_concurrent(path: Path) -> ConcurrentRecording:
     return recording
 
 
-Transaction = tuple[int, list[int], list[tuple[int, int, str]]]
+Transaction = tuple[int, list[int], list[Patch]]
 """(author, parents, patches)."""
 
 
@@ -163,40 +178,28 @@ def _transaction(each: dict[str, Any]) -> Transaction:
     author, parents, patches = each["agent"], each["parents"], each["patches"]
     if author not in range(AUTHORS) or not all(isinstance(parent, int) for parent in parents):
         raise ValueError("an author or a parent is not a number in range")
-    for at, deleted, inserted in patches:
-        if not (isinstance(at, int) and isinstance(deleted, int) and isinstance(inserted, str)):
-            raise TypeError(f"{[at, deleted, inserted]!r} is not [position, deleted, inserted]")
-    return author, parents, [(at, deleted, inserted) for at, deleted, inserted in patches]
+    return author, parents, [patch_of(patch) for patch in patches]
 
 
 def _strokes(transactions: list[Transaction]) -> tuple[tuple[Stroke, ...], ...]:
     """Turn transactions into the strokes of each author. An author sees exactly the text of a transaction's parents."""
-    strokes: list[list[Stroke]] = [[] for _ in range(AUTHORS)]
-    typed_before: list[list[int]] = [[] for _ in range(AUTHORS)]
-    replicas = [_Replica() for _ in range(AUTHORS)]
+    typists = [_Typist(author) for author in range(AUTHORS)]
     versions: list[list[int]] = []
     for number, (author, parents, patches) in enumerate(transactions):
         if any(not 0 <= parent < number for parent in parents):
             raise ValueError(f"transaction {number} comes before one of its parents")
         version = [max((versions[parent][each] for parent in parents), default=0) for each in range(AUTHORS)]
-        if version[author] != len(strokes[author]):
+        typist, other = typists[author], 1 - author
+        if version[author] != len(typist.strokes):
             raise ValueError(f"transaction {number} does not follow its author's last one")
-        other = 1 - author
-        replica = replicas[author]
-        replica.apply(strokes[other], other, version[other], typed_before[other])
+        typist.see(typists[other], version[other])
         for at, deleted, inserted in patches:
-            names = replica.characters.names
-            if not 0 <= at <= at + deleted <= len(names):
-                raise ValueError(f"transaction {number} edits {at}..{at + deleted} of a text of {len(names)}")
-            after = names[at - 1] if at else START
-            strokes[author].append(Stroke(version[other], after, tuple(names[at : at + deleted]), inserted))
-            typed_before[author].append(replica.typed)
-            own = [(replica.typed + each) * AUTHORS + author for each in range(len(inserted))]
-            replica.characters.splice(at, deleted, own)
-            replica.typed += len(inserted)
-        version[author] = len(strokes[author])
+            if not 0 <= at <= at + deleted <= len(typist.characters):
+                raise ValueError(f"transaction {number} edits {at}..{at + deleted} of a text of {len(typist.characters)}")
+            typist.edit(version[other], at, deleted, inserted)
+        version[author] = len(typist.strokes)
         versions.append(version)
-    return tuple(tuple(each) for each in strokes)
+    return tuple(tuple(typist.strokes) for typist in typists)
 
 
 def make_concurrent(seed: int, strokes: int) -> dict[str, Any]:
@@ -206,40 +209,30 @@ def make_concurrent(seed: int, strokes: int) -> dict[str, Any]:
     five strokes late.
     """
     choose = random.Random(seed)
-    replicas = [_Replica() for _ in range(AUTHORS)]
-    made: list[list[Stroke]] = [[], []]
-    typed_before: list[list[int]] = [[], []]
-    last = [-1, -1]
+    typists = [_Typist(author) for author in range(AUTHORS)]
     numbers: list[list[int]] = [[], []]
     transactions: list[dict[str, Any]] = []
     places = [0, 0]
     letters: dict[Character, str] = {}
     for number in range(strokes):
         author = choose.randrange(AUTHORS)
-        other = 1 - author
-        replica = replicas[author]
-        seen = max(replica.others_seen, len(made[other]) - choose.choice([0, 0, 1, 2, 5]))
-        replica.apply(made[other], other, seen, typed_before[other])
-        names = replica.characters.names
+        typist, other = typists[author], 1 - author
+        seen = max(typist.seen, len(numbers[other]) - choose.choice([0, 0, 1, 2, 5]))
+        typist.see(typists[other], seen)
         if choose.random() < 0.05:
-            places[author] = choose.randint(0, len(names))
-        at = min(places[author], len(names))
+            places[author] = choose.randint(0, len(typist.characters))
+        at = min(places[author], len(typist.characters))
         deleted = 1 if at and choose.random() < 0.1 else 0
         at -= deleted
         inserted = "" if deleted else choose.choice("etaoin shrdlu")
-        made[author].append(Stroke(seen, names[at - 1] if at else START, tuple(names[at : at + deleted]), inserted))
-        typed_before[author].append(replica.typed)
-        own = [replica.typed * AUTHORS + author] if inserted else []
-        letters.update(dict.fromkeys(own, inserted))
-        replica.characters.splice(at, deleted, own)
-        replica.typed += len(own)
+        typist.edit(seen, at, deleted, inserted)
+        letters.update(dict.fromkeys(typist.names[-1], inserted))
         places[author] = at + len(inserted)
-        parents = [last[author]] if last[author] >= 0 else []
+        parents = numbers[author][-1:]
         if seen:
             parents.append(numbers[other][seen - 1])
         transactions.append({"agent": author, "parents": parents, "patches": [[at, deleted, inserted]]})
-        last[author] = number
         numbers[author].append(number)
-    replicas[0].apply(made[1], 1, len(made[1]), typed_before[1])
-    end = "".join(letters[name] for name in replicas[0].characters.names)
+    typists[0].see(typists[1], len(numbers[1]))
+    end = "".join(letters[name] for name in typists[0].characters.names)
     return {"kind": CONCURRENT, "numAgents": AUTHORS, "endContent": end, "txns": transactions}

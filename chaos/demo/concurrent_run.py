@@ -17,8 +17,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
-from chaos.demo.concurrent_recording import AUTHORS, Characters, ConcurrentRecording, Stroke
-from chaos.demo.run import KEY, PATIENT, SPACE, Spectator, Victim
+from chaos.demo.concurrent_recording import AUTHORS, Characters, ConcurrentRecording, Stroke, names_of
+from chaos.demo.run import KEY, PATIENT, SPACE, Progress, Spectator, Victim
 from chaos.live.processes import LiveCluster
 from cluster.cli.local import LocalNode
 from cluster.cli.local_commands import example
@@ -98,11 +98,10 @@ class Author:
     def others(self, splices: list[Splice]) -> None:
         """Edits of the other author have arrived. Its characters arrive in the order in which it typed them."""
         for at, delete, insert in splices:
-            names = [(self._seen + each) * AUTHORS + self._other for each in range(len(insert))]
+            self._characters.splice(at, delete, names_of(self._other, self._seen, insert))
             self._seen += len(insert)
-            self._characters.splice(at, delete, names)
 
-    async def write(self, editor: TextEditor, total: Typed) -> None:
+    async def write(self, editor: TextEditor, total: Progress) -> None:
         """Type all strokes."""
         for number, stroke in enumerate(self._strokes, 1):
             while self._seen < self._needed[stroke.needs]:
@@ -121,29 +120,8 @@ class Author:
         if stroke.inserts:
             at = characters.position_after(stroke.after)
             editor.insert(at, stroke.inserts)
-            characters.splice(at, 0, [(self._own + each) * AUTHORS + self._number for each in range(len(stroke.inserts))])
+            characters.splice(at, 0, names_of(self._number, self._own, stroke.inserts))
             self._own += len(stroke.inserts)
-
-
-class Typed:
-    """Counts the strokes of both authors."""
-
-    def __init__(self, spectator: Spectator) -> None:
-        self._spectator = spectator
-        self._moved = asyncio.Event()
-        self.count = 0
-
-    def add(self) -> None:
-        """Count one stroke."""
-        self.count += 1
-        self._moved.set()
-        self._spectator.acknowledged(self.count)
-
-    async def reached(self, count: int) -> None:
-        """Wait until `count` strokes were typed."""
-        while self.count < count:
-            self._moved.clear()
-            await self._moved.wait()
 
 
 async def run_concurrent(
@@ -181,7 +159,7 @@ async def _type(
 ) -> list[str]:
     """Let both authors type, and kill the document's leader meanwhile. Returns the text that each author sees at the end."""
     authors = [Author(number, recording) for number in range(AUTHORS)]
-    total = Typed(spectator)
+    total = Progress(spectator)
     leader = await live.leader_of(SPACE, KEY)  # now: the authors may be through before a slow node has answered
     began = time.monotonic()
     async with (
@@ -210,7 +188,7 @@ async def _kill(
     live: LiveCluster,
     leader: LocalNode,
     editors: Iterable[TextEditor],
-    total: Typed,
+    total: Progress,
     result: ConcurrentResult,
     spectator: Spectator,
 ) -> None:

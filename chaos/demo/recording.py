@@ -62,7 +62,7 @@ def load(path: Path = DEFAULT) -> Recording:
     """
     try:
         found = json.loads(unpacked(path))
-        transactions = [[_patch(patch) for patch in each["patches"]] for each in found["txns"]]
+        transactions = [[patch_of(patch) for patch in each["patches"]] for each in found["txns"]]
         start, end = found["startContent"], found["endContent"]
     except (ValueError, KeyError, TypeError) as error:
         raise NotARecording(f"{path} is not a recording: {error!r}") from None
@@ -88,7 +88,8 @@ def unpacked(path: Path) -> bytes:
     return raw
 
 
-def _patch(patch: list[Any]) -> Patch:
+def patch_of(patch: list[Any]) -> Patch:
+    """A patch of a file. Raises TypeError or ValueError if it is none."""
     at, deleted, inserted = patch
     if not (isinstance(at, int) and isinstance(deleted, int) and isinstance(inserted, str)):
         raise TypeError(f"{patch!r} is not [position, deleted, inserted]")

@@ -16,7 +16,7 @@ import json
 import random
 import time
 from collections import deque
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any, Final, Protocol
 
@@ -56,6 +56,27 @@ class Spectator(Protocol):
 
     def repaired(self, node: str, unavailable_ms: float) -> None:
         """The killed node is back. unavailable_ms: the longest pause without an acknowledgement."""
+
+
+class Progress:
+    """Counts the messages or strokes that are done, for the spectator and for whoever kills a leader."""
+
+    def __init__(self, spectator: Spectator) -> None:
+        self._spectator = spectator
+        self._moved = asyncio.Event()
+        self.count = 0
+
+    def add(self, more: int = 1) -> None:
+        """So many more are done."""
+        self.count += more
+        self._moved.set()
+        self._spectator.acknowledged(self.count)
+
+    async def reached(self, count: int) -> None:
+        """Wait until so many are done."""
+        while self.count < count:
+            self._moved.clear()
+            await self._moved.wait()
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,7 +170,7 @@ class Result:
             "messages_per_s": round(self.messages / max(1e-9, self.seconds - self.held_s)),
             "trouble": found.trouble,
             "after_restart": {
-                **self.after_restart.to_dict(),
+                **asdict(self.after_restart),
                 "killed_at_once": self.nodes,
                 "seconds": round(self.restart_s, 3),
             },
@@ -216,7 +237,7 @@ async def _write(
             await killer
         finally:
             killer.cancel()
-        result.seconds = writer.acks[-1][0] - writer.began_s
+        result.seconds = writer.acks_s[-1] - writer.began_s
         result.held_s = writer.held_s
         result.acks_in_order = writer.in_order
         spectator.phase("waiting for the watcher")
@@ -231,37 +252,23 @@ async def _write(
 class _Writer:
     """Sends the messages in order, pipelined.
 
-    acks: (time, number of acknowledged messages) after each batch of answers. held_s: how long sending was stopped on purpose.
-    in_order: whether each answer had the position that its message must have.
+    acks_s: the time of each batch of answers. held_s: how long sending was stopped on purpose. in_order: whether each answer
+    had the position that its message must have.
+    released: set when the killed node is back; sending may continue past the next `hold_at`.
+    killed: set when the leader is dead; sending may continue past `before`.
     """
 
     def __init__(self, client: Client, payloads: list[bytes], spectator: Spectator) -> None:
         self._client = client
         self._payloads = payloads
-        self._spectator = spectator
-        self._moved = asyncio.Event()
-        self._released = asyncio.Event()
-        self._killed = asyncio.Event()
+        self.released = asyncio.Event()
+        self.killed = asyncio.Event()
         self.in_flight_max = max(IN_FLIGHT_MIN, min(IN_FLIGHT_MAX, len(payloads) // IN_FLIGHT_SHARE))
-        self.acks: list[tuple[float, int]] = []
-        self.acknowledged = 0
+        self.acks_s: list[float] = []
+        self.acknowledged = Progress(spectator)
         self.began_s = 0.0
         self.held_s = 0.0
         self.in_order = True
-
-    def release(self) -> None:
-        """The killed node is back: sending may continue past the next `hold_at`."""
-        self._released.set()
-
-    def killed(self) -> None:
-        """The leader is dead: sending may continue past `before`."""
-        self._killed.set()
-
-    async def reached(self, message: int) -> None:
-        """Wait until `message` messages are acknowledged."""
-        while self.acknowledged < message:
-            self._moved.clear()
-            await self._moved.wait()
 
     async def run(self, kills: list[Kill]) -> None:
         """Send all messages and wait for all answers. Raises ClusterError if a message fails."""
@@ -275,9 +282,9 @@ class _Writer:
             if holds and sent == holds[0] and not pending:
                 await self._hold()
                 holds.pop(0)
-            if deaths and sent == deaths[0] and (not pending or self._killed.is_set()):
-                await self._killed.wait()
-                self._killed.clear()
+            if deaths and sent == deaths[0] and (not pending or self.killed.is_set()):
+                await self.killed.wait()
+                self.killed.clear()
                 deaths.pop(0)
             limit = min([total, *holds[:1], *deaths[:1]])
             while sent < limit and len(pending) < self.in_flight_max:
@@ -285,56 +292,50 @@ class _Writer:
                 sent += 1
             if not pending:
                 continue
-            await self._take(pending.popleft())
+            answers = [await pending.popleft()]
             while pending and pending[0].done():
-                await self._take(pending.popleft())
-            self.acks.append((time.monotonic(), self.acknowledged))
-            self._moved.set()
-            self._spectator.acknowledged(self.acknowledged)
-
-    async def _take(self, answer: PendingAnswer) -> None:
-        position = (await answer).position
-        self.acknowledged += 1
-        # The creation has index 1, so message n has index n + 1, unless messages were lost, duplicated or reordered.
-        self.in_order = self.in_order and position.index == self.acknowledged + 1
+                answers.append(await pending.popleft())
+            # The creation has index 1, so message n has index n + 1, unless messages were lost, duplicated or reordered.
+            for number, answer in enumerate(answers, self.acknowledged.count + 1):
+                self.in_order = self.in_order and answer.position.index == number + 1
+            self.acks_s.append(time.monotonic())
+            self.acknowledged.add(len(answers))
 
     async def _hold(self) -> None:
         began = time.monotonic()
-        await self._released.wait()
-        self._released.clear()
+        await self.released.wait()
+        self.released.clear()
         self.held_s += time.monotonic() - began
 
     def longest_gap_ms(self, from_s: float) -> float:
         """The longest time between two acknowledgements that ends after `from_s` and begins at most GAP_WINDOW_S after it."""
-        times = [at for at, _ in self.acks]
-        gaps = [
-            after - before for before, after in itertools.pairwise(times) if after > from_s and before < from_s + GAP_WINDOW_S
-        ]
+        pairs = itertools.pairwise(self.acks_s)
+        gaps = [after - before for before, after in pairs if after > from_s and before < from_s + GAP_WINDOW_S]
         return 1000 * max(gaps, default=0.0)
 
 
 async def _kill(live: LiveCluster, kills: list[Kill], writer: _Writer, result: Result, spectator: Spectator) -> None:
     for number, kill in enumerate(kills):
         leader = await live.leader_of(SPACE, KEY)
-        await writer.reached(kill.message)
+        await writer.acknowledged.reached(kill.message)
         await asyncio.sleep(kill.delay_ms / 1000)
         at_s = time.monotonic()
         await live.kill(leader)
-        victim = Victim(leader.node_id, writer.acknowledged, at_s)
+        victim = Victim(leader.node_id, writer.acknowledged.count, at_s)
         result.victims.append(victim)
-        writer.killed()
+        writer.killed.set()
         spectator.killed(leader.node_id, victim.message)
         await asyncio.sleep(kill.down_ms / 1000)
         live.local.start(leader)
         await live.healthy()
         # Measure before sending continues, so that later pauses do not count for this kill.
         if number + 1 < len(kills):
-            await writer.reached(kills[number + 1].hold_at)
+            await writer.acknowledged.reached(kills[number + 1].hold_at)
         else:
-            await writer.reached(result.messages)
+            await writer.acknowledged.reached(result.messages)
         victim.unavailable_ms = writer.longest_gap_ms(at_s)
         spectator.repaired(leader.node_id, victim.unavailable_ms)
-        writer.release()
+        writer.released.set()
 
 
 async def _watch(live: LiveCluster, index: int, watching: asyncio.Event, end: str, result: Result) -> None:
