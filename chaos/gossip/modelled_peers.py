@@ -241,13 +241,9 @@ def _decoded(alive: Alive) -> Alive:
     return record
 
 
+@collector_off()
 def simulate_one(peers: int, *, seconds: float, loss: float, seed: int) -> dict[str, Any]:
     """Let the core join, run without faults, then crash ten peers. Returns measurements with stable keys, for JSON."""
-    with collector_off():
-        return _simulate_one(peers, seconds, loss, seed)
-
-
-def _simulate_one(peers: int, seconds: float, loss: float, seed: int) -> dict[str, Any]:
     cluster = ModelledCluster(peers, seed, loss)
     joined_ms = cluster.run(120_000, lambda: cluster.core.live >= peers)
     cluster.run(5_000)

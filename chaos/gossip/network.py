@@ -33,6 +33,7 @@ from cluster.ids import NodeId
 
 CLUSTER = "simulated"
 STREAM_TIMEOUT_MS = 1_000
+DELAY_MS = (1, 5)
 REORDERED_MS = 100
 """The longest extra delay of a reordered datagram."""
 
@@ -57,8 +58,6 @@ class Host:
     superseded_by: int = 0
     datagrams_sent: int = 0
     bytes_sent: int = 0
-    bytes_received: int = 0
-    steps: int = 0
     step_us: list[float] | None = None
     """Processor time of each step; None if it is not measured."""
     clock_rate: float = 1.0
@@ -80,8 +79,8 @@ class Network:
     """A cluster of `count` nodes n0, n1 and so on. The first three are the seed nodes.
 
     loss, duplication, reordering: the share of datagrams that are affected. skew: how much clocks run fast or slow, as a share;
-    with skew they also differ by minutes. zones: how many. met: whether all nodes know each other from the start. streams:
-    whether streams get through; without them, nodes have only datagrams. boot_spread_ms: nodes start within this time.
+    with skew they also differ by minutes. zones: how many. met: whether all nodes know each other from the start.
+    boot_spread_ms: nodes start within this time.
     """
 
     def __init__(
@@ -95,10 +94,7 @@ class Network:
         skew: float = 0.0,
         zones: int = 1,
         met: bool = False,
-        delay_ms: tuple[int, int] = (1, 5),
-        config: GossipConfig | None = None,
         boot_spread_ms: int = 0,
-        streams: bool = True,
     ) -> None:
         self.now_ms = self.began_ms = 1_000_000
         self.loss = loss
@@ -107,10 +103,10 @@ class Network:
         self._skew = skew
         self._zones = zones
         self._remembered: tuple[Alive, ...] = ()
-        self.delay_ms = delay_ms
-        self.streams = streams
+        self.streams = True
+        """Whether streams get through. Without them, nodes have only datagrams."""
         self.random = random.Random(seed)
-        self.config = config or GossipConfig()
+        self.config = GossipConfig()
         self.hosts: dict[NodeId, Host] = {}
         self._by_endpoint: dict[Endpoint, Host] = {}
         self._blocked: set[tuple[NodeId, NodeId]] = set()
@@ -245,7 +241,6 @@ class Network:
 
     def _step(self, host: Host, event: Event) -> Effects:
         deadline_ms = host.core.deadline_ms
-        host.steps += 1
         if host.step_us is None:  # reading the processor time takes as long as many a step
             effects = host.core.step(event, host.clock_ms(self.now_ms))
         else:
@@ -290,7 +285,7 @@ class Network:
             if isinstance(event, Datagram) or receiver.generation == generation:
                 self._deliver(receiver, event)
 
-        delay_ms = self.random.randint(*self.delay_ms)
+        delay_ms = self.random.randint(*DELAY_MS)
         if self.reordering and isinstance(event, Datagram) and self.random.random() < self.reordering:
             delay_ms += self.random.randint(0, REORDERED_MS)
         self._at(self.now_ms + delay_ms, arrive)
