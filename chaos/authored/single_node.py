@@ -44,6 +44,7 @@ from cluster.documents.runtime import OpenAsk
 from cluster.documents.state import Refused, apply_patch
 from cluster.errors import ClusterError
 from cluster.ids import Position, Principal
+from cluster.replay.verify import instance_in
 from cluster.session.failures import error_of
 from cluster.session.operations import Kind
 from cluster.shard.model.entries import Command
@@ -231,8 +232,7 @@ class _Run:
     def _present(self) -> tuple[Position, DocumentInstance | None]:
         """The document now. None if it was deleted."""
         live = self.simulation.node.document(self.simulation.document)
-        assert live.instance is None or isinstance(live.instance, DocumentInstance), "it is an author's document"
-        return live.position, live.instance
+        return live.position, instance_in(live)
 
     def _examine(self, action: Callable[..., None], *given: Any) -> None:
         """Call something that may raise Violation. Only the first counts. The run goes on to the end of the step, because the
@@ -246,10 +246,6 @@ class _Run:
                 position, instance = self._present
                 state = state_line(position, instance.state() if instance is not None else None)
                 self.failure = Failure(self._seed, broken.checker, broken.what, state, self._log, broken.__cause__)
-
-    def sent(self, call: Call) -> None:
-        """An actor sends a message."""
-        self.calls.append(call)
 
     def _note_of(self, who: str, what: str) -> None:
         self.note(f"{who} {what}")
@@ -299,7 +295,7 @@ class _Seat:
 
     def send(self, call: Call) -> None:
         """Send a message, and let the actor know how it ended."""
-        self._run.sent(call)
+        self._run.calls.append(call)
         try:
             end(call, self._answer(call), None)
         except (ClusterError, Refused) as error:

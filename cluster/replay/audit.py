@@ -25,6 +25,7 @@ from cluster.documents.runtime import HTTP_CHANNEL, Instance, Outcome, Settings
 from cluster.documents.state.patch import diff
 from cluster.errors import InvalidRequest
 from cluster.ids import Position, Principal
+from cluster.replay.file import position_of
 from cluster.replay.other_values import FLIPPED, another
 from cluster.replay.timeline import states, steps
 from cluster.replay.verify import Replay
@@ -88,14 +89,8 @@ def audit(exported: dict[str, Any], who: Principal, index: int, payload: str | N
     Raises InvalidRequest if there is no such command or its content cannot be changed, and what `timeline.steps` raises.
     """
     wanted = epoch or max((row["position"]["epoch"] for row in exported["commands"]), default=0)
-    place = next(
-        (
-            number
-            for number, row in enumerate(exported["commands"])
-            if (row["position"]["epoch"], row["position"]["index"]) == (wanted, index)
-        ),
-        None,
-    )
+    changed_at = Position(wanted, index)
+    place = next((number for number, row in enumerate(exported["commands"]) if position_of(row) == changed_at), None)
     if place is None:
         raise InvalidRequest(f"{exported['document']} has no command {wanted}.{index} in this history")
     row = exported["commands"][place]
@@ -117,7 +112,7 @@ def audit(exported: dict[str, Any], who: Principal, index: int, payload: str | N
         canonical = program.check(row["channel"], _other_payload(row["payload"], program.channel(row["channel"]))).decode()
     if canonical == row["payload"]:
         raise InvalidRequest(f"command {wanted}.{index} holds nothing that could be changed: {row['payload']}")
-    found = Audit(str(who), Position(wanted, index), row["payload"], canonical)
+    found = Audit(str(who), changed_at, row["payload"], canonical)
     found.repairs = repairs(exported)
     found.views = [view.name for view in program.declaration.views]
     found.views += [f"GET {route.path}" for route in program.declaration.routes.all if route.method == "GET"]
@@ -130,11 +125,7 @@ def audit(exported: dict[str, Any], who: Principal, index: int, payload: str | N
 
 def repairs(exported: dict[str, Any]) -> list[Repair]:
     """All changes by operators in a history."""
-    return [
-        Repair(Position(row["position"]["epoch"], row["position"]["index"]), row["sender"], reason_of(row))
-        for row in exported["commands"]
-        if row["kind"] in BY_HAND
-    ]
+    return [Repair(position_of(row), row["sender"], reason_of(row)) for row in exported["commands"] if row["kind"] in BY_HAND]
 
 
 def reason_of(row: dict[str, Any]) -> str:

@@ -10,8 +10,7 @@ from typing import Any, Final
 
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.runtime import Program
-from cluster.errors import InvalidRequest
-from cluster.replay.verify import Replay
+from cluster.replay.verify import Replay, instance_in, reading
 from cluster.shard.model.document import LiveDocument
 
 RECORD_EVERY: Final = 250
@@ -34,16 +33,14 @@ class Cursor:
     @property
     def instance(self) -> DocumentInstance | None:
         """The document; None if it does not exist here."""
-        instance = self._replay.live.instance
-        assert instance is None or isinstance(instance, DocumentInstance), "histories are of authors' documents"
-        return instance
+        return instance_in(self._replay.live)
 
     def go_to(self, place: int) -> None:
         """Let so many commands have run. Raises InvalidRequest if the history does not begin at the document's creation, or
         cannot be read.
         """
         assert 0 <= place <= len(self._commands)
-        try:
+        with reading():
             if not self._records:
                 self._replay.begin()
                 self._keep()
@@ -54,8 +51,6 @@ class Cursor:
                 self.done += 1
                 if self.done == RECORD_EVERY * len(self._records):
                     self._keep()
-        except (KeyError, ValueError, TypeError, AttributeError) as error:
-            raise InvalidRequest(f"the history cannot be read: {error!r}") from None
 
     def _keep(self) -> None:
         live = self._replay.live

@@ -116,7 +116,7 @@ def command_row(command: Any) -> dict[str, Any]:
     limits = [command.steps_max, command.state_bytes_max, command.asks_bytes_max]
     return {
         "position": {"epoch": command.position.epoch, "index": command.position.index},
-        "kind": KINDS[_kind_name(command.kind)].name.lower(),
+        "kind": KINDS[admin_pb2.CommandKind.Name(command.kind)].name.lower(),
         "sender": command.sender,
         "channel": command.channel,
         "payload": command.payload.decode(),
@@ -129,13 +129,14 @@ def command_row(command: Any) -> dict[str, Any]:
     }
 
 
+def position_of(row: dict[str, Any]) -> Position:
+    """The position of a command."""
+    return Position(row["position"]["epoch"], row["position"]["index"])
+
+
 def limits_of(row: dict[str, Any]) -> Limits | None:
     """Those of its space, under which a command ran."""
     return msgspec.convert(row["limits"], Limits) if "limits" in row else None
-
-
-def _kind_name(kind: int) -> str:
-    return admin_pb2.CommandKind.Name(kind)  # type: ignore[arg-type]
 
 
 def read_export(path: Path) -> dict[str, Any]:

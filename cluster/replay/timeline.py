@@ -19,8 +19,9 @@ from cluster.documents.state import Changes
 from cluster.documents.state.patch import diff, same, steps_of
 from cluster.errors import InvalidRequest, PermissionDenied, PositionMoved, UnknownDocument
 from cluster.ids import Position, Principal
+from cluster.replay.file import position_of
 from cluster.replay.seen import NO_SEED, seen_past
-from cluster.replay.verify import Replay
+from cluster.replay.verify import Replay, instance_in, reading
 from cluster.shard.model.document import LiveDocument
 
 ABSENT: Final = object()
@@ -59,7 +60,7 @@ def states(exported: dict[str, Any]) -> Iterator[tuple[Position, DocumentInstanc
     """The document before the first command, if it existed, and after each one. Like `steps` otherwise."""
     replay = _begun(exported)
     if "record" in exported:
-        yield replay.live.position, _instance(replay)
+        yield replay.live.position, instance_in(replay.live)
     for step in _run(replay, exported):
         yield step.position, step.instance
 
@@ -72,26 +73,22 @@ def _states_until(exported: dict[str, Any], epoch: int, index: int) -> Iterator[
 
 
 def _begun(exported: dict[str, Any]) -> Replay:
-    try:
+    with reading():
         replay = Replay(exported)
         replay.begin()
-    except (KeyError, ValueError, TypeError, AttributeError) as error:
-        raise InvalidRequest(f"the history cannot be read: {error!r}") from None
     return replay
 
 
 def _run(replay: Replay, exported: dict[str, Any]) -> Iterator[Step]:
-    try:
+    with reading():
         for row in exported["commands"]:
             outcome = replay.step(row)
-            yield Step(replay.live.position, row, outcome, _instance(replay))
-    except (KeyError, ValueError, TypeError, AttributeError) as error:
-        raise InvalidRequest(f"the history cannot be read: {error!r}") from None
+            yield Step(replay.live.position, row, outcome, instance_in(replay.live))
 
 
-def _instance(replay: Replay) -> DocumentInstance | None:
-    instance = replay.live.instance
-    assert instance is None or isinstance(instance, DocumentInstance), "exports are of authors' documents"
+def _existing(exported: dict[str, Any], position: Position, instance: DocumentInstance | None) -> DocumentInstance:
+    if instance is None:
+        raise UnknownDocument(f"{exported['document']} does not exist at {position}")
     return instance
 
 
@@ -108,10 +105,7 @@ def at(exported: dict[str, Any], index: int, epoch: int = 0) -> tuple[Position, 
         reached = (position, instance)
     if reached is None or reached[0].epoch != wanted or (index and reached[0].index != index):
         raise _no_position(exported, wanted, index)
-    position, instance = reached
-    if instance is None:
-        raise UnknownDocument(f"{exported['document']} does not exist at {position}")
-    return position, instance
+    return reached[0], _existing(exported, *reached)
 
 
 def _no_position(exported: dict[str, Any], epoch: int, index: int) -> UnknownDocument:
@@ -135,8 +129,7 @@ def _seen_at(exported: dict[str, Any], index: int, epoch: int) -> tuple[Position
 
 def cut(exported: dict[str, Any], position: Position) -> dict[str, Any]:
     """The history up to a position."""
-    last = (position.epoch, position.index)
-    rows = [row for row in exported["commands"] if (row["position"]["epoch"], row["position"]["index"]) <= last]
+    rows = [row for row in exported["commands"] if position_of(row) <= position]
     shorter = exported | {"commands": rows, "position": {"epoch": position.epoch, "index": position.index}}
     if len(rows) < len(exported["commands"]):
         # A history has only the chain of its end.
@@ -150,11 +143,10 @@ def seen_by(exported: dict[str, Any], who: Principal) -> tuple[dict[str, Any], l
     Raises UnknownDocument, PermissionDenied, and what `steps` raises.
     """
     live = end(exported)
-    if not isinstance(live.instance, DocumentInstance):
-        raise UnknownDocument(f"{exported['document']} does not exist at {live.position}")
+    instance = _existing(exported, live.position, instance_in(live))
     time_ms = max((row["time_ms"] for row in exported["commands"]), default=0)
     position = {"epoch": live.epoch, "index": live.index}
-    past = seen_past(exported, live.code_hash, position, time_ms, who, shown(live.instance, who))
+    past = seen_past(exported, live.code_hash, position, time_ms, who, shown(instance, who))
     replay = _begun(past)
     return past, replay.left_out
 
@@ -176,11 +168,9 @@ def repaired(exported: dict[str, Any], order: bytes, who: Principal) -> tuple[Po
     Raises UnknownDocument, PositionMoved, what `check_order` and `check_repair` raise for the order, and what `steps` raises.
     """
     live = end(exported)
-    instance, program = live.instance, live.program
-    if instance is None or program is None:
-        raise UnknownDocument(f"{exported['document']} does not exist at {live.position}")
-    assert isinstance(instance, DocumentInstance), "exports are of authors' documents"
-    payload = check_order(order, program.settings)
+    instance = _existing(exported, live.position, instance_in(live))
+    assert live.program is not None, "a document has code"
+    payload = check_order(order, live.program.settings)
     expect = order_of(payload).expect
     if expect is not None and expect != (live.epoch, live.index):
         raise PositionMoved(f"{exported['document']} is at {live.position}", current=live.position)
@@ -218,10 +208,7 @@ def difference(
             old = (position, shown(instance, who))
     if old is None or reached is None or (last and reached[0].index != last):
         raise _no_position(exported, wanted, first if old is None else last)
-    position, instance = reached
-    if instance is None:
-        raise UnknownDocument(f"{exported['document']} does not exist at {position}")
-    return old[0], position, diff(old[1], shown(instance, who))
+    return old[0], reached[0], diff(old[1], shown(_existing(exported, *reached), who))
 
 
 def causes(exported: dict[str, Any], pointer: str) -> list[Cause]:

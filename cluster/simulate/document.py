@@ -55,7 +55,7 @@ from cluster.errors import (
 from cluster.ids import DocumentId, Position, Principal, check_space
 from cluster.replay.file import read_export
 from cluster.replay.timeline import end
-from cluster.replay.verify import Verdict, replay
+from cluster.replay.verify import Verdict, instance_in, replay
 from cluster.session.failures import error_of
 from cluster.session.operations import Counted, Failure, Found, Kind, Reply
 from cluster.shard.system.spaces import version_stands
@@ -307,11 +307,13 @@ class Simulation:
     @property
     def state(self) -> dict[str, Any]:
         """All fields as JSON, private ones too. Raises UnknownDocument if there is no document."""
-        instance = self._node.document(self.document).instance
+        return {name: value for name, value in self._instance().state().items() if name.isidentifier()}
+
+    def _instance(self) -> DocumentInstance:
+        instance = instance_in(self._node.document(self.document))
         if instance is None:
             raise UnknownDocument(f"{self.document} does not exist")
-        assert isinstance(instance, DocumentInstance), "it is an author's document"
-        return {name: value for name, value in instance.state().items() if name.isidentifier()}
+        return instance
 
     @property
     def errors(self) -> list[str]:
@@ -372,10 +374,7 @@ class Simulation:
 
     def flows(self) -> list[FlowStatus]:
         """The flows of the document that wait, oldest first. Raises UnknownDocument if there is no document."""
-        instance = self._node.document(self.document).instance
-        if instance is None:
-            raise UnknownDocument(f"{self.document} does not exist")
-        return flows_in(instance.dump())
+        return flows_in(self._instance().dump())
 
     def failed(self, failure: Failure) -> Exception:
         """The exception for a failure, as the author's client raises it."""

@@ -22,6 +22,7 @@ from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.state import Refused
 from cluster.errors import ClusterError
 from cluster.ids import Position
+from cluster.replay.verify import instance_in
 from cluster.simulate import Screen, Visitor
 from cluster.simulate.document import Simulation
 
@@ -100,5 +101,4 @@ class Afterwards:
     @property
     def _present(self) -> tuple[Position, DocumentInstance | None]:
         live = self._simulation.node.document(self._simulation.document)
-        assert live.instance is None or isinstance(live.instance, DocumentInstance), "it is an author's document"
-        return live.position, live.instance
+        return live.position, instance_in(live)

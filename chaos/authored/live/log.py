@@ -23,7 +23,7 @@ from cluster.documents.runtime import OpenAsk, Outcome
 from cluster.ids import DocumentId, Position, Principal
 from cluster.overview.history import Ask, read_history, what_of
 from cluster.replay.file import command_row, exported
-from cluster.replay.verify import Replay
+from cluster.replay.verify import Replay, instance_in
 from cluster.shard.apply.applier import HandlerFailure
 from cluster.shard.model.entries import CommandKind
 
@@ -56,9 +56,7 @@ class Log:
     @property
     def instance(self) -> DocumentInstance | None:
         """The document at the end of the log. None if it does not exist there."""
-        instance = self._replay.live.instance
-        assert instance is None or isinstance(instance, DocumentInstance), "it is an author's document"
-        return instance
+        return instance_in(self._replay.live)
 
     def open_asks(self, who: str) -> list[OpenAsk]:
         """What the document asks somebody, at the end of the log."""
