@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import base64
 import copy
-import importlib
 import json
-import sys
 from datetime import timedelta
 from pathlib import Path
 from typing import Any
@@ -27,7 +25,7 @@ from cluster.replay.timeline import ABSENT, at, causes, cut, difference, end, re
 from cluster.replay.verify import Replay, replay
 from cluster.shard.model.epochs import EPOCHS_SKIPPED
 from cluster.simulate import Simulation
-from cluster.simulate.importing import load
+from tests.simulate.conftest import Define
 
 ANN, BEN = Principal("ann", "acme"), Principal("ben", "acme")
 
@@ -302,9 +300,8 @@ class Bell(Document):
 
 
 @pytest.fixture(name="bell")
-def hung_bell(tmp_path: Path) -> Simulation:
-    (tmp_path / "bell.py").write_text(BELL)
-    bell = load(tmp_path / "bell.py").simulate(by="ann@acme", size=1)
+def hung_bell(define: Define) -> Simulation:
+    bell = define(BELL).Bell.simulate(by="ann@acme", size=1)
     bell.visitor("ann@acme").choose(word="tea")
     return bell
 
@@ -335,9 +332,8 @@ def test_an_audit_compares_the_answers_that_the_viewer_got(bell: Simulation) -> 
     assert audit(bell.history(), ANN, 2, '{"word": "coffee"}').hidden
 
 
-def test_an_audit_compares_the_events_that_the_viewer_was_sent(tmp_path: Path) -> None:
-    (tmp_path / "whisper.py").write_text(WHISPER)
-    room = load(tmp_path / "whisper.py").simulate(by="ann@acme")
+def test_an_audit_compares_the_events_that_the_viewer_was_sent(define: Define) -> None:
+    room = define(WHISPER).Room.simulate(by="ann@acme")
     room.visitor("ann@acme").say(word="tea", to="ben@acme")
     assert audit(room.history(), Principal("eve", "acme"), 2, '{"word": "pie", "to": "ben@acme"}').hidden
     found = audit(room.history(), BEN, 2, '{"word": "pie", "to": "ben@acme"}')
@@ -411,10 +407,8 @@ class Wishes(Document):
 """
 
 
-def test_an_audit_replaces_each_value_by_one_of_its_type(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    (tmp_path / "wishes_of_a_test.py").write_text(WISHES)
-    monkeypatch.syspath_prepend(tmp_path)
-    wishes = importlib.import_module("wishes_of_a_test").Wishes.simulate(by="ann@acme")
+def test_an_audit_replaces_each_value_by_one_of_its_type(define: Define) -> None:
+    wishes = define(WISHES).Wishes.simulate(by="ann@acme")
     given = {
         "what": [{"colour": "blue", "size": 1, "by": "ann@acme"}, {"colour": None, "size": 2, "by": "bo@acme"}],
         "when": "9999-12-31T23:59:59.000Z",
@@ -438,7 +432,6 @@ def test_an_audit_replaces_each_value_by_one_of_its_type(tmp_path: Path, monkeyp
         "data": "//4=",
         "by_day": {"zba": "blue"},
     }
-    del sys.modules["wishes_of_a_test"]
 
 
 NOTICE = """
@@ -464,9 +457,8 @@ class Notice(Document):
     [{"text": text} for text in ("4711", "секрет", "秘密", "👍", "?!")] + [{"sizes": {"tea": 1e300}}, {"closed": True}],
     ids=str,
 )
-def test_an_audit_never_calls_hidden_what_everybody_sees(tmp_path: Path, public: dict[str, Any]) -> None:
-    (tmp_path / "notice.py").write_text(NOTICE)
-    notice = load(tmp_path / "notice.py").simulate(by="ann@acme")
+def test_an_audit_never_calls_hidden_what_everybody_sees(define: Define, public: dict[str, Any]) -> None:
+    notice = define(NOTICE).Notice.simulate(by="ann@acme")
     notice.visitor("ann@acme").send("pin", {"cents": 5, **public})
     assert not audit(notice.history(), BEN, 2, None).hidden
 
@@ -495,16 +487,13 @@ class Club(Document):
 """
 
 
-def test_a_principal_that_the_gate_refused_then_is_refused_now(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    (tmp_path / "club_of_a_test.py").write_text(CLUB)
-    monkeypatch.syspath_prepend(str(tmp_path))
-    club = importlib.import_module("club_of_a_test").Club.simulate()
+def test_a_principal_that_the_gate_refused_then_is_refused_now(define: Define) -> None:
+    club = define(CLUB).Club.simulate()
     club.visitor("ann@acme").close()
     assert shown(at(club.history(), 1)[1], ANN) == {"open": True}
     with pytest.raises(PermissionDenied):
         shown(at(club.history(), 2)[1], ANN)
     assert shown(at(club.history(), 2)[1], None) == {"open": False}
-    del sys.modules["club_of_a_test"]
 
 
 def test_replay_of_a_simulation_verifies_its_chain(game: Simulation) -> None:

@@ -2,19 +2,15 @@
 
 from __future__ import annotations
 
-import importlib
-import itertools
-import sys
-from collections.abc import Callable, Iterator
 from datetime import timedelta
-from pathlib import Path
-from types import ModuleType
 
 import pytest
 
 from cluster.errors import InvalidRequest, PermissionDenied
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.reads import totals
+from cluster.simulate import Simulation
+from tests.simulate.conftest import Define
 
 GAMES = """
 from decimal import Decimal
@@ -66,6 +62,7 @@ class Board(Aggregate, source=Game.result):
     best = measure.top(2, by="points")
     wins = measure.group("player")
 """
+HIDDEN = GAMES.replace("    ratio: float\n", "    ratio: float = field.private(0)\n")
 ROWS = BOARD + '    all = measure.index("points")\n'
 
 TITLES = """
@@ -90,25 +87,12 @@ class Library(Aggregate, source=Book.shown):
     titles = measure.index()
 """
 
-Define = Callable[[str], ModuleType]
 
-
-@pytest.fixture(name="define")
-def modules_in_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Define]:
-    """Writes a source to a module of its own and imports it."""
-    numbers = itertools.count(1)
-    names: list[str] = []
-    monkeypatch.syspath_prepend(str(tmp_path))
-
-    def define(source: str) -> ModuleType:
-        names.append(f"games_{tmp_path.name}_{next(numbers)}".replace("-", "_"))
-        (tmp_path / f"{names[-1]}.py").write_text(source)
-        importlib.invalidate_caches()
-        return importlib.import_module(names[-1])
-
-    yield define
-    for name in names:
-        sys.modules.pop(name, None)
+def played(game: Simulation, points: int) -> Simulation:
+    """The game, after Ann has ended it with so many more points."""
+    game.visitor("ann@acme").score(points=points)
+    game.visitor("ann@acme").end()
+    return game
 
 
 def test_an_aggregate_follows_every_document_of_its_space(define: Define) -> None:
@@ -134,12 +118,9 @@ def test_an_aggregate_follows_every_document_of_its_space(define: Define) -> Non
 
 
 def test_people_are_not_shown_private_fields_of_exported_records(define: Define) -> None:
-    hidden = GAMES.replace("    ratio: float\n", "    ratio: float = field.private(0)\n")
     by_ratio = '    by_ratio = measure.top(1, by="ratio", disclose=True)\n'
-    code = define(hidden + BOARD + by_ratio + '    all = measure.index("points")\n')
-    game = code.Game.simulate(by="ann@acme", key="one")
-    game.visitor("ann@acme").score(points=5)
-    game.visitor("ann@acme").end()
+    code = define(HIDDEN + BOARD + by_ratio + '    all = measure.index("points")\n')
+    game = played(code.Game.simulate(by="ann@acme", key="one"), 5)
     row = {"document": "one", "value": {"player": "ann@acme", "points": 5}}
     value = game.aggregate(code.Board, by="ann@acme").value
     assert (value["best"], value["by_ratio"]) == ([row], [row])
@@ -147,17 +128,14 @@ def test_people_are_not_shown_private_fields_of_exported_records(define: Define)
 
 
 def test_people_are_not_shown_what_was_private_before_new_code_dropped_it(define: Define) -> None:
-    hidden = GAMES.replace("    ratio: float\n", "    ratio: float = field.private(0)\n")
     after = (
         GAMES.replace("    ratio: float\n", "")
         .replace(", 10 / self.points", "")
         .replace("Game(Document)", "Game(Document, version=2)")
     )
     for record in (after, after.replace("class Result(Record)", "@dataclass(frozen=True)\nclass Result")):
-        before, code = define(hidden + ROWS), define("from dataclasses import dataclass\n" + record + ROWS)
-        game = before.Game.simulate(by="ann@acme", key="one")
-        game.visitor("ann@acme").score(points=5)
-        game.visitor("ann@acme").end()
+        before, code = define(HIDDEN + ROWS), define("from dataclasses import dataclass\n" + record + ROWS)
+        game = played(before.Game.simulate(by="ann@acme", key="one"), 5)
         game.restart()
         game.deploy(code.Game, force=True)
         row = {"document": "one", "value": {"player": "ann@acme", "points": 5}}
@@ -171,9 +149,7 @@ def test_a_document_is_left_out_while_it_exports_what_new_code_cannot_show(defin
     ratio = "class Ratio(Record):\n    value: float\n    seed: int = field.private(0)\n\n\nclass Result"
     newer = GAMES.replace("class Result", ratio).replace("ratio: float", "ratio: Ratio").replace("10 / self.points", "Ratio(2)")
     code = define(newer.replace("Game(Document)", "Game(Document, version=2)") + ROWS)
-    game = before.Game.simulate(by="ann@acme", key="one")
-    game.visitor("ann@acme").score(points=5)
-    game.visitor("ann@acme").end()
+    game = played(before.Game.simulate(by="ann@acme", key="one"), 5)
     game.restart()
     game.deploy(code.Game, force=True)
     found = game.aggregate(code.Board, by="ann@acme")
@@ -236,8 +212,7 @@ def test_an_answer_has_all_changes_however_few_are_looked_at_in_one_turn(
     games += [first.beside(code.Game, by="ann@acme", key=str(number)) for number in range(1, 9)]
     for points in (1, 2):
         for game in games:
-            game.visitor("ann@acme").score(points=points)
-            game.visitor("ann@acme").end()
+            played(game, points)
         assert first.aggregate(code.Board, by="ann@acme").value["wins"] == {"ann@acme": 9}
     assert first.aggregate(code.Board, by="ann@acme").value["points"] == 27
 
@@ -271,8 +246,7 @@ def test_documents_that_nobody_uses_get_the_code_of_a_new_aggregate(define: Defi
     game = before.Game.simulate(by="ann@acme", key="0")
     for key in range(8):
         other = game if key == 0 else game.beside(before.Game, by="ann@acme", key=str(key))
-        other.visitor("ann@acme").score(points=1)
-        other.visitor("ann@acme").end()
+        played(other, 1)
     game.restart()  # no document is in memory now
     game.deploy(after.Game)
     found = game.aggregate(after.Board, by="ann@acme")

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import base64
-import importlib
 import json
-import sys
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -25,6 +23,7 @@ from cluster.replay.timeline import at, cut, end, seen_by, shown
 from cluster.replay.verify import replay
 from cluster.session.operations import Kind
 from cluster.simulate import Simulation
+from tests.simulate.conftest import Define
 
 BEN = Principal("ben", "acme")
 
@@ -197,10 +196,8 @@ class Box(Document):
 """
 
 
-def test_a_record_of_which_only_a_part_was_shown_is_left_out_and_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    (tmp_path / "letters_of_a_test.py").write_text(LETTERS)
-    monkeypatch.syspath_prepend(str(tmp_path))
-    box = importlib.import_module("letters_of_a_test").Box.simulate()
+def test_a_record_of_which_only_a_part_was_shown_is_left_out_and_named(define: Define) -> None:
+    box = define(LETTERS).Box.simulate()
     ann = box.visitor("ann@acme")
     ann.send("send", {"reader": "ben@acme", "body": "to ben"})
     ann.send("send", {"reader": "cid@acme", "body": "to cid"})
@@ -210,7 +207,6 @@ def test_a_record_of_which_only_a_part_was_shown_is_left_out_and_named(tmp_path:
     assert [letter["body"] for letter in letters.values()] == ["to ben"]
     (hidden,) = [name for name, letter in past["seen"]["view"]["letters"].items() if letter["reader"] == "cid@acme"]
     assert left_out == [f"/letters/{hidden}"]
-    del sys.modules["letters_of_a_test"]
 
 
 def test_a_history_continues_at_its_end_and_its_alarms_ring_in_time(tmp_path: Path) -> None:

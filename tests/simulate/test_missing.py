@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import importlib
-import sys
-from collections.abc import Iterator
-from pathlib import Path
 from types import ModuleType
 
 import pytest
 
 from cluster.errors import DocumentDeleted, InvalidPayload, PermissionDenied, UnknownDocument
 from cluster.examples.dice import Dice
+from cluster.simulate import Simulation
+from tests.simulate.conftest import Define
 
 NOTEBOOK = '''
 """A notebook of whoever opens it first."""
@@ -48,27 +46,28 @@ class Notebook(Document, on_missing="create"):
 
 
 @pytest.fixture
-def notebook(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[ModuleType]:
-    (tmp_path / "notebook_of_a_test.py").write_text(NOTEBOOK)
-    monkeypatch.syspath_prepend(str(tmp_path))
-    yield importlib.import_module("notebook_of_a_test")
-    del sys.modules["notebook_of_a_test"]
+def notebook(define: Define) -> ModuleType:
+    return define(NOTEBOOK)
 
 
-def kinds(book: object) -> list[tuple[str, str, str]]:
-    return [(row["kind"], row["sender"], row["code"]) for row in book.history()["commands"]]  # type: ignore[attr-defined]
+@pytest.fixture
+def book(notebook: ModuleType) -> Simulation:
+    """A notebook that nobody has created."""
+    return notebook.Notebook.simulate(by=None)
 
 
-def test_a_read_creates_by_whoever_reads(notebook: ModuleType) -> None:
-    book = notebook.Notebook.simulate(by=None)
+def kinds(book: Simulation) -> list[tuple[str, str, str]]:
+    return [(row["kind"], row["sender"], row["code"]) for row in book.history()["commands"]]
+
+
+def test_a_read_creates_by_whoever_reads(book: Simulation) -> None:
     assert book.visitor("alice@acme").view() == {"owner": "alice@acme", "pages": 1}
     assert book.visitor("bob@acme").view()["owner"] == "alice@acme"
     assert kinds(book) == [("create", "alice@acme", "OK")]
     assert book.replay().equal
 
 
-def test_a_watch_creates_and_goes_on(notebook: ModuleType) -> None:
-    book = notebook.Notebook.simulate(by=None)
+def test_a_watch_creates_and_goes_on(book: Simulation) -> None:
     alice, bob = book.visitor("alice@acme"), book.visitor("bob@acme")
     screens = [alice.watch(), bob.watch()]
     bob.write()
@@ -76,8 +75,7 @@ def test_a_watch_creates_and_goes_on(notebook: ModuleType) -> None:
     assert [kind for kind, _, _ in kinds(book)] == ["create", "send"]
 
 
-def test_a_message_creates_and_runs_in_one_go(notebook: ModuleType) -> None:
-    book = notebook.Notebook.simulate(by=None)
+def test_a_message_creates_and_runs_in_one_go(book: Simulation) -> None:
     assert book.visitor("bob@acme").write(pages=3) == 4
     assert kinds(book) == [("create", "bob@acme", "OK"), ("send", "bob@acme", "OK")]
     book.restart()
@@ -85,9 +83,8 @@ def test_a_message_creates_and_runs_in_one_go(notebook: ModuleType) -> None:
     assert book.replay().equal
 
 
-def test_a_visitor_whom_the_gate_refuses_creates_nothing(notebook: ModuleType) -> None:
+def test_a_visitor_whom_the_gate_refuses_creates_nothing(book: Simulation) -> None:
     """The constructor does not check visitors. Without the gate anybody could fill a space with documents."""
-    book = notebook.Notebook.simulate(by=None)
     stranger = book.visitor("eve@outside")
     for come in (stranger.view, stranger.watch):
         with pytest.raises(PermissionDenied):
@@ -98,8 +95,7 @@ def test_a_visitor_whom_the_gate_refuses_creates_nothing(notebook: ModuleType) -
     assert book.replay().equal
 
 
-def test_a_refusal_of_the_constructor_is_raised_to_the_visitor(notebook: ModuleType) -> None:
-    book = notebook.Notebook.simulate(by=None)
+def test_a_refusal_of_the_constructor_is_raised_to_the_visitor(notebook: ModuleType, book: Simulation) -> None:
     robot = book.visitor("robot@acme")
     for come in (robot.view, robot.watch):
         with pytest.raises(notebook.NotForRobots):
@@ -107,15 +103,13 @@ def test_a_refusal_of_the_constructor_is_raised_to_the_visitor(notebook: ModuleT
     assert book.visitor("alice@acme").view()["pages"] == 1
 
 
-def test_an_invalid_message_creates_nothing(notebook: ModuleType) -> None:
-    book = notebook.Notebook.simulate(by=None)
+def test_an_invalid_message_creates_nothing(book: Simulation) -> None:
     with pytest.raises(InvalidPayload):
         book.visitor("alice@acme").write(pages="many")
     assert book.visitor("bob@acme").view()["owner"] == "bob@acme"
 
 
-def test_what_was_deleted_stays_deleted_until_somebody_creates_it(notebook: ModuleType) -> None:
-    book = notebook.Notebook.simulate(by=None)
+def test_what_was_deleted_stays_deleted_until_somebody_creates_it(book: Simulation) -> None:
     alice = book.visitor("alice@acme")
     alice.write()
     alice.delete()

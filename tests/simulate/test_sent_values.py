@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-import importlib
 import json
-import sys
-from collections.abc import Iterator
-from pathlib import Path
-from types import ModuleType
 
 import pytest
 
 from cluster.errors import InvalidPayload
+from tests.simulate.conftest import Define
 
 STATION = '''
 """A station that asks for readings."""
@@ -46,16 +42,8 @@ SENT = {"at": "2026-01-31 12:00:00.123456+01:00", "value": 10**16}
 KEPT = {"at": "2026-01-31T11:00:00.123Z", "value": 1e16}
 
 
-@pytest.fixture
-def station(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[ModuleType]:
-    (tmp_path / "station_of_a_test.py").write_text(STATION)
-    monkeypatch.syspath_prepend(str(tmp_path))
-    yield importlib.import_module("station_of_a_test")
-    del sys.modules["station_of_a_test"]
-
-
-def test_messages_and_answers_are_logged_in_the_canonical_spelling(station: ModuleType) -> None:
-    document = station.Station.simulate()
+def test_messages_and_answers_are_logged_in_the_canonical_spelling(define: Define) -> None:
+    document = define(STATION).Station.simulate()
     worker = document.visitor("worker@acme")
     worker.add(reading=SENT)
     ask = worker.measure()

@@ -5,7 +5,6 @@ from __future__ import annotations
 import importlib
 import sys
 import textwrap
-from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from pathlib import Path
@@ -29,7 +28,9 @@ from cluster.errors import (
 )
 from cluster.examples.chat import NotAMember, NotTheOwner, Room
 from cluster.examples.lobby import Lobby
+from cluster.simulate import Simulation
 from cluster.simulate.importing import load
+from tests.simulate.conftest import Define
 
 GUESTBOOK = '''
 """Everybody of acme signs once."""
@@ -83,15 +84,16 @@ class Guestbook(Document, version=1):
 
 
 @pytest.fixture
-def guestbook(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[ModuleType]:
-    (tmp_path / "guestbook_of_a_test.py").write_text(GUESTBOOK)
-    monkeypatch.syspath_prepend(str(tmp_path))
-    yield importlib.import_module("guestbook_of_a_test")
-    del sys.modules["guestbook_of_a_test"]
+def guestbook(define: Define) -> ModuleType:
+    return define(GUESTBOOK)
 
 
-def test_answers_views_and_patches_are_those_of_a_client(guestbook: ModuleType) -> None:
-    book = guestbook.Guestbook.simulate(by="alice@acme")
+@pytest.fixture
+def book(guestbook: ModuleType) -> Simulation:
+    return guestbook.Guestbook.simulate(by="alice@acme")
+
+
+def test_answers_views_and_patches_are_those_of_a_client(book: Simulation) -> None:
     alice, bob = book.visitor("alice@acme"), book.visitor("bob@acme")
     screen = bob.watch()
     assert alice.sign(text="hello") == 1
@@ -156,12 +158,8 @@ class Shop(Document):
 '''
 
 
-def test_a_refusal_has_the_text_and_the_typed_fields_of_the_one_that_was_raised(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    (tmp_path / "refusing_of_a_test.py").write_text(REFUSING)
-    monkeypatch.syspath_prepend(str(tmp_path))
-    shop = importlib.import_module("refusing_of_a_test")
+def test_a_refusal_has_the_text_and_the_typed_fields_of_the_one_that_was_raised(define: Define) -> None:
+    shop = define(REFUSING)
     ann = shop.Shop.simulate(by="ann@acme").visitor("ann@acme")
     with pytest.raises(shop.Late) as late:
         ann.late()
@@ -177,22 +175,19 @@ def test_a_refusal_has_the_text_and_the_typed_fields_of_the_one_that_was_raised(
         ann.shut()
 
 
-def test_records_may_be_parameters(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    (tmp_path / "taking_of_a_test.py").write_text(
+def test_records_may_be_parameters(define: Define) -> None:
+    tasks = define(
         "from datetime import timedelta\nfrom cluster import Command, Document, Record, anyone, on\n\n"
         "class Task(Record):\n    title: str\n    within: timedelta\n    tags: list[str] = []\n\n"
         "class Tasks(Document):\n    gate = anyone\n\n    @on.message\n"
         "    def add(self, ctx: Command, tasks: list[Task]) -> Task:\n        return tasks[0]\n"
     )
-    monkeypatch.syspath_prepend(str(tmp_path))
-    tasks = importlib.import_module("taking_of_a_test")
     ann = tasks.Tasks.simulate(by="ann@acme").visitor("ann@acme")
     task = tasks.Task("paint", timedelta(hours=1), ["red"])
     assert ann.add(tasks=[task]) == {"title": "paint", "within": "PT3600S", "tags": ["red"]}
 
 
-def test_a_refusal_is_raised_as_the_class_that_the_test_has_imported(guestbook: ModuleType) -> None:
-    book = guestbook.Guestbook.simulate(by="alice@acme")
+def test_a_refusal_is_raised_as_the_class_that_the_test_has_imported(guestbook: ModuleType, book: Simulation) -> None:
     alice = book.visitor("alice@acme")
     alice.sign(text="one")
     with pytest.raises(guestbook.AlreadySigned) as refused:
@@ -201,8 +196,7 @@ def test_a_refusal_is_raised_as_the_class_that_the_test_has_imported(guestbook: 
     assert len(alice.view()["entries"]) == 1
 
 
-def test_a_bug_of_the_author_is_raised_with_the_authors_frames(guestbook: ModuleType) -> None:
-    book = guestbook.Guestbook.simulate(by="alice@acme")
+def test_a_bug_of_the_author_is_raised_with_the_authors_frames(book: Simulation) -> None:
     with pytest.raises(HandlerFailed) as failed:
         book.visitor("alice@acme").stumble()
     (note,) = failed.value.__notes__
@@ -231,8 +225,7 @@ def test_errors_of_the_cluster_are_raised_as_in_a_client(guestbook: ModuleType) 
     assert alice.view() == {"entries": {}}
 
 
-def test_a_gate_that_closes_ends_the_screens(guestbook: ModuleType) -> None:
-    book = guestbook.Guestbook.simulate(by="alice@acme")
+def test_a_gate_that_closes_ends_the_screens(book: Simulation) -> None:
     alice = book.visitor("alice@acme")
     screen = alice.watch()
     alice.close()
@@ -255,9 +248,7 @@ def test_time_moves_only_when_the_test_moves_it(guestbook: ModuleType) -> None:
         book.advance_to(datetime(2040, 1, 1))
 
 
-def test_alarms_ring_at_their_time_in_order_and_are_not_lost_with_the_node(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_alarms_ring_at_their_time_in_order_and_are_not_lost_with_the_node(define: Define) -> None:
     source = (
         "from datetime import timedelta\n\nfrom cluster import Command, Document, anyone, field, on\n\n\n"
         "class Clock(Document):\n    gate = anyone\n    rings: list[str] = field.public()\n\n"
@@ -265,9 +256,7 @@ def test_alarms_ring_at_their_time_in_order_and_are_not_lost_with_the_node(
         "        ctx.after(timedelta(seconds=seconds), self.ring)\n\n"
         "    @on.alarm\n    def ring(self, ctx: Command) -> None:\n        self.rings.append(ctx.now.isoformat())\n"
     )
-    (tmp_path / "clock_of_a_test.py").write_text(source)
-    monkeypatch.syspath_prepend(str(tmp_path))
-    clock = importlib.import_module("clock_of_a_test").Clock.simulate()
+    clock = define(source).Clock.simulate()
     alice = clock.visitor("alice@acme")
     screen = alice.watch()
     for seconds in (90, 30, 3 * 86_400):
@@ -281,7 +270,6 @@ def test_alarms_ring_at_their_time_in_order_and_are_not_lost_with_the_node(
         "2030-01-01T12:01:30+00:00",
         "2030-01-04T12:00:00+00:00",
     ]
-    del sys.modules["clock_of_a_test"]
 
 
 def test_the_same_seed_gives_the_same_simulation(guestbook: ModuleType) -> None:
@@ -322,8 +310,7 @@ def test_all_that_is_due_at_a_moment_happens_then(tmp_path: Path) -> None:
     assert room.state["ended"] == 31
 
 
-def test_a_connection_that_drops_comes_back_to_the_present(guestbook: ModuleType) -> None:
-    book = guestbook.Guestbook.simulate(by="alice@acme")
+def test_a_connection_that_drops_comes_back_to_the_present(book: Simulation) -> None:
     alice, bob = book.visitor("alice@acme"), book.visitor("bob@acme")
     screen = bob.watch()
     bob.drop()
@@ -336,8 +323,7 @@ def test_a_connection_that_drops_comes_back_to_the_present(guestbook: ModuleType
     assert screen.patches[-1] is not None, "what was missed came as a patch"
 
 
-def test_time_stands_still_over_a_restart(guestbook: ModuleType) -> None:
-    book = guestbook.Guestbook.simulate(by="alice@acme")
+def test_time_stands_still_over_a_restart(book: Simulation) -> None:
     began = book.now
     for _ in range(3):
         book.restart()
@@ -347,8 +333,7 @@ def test_time_stands_still_over_a_restart(guestbook: ModuleType) -> None:
     assert alice.view()["entries"]["alice@acme"]["at"] == "2030-01-01T12:00:00.000Z"
 
 
-def test_a_restarted_node_has_everything_that_was_acknowledged(guestbook: ModuleType) -> None:
-    book = guestbook.Guestbook.simulate(by="alice@acme")
+def test_a_restarted_node_has_everything_that_was_acknowledged(book: Simulation) -> None:
     alice = book.visitor("alice@acme")
     screen = alice.watch()
     alice.sign(text="kept")
@@ -360,8 +345,7 @@ def test_a_restarted_node_has_everything_that_was_acknowledged(guestbook: Module
     assert len(screen.view["entries"]) == 2
 
 
-def test_a_screen_that_was_closed_changes_no_more(guestbook: ModuleType) -> None:
-    book = guestbook.Guestbook.simulate(by="alice@acme")
+def test_a_screen_that_was_closed_changes_no_more(book: Simulation) -> None:
     alice = book.visitor("alice@acme")
     screen = alice.watch()
     screen.close()
@@ -383,8 +367,7 @@ def test_a_hidden_value_never_reaches_a_visitor_who_may_not_see_it() -> None:
         bob.expel(who="alice@acme")
 
 
-def test_a_test_may_look_at_private_fields(guestbook: ModuleType) -> None:
-    book = guestbook.Guestbook.simulate(by="alice@acme")
+def test_a_test_may_look_at_private_fields(guestbook: ModuleType, book: Simulation) -> None:
     book.visitor("alice@acme").sign(text="hello")
     assert (book.state["closed"], book.state["entries"]["alice@acme"]["text"]) == (False, "hello")
     with pytest.raises(UnknownDocument):

@@ -2,18 +2,13 @@
 
 from __future__ import annotations
 
-import importlib
-import itertools
-import sys
-from collections.abc import Callable, Iterator
 from datetime import timedelta
-from pathlib import Path
-from typing import Any
 
 import pytest
 
 from cluster.errors import InvalidBundle
 from tests.simulate import letters, stamped_letters
+from tests.simulate.conftest import Define
 
 FIRST = """
 from cluster import Before, Command, Document, Principal, anyone, field, on, read
@@ -36,27 +31,6 @@ HOOK = """
     @on.message
 """
 
-Define = Callable[[str], Any]
-
-
-@pytest.fixture(name="define")
-def classes_in_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Define]:
-    """Writes a source to a module of its own and imports its class."""
-    numbers = itertools.count(1)
-    names: list[str] = []
-    monkeypatch.syspath_prepend(str(tmp_path))
-
-    def define(source: str) -> Any:
-        name = f"board_{tmp_path.name}_{next(numbers)}".replace("-", "_")
-        names.append(name)
-        (tmp_path / f"{name}.py").write_text(source)
-        importlib.invalidate_caches()
-        return importlib.import_module(name).Board
-
-    yield define
-    for name in names:
-        sys.modules.pop(name, None)
-
 
 def second(old: str = "", new: str = "") -> str:
     assert old in FIRST
@@ -64,12 +38,12 @@ def second(old: str = "", new: str = "") -> str:
 
 
 def test_a_screen_stays_open_and_shows_what_the_new_code_shows(define: Define) -> None:
-    board = define(FIRST).simulate()
+    board = define(FIRST).Board.simulate()
     alice = board.visitor("alice@acme")
     screen = alice.watch()
     alice.star()
     renamed = second('title: str = field.public("")', 'name: str = field.public("", was="title")')
-    board.deploy(define(renamed.replace("self.stars += 1", "self.stars += 10")))
+    board.deploy(define(renamed.replace("self.stars += 1", "self.stars += 10")).Board)
     board.settle()
     assert screen.view == {"name": "", "stars": 1}
     assert alice.star() == 11
@@ -78,34 +52,36 @@ def test_a_screen_stays_open_and_shows_what_the_new_code_shows(define: Define) -
 
 
 def test_the_first_read_after_a_deployment_answers_with_the_new_code(define: Define) -> None:
-    board = define(FIRST).simulate()
+    board = define(FIRST).Board.simulate()
     alice = board.visitor("alice@acme")
     assert alice.view() == {"title": "", "stars": 0}
-    board.deploy(define(second('title: str = field.public("")', 'name: str = field.public("", was="title")')))
+    board.deploy(define(second('title: str = field.public("")', 'name: str = field.public("", was="title")')).Board)
     assert alice.view() == {"name": "", "stars": 0}
 
 
 def test_a_read_that_lets_an_upgrade_fail_is_answered_by_the_old_code(define: Define) -> None:
-    board = define(FIRST).simulate()
+    board = define(FIRST).Board.simulate()
     changed = second('title: str = field.public("")', "title: list[str] = field.public()")
-    board.deploy(define(changed.replace("\n    @on.message\n", HOOK.replace("before.title.split()", "[before.title[5]]"))))
+    board.deploy(
+        define(changed.replace("\n    @on.message\n", HOOK.replace("before.title.split()", "[before.title[5]]"))).Board
+    )
     assert board.visitor("alice@acme").view() == {"title": "", "stars": 0}
 
 
 def test_a_screen_that_sees_no_change_gets_no_patch(define: Define) -> None:
-    board = define(FIRST).simulate()
+    board = define(FIRST).Board.simulate()
     screen = board.visitor("alice@acme").watch()
     before = len(screen.received)
-    board.deploy(define(second("self.stars += 1", "self.stars = self.stars + 1")))
+    board.deploy(define(second("self.stars += 1", "self.stars = self.stars + 1")).Board)
     board.settle()
     assert screen.received[before:] == [b"[]"]
 
 
 def test_a_hook_runs_once(define: Define) -> None:
-    board = define(FIRST).simulate()
+    board = define(FIRST).Board.simulate()
     changed = second('title: str = field.public("")', "title: list[str] = field.public()")
     changed = changed.replace("\n    @on.message\n", HOOK)
-    board.deploy(define(changed))
+    board.deploy(define(changed).Board)
     alice = board.visitor("alice@acme")
     assert [alice.star(), alice.star()] == [1, 2]
     assert alice.view() == {"title": [], "stars": 2}
@@ -120,35 +96,35 @@ def test_a_hook_runs_once(define: Define) -> None:
     ],
 )
 def test_what_a_cluster_would_refuse_is_refused_and_the_old_code_goes_on(define: Define, source: str, told: str) -> None:
-    board = define(FIRST).simulate()
+    board = define(FIRST).Board.simulate()
     alice = board.visitor("alice@acme")
     with pytest.raises(InvalidBundle, match=told):
-        board.deploy(define(source))
+        board.deploy(define(source).Board)
     assert alice.star() == 1
 
 
 def test_a_refusal_names_the_space_that_the_class_says(define: Define) -> None:
     source = FIRST.replace("version=1", 'version=1, space="boards"')
-    board = define(source).simulate()
+    board = define(source).Board.simulate()
     with pytest.raises(InvalidBundle, match="boards"):
-        board.deploy(define(source.replace("stars: int", "new: int = 0\n    stars: int")))
+        board.deploy(define(source.replace("stars: int", "new: int = 0\n    stars: int")).Board)
 
 
 def test_code_that_keeps_the_state_as_it_is_keeps_its_version(define: Define) -> None:
-    board = define(FIRST).simulate()
+    board = define(FIRST).Board.simulate()
     alice = board.visitor("alice@acme")
     alice.star()
-    board.deploy(define(FIRST.replace("stars += 1", "stars += 2")))
+    board.deploy(define(FIRST.replace("stars += 1", "stars += 2")).Board)
     assert alice.star() == 3
-    board.deploy(define(second()))
+    board.deploy(define(second()).Board)
     with pytest.raises(InvalidBundle, match=r"version: the code is version 1, and space .* had version 2"):
-        board.deploy(define(FIRST))
+        board.deploy(define(FIRST).Board)
     assert alice.star() == 4
 
 
 def test_a_change_that_breaks_clients_can_be_forced(define: Define) -> None:
-    board = define(FIRST).simulate()
-    changed = define(second("def star(self, ctx: Command)", "def star(self, ctx: Command, by: int)"))
+    board = define(FIRST).Board.simulate()
+    changed = define(second("def star(self, ctx: Command)", "def star(self, ctx: Command, by: int)")).Board
     with pytest.raises(InvalidBundle, match="or deploy with force=True"):
         board.deploy(changed)
     board.deploy(changed, force=True)
@@ -174,28 +150,25 @@ class Board(Document, version=1):
 
 
 def test_an_alarm_that_is_set_rings_on_the_new_code(define: Define) -> None:
-    board = define(BELL).simulate()
+    board = define(BELL).Board.simulate()
     alice = board.visitor("alice@acme")
     alice.wind(hours=1)
     hook = "    @on.upgrade(since=1)\n    def lead(self, ctx: Command) -> None:\n        self.rung.append('upgraded')\n\n"
     hook += "    @on.alarm"
-    board.deploy(
-        define(
-            BELL.replace("version=1", "version=2").replace("    @on.alarm", hook).replace("append(what)", "append(what + '!')")
-        )
-    )
+    later = BELL.replace("version=1", "version=2").replace("    @on.alarm", hook).replace("append(what)", "append(what + '!')")
+    board.deploy(define(later).Board)
     board.advance(timedelta(hours=2))
     assert alice.view() == {"rung": ["upgraded", "first!"]}
 
 
 @pytest.mark.parametrize("kept_in_memory", [True, False])
 def test_a_version_without_the_handler_of_an_armed_alarm_is_refused(define: Define, kept_in_memory: bool) -> None:
-    board = define(BELL).simulate()
+    board = define(BELL).Board.simulate()
     alice = board.visitor("alice@acme")
     alice.wind(hours=1)
     if not kept_in_memory:
         board.restart()
-    later = define(BELL.replace("version=1", "version=2").replace("ring", "strike"))
+    later = define(BELL.replace("version=1", "version=2").replace("ring", "strike")).Board
     with pytest.raises(InvalidBundle, match="armed: handler ring is gone, and something pending names it"):
         board.deploy(later)
     board.advance(timedelta(hours=2))
@@ -207,20 +180,14 @@ def test_a_version_without_the_handler_of_an_armed_alarm_is_refused(define: Defi
 
 
 def test_an_alarm_whose_arguments_would_not_fit_is_refused(define: Define) -> None:
-    board = define(BELL).simulate()
+    board = define(BELL).Board.simulate()
+    later = BELL.replace("version=1", "version=2").replace("what: str", "what: int").replace('"first")', "1)")
     with pytest.raises(InvalidBundle, match=r"ring\.what: it was str and is int"):
-        board.deploy(
-            define(
-                BELL.replace("version=1", "version=2")
-                .replace("what: str", "what: int")
-                .replace("append(what)", "append(str(what))")
-                .replace('"first")', "1)")
-            )
-        )
+        board.deploy(define(later.replace("append(what)", "append(str(what))")).Board)
 
 
 def test_a_visitor_has_the_messages_of_the_document_and_no_other_names(define: Define) -> None:
-    board = define(FIRST.replace("def star", "def drop")).simulate()
+    board = define(FIRST.replace("def star", "def drop")).Board.simulate()
     alice = board.visitor("alice@acme")
     with pytest.raises(AttributeError, match="no message name; its messages: drop"):
         alice.name  # noqa: B018
