@@ -119,7 +119,7 @@ def measured(
 
     try:
         with tempfile.TemporaryDirectory(prefix="moot-bench-", dir=folder) as below:
-            found = run(bench(Path(below), _tell, *arguments, **options))
+            found = run(bench(Path(below).absolute(), _tell, *arguments, **options))
     except ToolMissing as error:
         raise WrongUsage(str(error), state="nothing was measured", reason="PROGRAM_MISSING") from None
     except (RunFailed, NotReached) as error:

@@ -1,0 +1,15 @@
+"""`moot bench --folder`: nodes run in folders of their own, and must find their data from there."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from cluster.cli.output import Exit
+from tests.cli.terminal import called
+
+
+def test_the_folder_may_be_a_relative_path(tmp_path: Path) -> None:
+    (tmp_path / "disk").mkdir()
+    shown = called("bench", "recover", "--messages", "5", "--nodes", "1", "--folder", "disk", cwd=tmp_path)
+    assert shown.code == Exit.DONE, shown.err
+    assert list((tmp_path / "disk").iterdir()) == []
