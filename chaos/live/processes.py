@@ -12,8 +12,9 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from types import TracebackType
 from typing import Any, Final, TypeVar
+
+import psutil
 
 from chaos.live.pauses import Fault
 from cluster.cli.local import LocalCluster, LocalNode
@@ -88,6 +89,12 @@ async def until_healthy(
         raise NotReached(f"no healthy cluster within {timeout_s:.0f} s: {trouble}") from None
 
 
+def turned(places: Sequence[T], first: int) -> list[T]:
+    """The same nodes or addresses, from another one on."""
+    at = first % len(places)
+    return [*places[at:], *places[:at]]
+
+
 def patient_client(addresses: Sequence[str], proof: Mapping[str, Any], settings: Settings | None = None) -> connect:
     """A client that begins at the first address. Its time limits are long, because tests cause failovers."""
     return connect(*addresses, **proof, settings=settings, open_timeout_ms=20_000, call_timeout_ms=30_000, in_order=True)
@@ -144,9 +151,7 @@ class LiveCluster:
             raise
         return self
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    async def __aexit__(self, *error: object) -> None:
         for node in self.local.nodes:
             self.local.resume(node)
         self.local.kill_all()
@@ -160,6 +165,18 @@ class LiveCluster:
     def addresses(self) -> list[str]:
         """The gateway addresses of all nodes."""
         return [node.address for node in self.nodes]
+
+    @property
+    def pids(self) -> dict[str, int]:
+        """The process id of each node."""
+        return {node.node_id: node.pid for node in self.nodes}
+
+    def process(self, node: LocalNode) -> psutil.Process:
+        """The process of a node. Raises CommandFailed if it is not running."""
+        process = self.local.process(node)
+        if process is None:
+            raise CommandFailed(exited(self.local) or f"{node.node_id} does not run")
+        return process
 
     def running(self) -> list[LocalNode]:
         """The nodes whose process runs."""
