@@ -6,14 +6,14 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from cluster.cli.authority import Reason, change_rows
+from cluster.cli.authority import Reason
 from cluster.cli.output import WrongUsage, add_row, changing, command, if_json, out, say, table
 from cluster.cli.reach import Cluster
 from cluster.cli.space import checked_space
+from cluster.overview.rows import rows_of, value_of
 from cluster.overview.words import moment
 
 ROLES: Final = ("observer", "operator", "owner", "delegate")
-_PREFIX: Final = "ROLE_"
 _SCOPES: Final = {"owner": "space", "delegate": "authority"}
 """What a role is for, as its request calls it; other roles are for the whole cluster."""
 
@@ -38,15 +38,13 @@ def role_of(text: str) -> dict[str, str]:
             state="nothing was sent",
             next_step="write operator, observer, owner:SPACE or delegate:AUTHORITY, for example owner:chat",
         )
-    fields = {"role": f"{_PREFIX}{name.upper()}"}
+    fields = {"role": f"ROLE_{name.upper()}"}
     return fields | {_SCOPES[name]: checked_space(scope) if name == "owner" else scope} if scope else fields
 
 
 def role_text(grant: Any) -> str:
     """The same as the command line has it."""
-    from cluster.v1.admin_pb2 import Role
-
-    name = Role.Name(grant.role).removeprefix(_PREFIX).lower()
+    name = value_of(grant, "role")
     scope = grant.space or grant.authority
     return f"{name}:{scope}" if scope else name
 
@@ -105,7 +103,7 @@ def list_(cluster: Cluster) -> None:
         {
             "authorities": [_authority_row(each) for each in answer.authorities],
             "roles": [{"principal": each.principal, "role": role_text(each)} for each in answer.grants],
-            "invitations": [{"by": each.by, "expires_at_ms": each.expires_at_ms} for each in answer.invitations],
+            "invitations": rows_of(answer.invitations),
         }
     )
     if not answer.authorities:
@@ -150,7 +148,7 @@ def changes(cluster: Cluster) -> None:
     Example: moot access changes
     """
     found = cluster.ask("ListAccess").changes
-    if_json({"changes": change_rows(found)})
+    if_json({"changes": rows_of(found)})
     if found:
         shown = table("=at", "by", "what", "why")
         for each in found:

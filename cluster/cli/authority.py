@@ -22,11 +22,6 @@ EVERY_CLIENT: Final = "account"
 """The audience that Keycloak gives the tokens of all clients."""
 
 
-def change_rows(changes: Any) -> list[dict[str, Any]]:
-    """Who changed what, and why, as --json shows it."""
-    return [{"at_ms": each.at_ms, "by": each.by, "what": each.what, "reason": each.reason} for each in changes]
-
-
 @changing("moot access list")
 def add(
     cluster: Cluster,

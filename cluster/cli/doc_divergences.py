@@ -7,8 +7,7 @@ from typing import Any
 from cluster.cli.output import Exit, Unreachable, add_row, command, if_json, out, say, styled, table
 from cluster.cli.reach import Cluster, run
 from cluster.errors import ClusterError
-from cluster.overview.words import word
-from cluster.v1 import admin_pb2
+from cluster.overview.rows import row_of
 
 _COLORS = {"healed": "green", "healing": "yellow", "waiting": "yellow", "frozen": "red"}
 
@@ -53,23 +52,4 @@ async def _rows(cluster: Cluster) -> list[dict[str, Any]]:
         place = (each.document.space, each.document.key, each.position.epoch, each.position.index)
         if place not in best or each.remedy > best[place].remedy:
             best[place] = each
-    return [_row(best[place]) for place in sorted(best, key=lambda place: (-best[place].found_at_ms, place))]
-
-
-def _row(each: Any) -> dict[str, Any]:
-    return {
-        "document": f"{each.document.space}/{each.document.key}",
-        "shard": each.shard_id,
-        "position": f"{each.position.epoch}.{each.position.index}",
-        "raft_index": each.raft_index,
-        "offset": each.offset,
-        "channel": each.channel,
-        "differs": list(each.differs),
-        "field": each.field,
-        "sides": [{"chain": side.chain.hex(), "nodes": list(side.nodes)} for side in each.sides],
-        "right": list(each.right),
-        "leader": each.leader,
-        "misled": each.misled,
-        "remedy": word(each.remedy, admin_pb2.Remedy, "REMEDY_"),
-        "found_at_ms": each.found_at_ms,
-    }
+    return [row_of(best[place]) for place in sorted(best, key=lambda place: (-best[place].found_at_ms, place))]

@@ -38,6 +38,7 @@ from cluster.errors import ClusterError, InvalidName
 from cluster.ids import DocumentId, Position
 from cluster.overview.calls import REFUSALS, Place, ask_all
 from cluster.overview.history import begins, exported_history, holder_of, holders_of, read_end, read_history, what_of
+from cluster.overview.rows import row_of
 from cluster.overview.words import counted, moment
 from cluster.own_folders import private
 from cluster.replay.file import command_row, read_export
@@ -104,26 +105,8 @@ async def _inspected(addresses: list[Place], target: DocumentId) -> tuple[list[d
             raise refusal
         why = "; ".join(f"{node}: {error.message}" for node, error in failed.items())
         raise Unreachable(f"no node with a replica of {target} answered ({why})", "moot status")
-    rows = [_replica_row(answer) for node, answer in answers.items() if node not in failed]
+    rows = [row_of(answer) for node, answer in answers.items() if node not in failed]
     return rows, {node: error.message for node, error in failed.items()}
-
-
-def _replica_row(answer: Any) -> dict[str, Any]:
-    return {
-        "node_id": answer.node_id,
-        "exists": answer.exists,
-        "position": f"{answer.position.epoch}.{answer.position.index}",
-        "record_hash": answer.record_hash.hex(),
-        "chain": answer.chain.hex(),
-        "unsaved": answer.dirty,
-        "applied_raft_index": answer.applied_raft_index,
-        "code_hash": answer.code_hash.hex(),
-        "state_bytes": answer.state_bytes,
-        "sessions": answer.sessions,
-        "deleted": answer.deleted,
-        "frozen": answer.frozen,
-        "shard": answer.shard_id,
-    }
 
 
 @command

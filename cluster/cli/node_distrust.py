@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from cluster.cli.authority import Reason, change_rows
+from cluster.cli.authority import Reason
 from cluster.cli.node_drain import NodeName
 from cluster.cli.output import Exit, add_row, changing, if_json, out, say, table
 from cluster.cli.reach import Cluster, ask_first, run
 from cluster.cli.secrets import NEW_FILES, say_lacking
+from cluster.overview.rows import row_of
 from cluster.overview.words import moment
 
 
@@ -29,7 +30,7 @@ def distrust(cluster: Cluster, node: NodeName, reason: Reason) -> Exit:
     answer = run(ask_first(cluster.places, "DistrustNode", but_not=node, node_id=node, reason=reason))
     cluster.forget([node])
     lacking = list(answer.nodes_lacking)
-    if_json({"node": node, "changed": answer.changed, "nodes_lacking": lacking, "recent": change_rows(answer.recent)})
+    if_json({"node": node, **row_of(answer)})
     say(f"{node} is shut out, and the secrets are replaced; {NEW_FILES}" if answer.changed else f"{node} was shut out already")
     say_lacking(lacking)
     shown = table("at", "by", "what", "why", title="Do you know all of this?")

@@ -15,7 +15,8 @@ from cluster.errors import ClusterError, OutcomeUnknown, RetryableError
 from cluster.ids import SYSTEM_SHARD
 from cluster.overview.calls import Place, ask_one
 from cluster.overview.gateways import first_answers, gateways
-from cluster.overview.words import counted, listed, numbers, word
+from cluster.overview.rows import row_of
+from cluster.overview.words import counted, listed, numbers
 from cluster.v1 import admin_pb2
 
 LOOK_EVERY_S: Final = 0.5
@@ -23,10 +24,11 @@ ASK_TIMEOUT_S: Final = 30.0
 NodeName = Annotated[str, typer.Argument(help="The node's name, as `moot nodes` shows it.", metavar="NODE")]
 
 
-async def _ask(addresses: list[Place], node: str, standing: int, *, dry_run: bool = False) -> Any:
+async def _ask(addresses: list[Place], node: str, standing: int, *, dry_run: bool = False) -> dict[str, Any]:
+    """The standing of a node as --json shows it, after the change."""
     looks = dry_run or standing == admin_pb2.NODE_STANDING_UNSPECIFIED
     fields = {"node_id": node, "standing": standing, "dry_run": dry_run}
-    return await ask_until_answered(addresses, "ChangeStanding", looks=looks, **fields)
+    return row_of(await ask_until_answered(addresses, "ChangeStanding", looks=looks, **fields))
 
 
 async def ask_until_answered(addresses: list[Place], method: str, *, looks: bool = False, **fields: Any) -> Any:
@@ -62,26 +64,6 @@ async def _others_first(addresses: list[Place], node: str) -> list[Place]:
     return sorted(names, key=lambda place: names[place] == node) or addresses
 
 
-def _row(answer: Any) -> dict[str, Any]:
-    """The standing of a node as --json shows it."""
-    return {
-        "node": answer.node_id,
-        "standing": word(answer.standing, admin_pb2.NodeStanding, "NODE_STANDING_"),
-        "changed": answer.changed,
-        "shards_held": list(answer.shards_held),
-        "shards_led": list(answer.shards_led),
-        "blockers": blocker_rows(answer.blockers),
-    }
-
-
-def blocker_rows(blockers: Any) -> list[dict[str, Any]]:
-    """The shards that prevent a change, as --json shows them."""
-    return [
-        {"shard": each.shard_id, "lacks": word(each.lack, admin_pb2.ShardLack, "SHARD_LACK_"), "why": each.why}
-        for each in blockers
-    ]
-
-
 def _show_blockers(row: dict[str, Any]) -> None:
     shown = table(">shard", "would lack", "why")
     for each in row["blockers"]:
@@ -109,7 +91,7 @@ async def until_left(addresses: list[Place], node: str, key: str, timeout_s: flo
     """
     deadline, told = time.monotonic() + timeout_s, ""
     while True:
-        row = _row(await _ask(addresses, node, admin_pb2.NODE_STANDING_UNSPECIFIED))
+        row = await _ask(addresses, node, admin_pb2.NODE_STANDING_UNSPECIFIED)
         left = row[key]
         if row["standing"] == "removed" or (key == "shards_led" and not left):
             return {**row, "done": True}
@@ -144,13 +126,13 @@ def drain(
     """
     addresses = cluster.places
     wanted = admin_pb2.NODE_STANDING_ACTIVE if undo else admin_pb2.NODE_STANDING_DRAINING
-    if undo and _row(run(_ask(addresses, node, admin_pb2.NODE_STANDING_UNSPECIFIED)))["standing"] == "decommissioning":
+    if undo and run(_ask(addresses, node, admin_pb2.NODE_STANDING_UNSPECIFIED))["standing"] == "decommissioning":
         raise Refused(
             f"{node} is not drained: it is leaving the cluster",
             next_step=f"to keep it: moot node decommission {node} --cancel",
             reason="DECOMMISSIONING",
         )
-    row = _row(run(_ask(addresses, node, wanted)))
+    row = run(_ask(addresses, node, wanted))
     if row["blockers"]:
         return refused(row, "be drained")
     if not undo:
@@ -195,7 +177,7 @@ def decommission(
         wanted = admin_pb2.NODE_STANDING_ACTIVE if cancel else admin_pb2.NODE_STANDING_UNSPECIFIED
     waits = not (dry_run or status or cancel)
     others = run(_others_first(addresses, node)) if waits else addresses
-    row = _row(run(_ask(others, node, wanted, dry_run=dry_run)))  # who decides it knows it when it is asked again
+    row = run(_ask(others, node, wanted, dry_run=dry_run))  # who decides it knows it when it is asked again
     if row["blockers"]:
         return refused(row, "leave")
     if waits:

@@ -11,11 +11,12 @@ from typing import Annotated, Any, Final
 import typer
 
 from cluster.cli.lengths import length_ms
-from cluster.cli.node_drain import NodeName, ask_until_answered, blocker_rows, refused, until_left
+from cluster.cli.node_drain import NodeName, ask_until_answered, refused, until_left
 from cluster.cli.output import CommandFailed, Exit, WrongUsage, changing, if_json, say, wants_json
 from cluster.cli.reach import Cluster, run
 from cluster.overview.calls import Place
-from cluster.overview.status import maintenance_row, overview_data
+from cluster.overview.rows import row_of
+from cluster.overview.status import overview_data
 from cluster.overview.words import duration
 
 LOOK_EVERY_S: Final = 0.5
@@ -69,12 +70,7 @@ def maintenance(
         raise _wrong(f"there is no command {work[0]!r} here", "write it after --, as you would type it")
     addresses = cluster.places
     answer = run(ask_until_answered(addresses, "SetMaintenance", node_id=node, duration_ms=lasts_ms, dry_run=dry_run))
-    row: dict[str, Any] = {
-        "node": node,
-        "maintenance": maintenance_row(answer),
-        "changed": answer.changed,
-        "blockers": blocker_rows(answer.blockers),
-    }
+    row: dict[str, Any] = {"node": node, **row_of(answer)}
     if row["blockers"]:
         return refused(row, "be stopped")
     row["done"] = True

@@ -15,8 +15,8 @@ from cluster.cli.reach import run
 from cluster.errors import ClusterError, UnknownNode
 from cluster.overview.calls import Place, ask_all
 from cluster.overview.gateways import gateways
-from cluster.overview.words import counted, duration, word
-from cluster.v1 import admin_pb2
+from cluster.overview.rows import row_of
+from cluster.overview.words import counted, duration
 
 _PATHS = {"datagram": "datagrams", "stream": "streams", "data": "data path"}
 _SAYINGS = {
@@ -55,31 +55,7 @@ async def _opinions(node: str, addresses: Sequence[Place]) -> tuple[list[dict[st
 
 
 def _row(answer: Any) -> dict[str, Any]:
-    return {
-        "observer": answer.observer,
-        "state": word(answer.state, admin_pb2.NodeState, "NODE_STATE_"),
-        "published": word(answer.published, admin_pb2.NodeState, "NODE_STATE_"),
-        "boot_generation": answer.boot_generation,
-        "incarnation": answer.incarnation,
-        "in_state_ms": answer.in_state_ms,
-        "accusers": list(answer.accusers),
-        "paths": {each.path: each.works for each in answer.paths},
-        "rtt_us": answer.rtt_us if answer.HasField("rtt_us") else None,
-        "local_health": answer.local_health,
-        "stalls": answer.stalls,
-        "refutations": answer.refutations,
-        "episodes": [
-            {
-                "ago_ms": each.ago_ms,
-                "what": each.what,
-                "teller": each.teller,
-                "accusers": [{"node_id": accuser.node_id, "paths": list(accuser.paths)} for accuser in each.accusers],
-                "boot_generation": each.boot_generation,
-                "incarnation": each.incarnation,
-            }
-            for each in answer.episodes
-        ],
-    }
+    return row_of(answer) | {"paths": {each.path: each.works for each in answer.paths}}
 
 
 def _show(node: str, opinions: list[dict[str, Any]]) -> None:

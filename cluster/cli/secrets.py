@@ -15,6 +15,7 @@ from cluster.cli.reach import Cluster, ask_first, run
 from cluster.cli.target_options import chosen
 from cluster.config import load
 from cluster.node.membership.cluster_file import CLUSTER_FILE
+from cluster.overview.rows import row_of
 from cluster.overview.words import moment
 from cluster.security.certificates import certificate_fingerprint, key_fingerprint
 from cluster.security.secrets import NODE_KEY_FILE, Secrets, SecretsFolder
@@ -100,7 +101,7 @@ def rotate(
     """
     answer = run(ask_first(cluster.places, "RotateSecrets", reason=reason, stolen=stolen))
     lacking = list(answer.nodes_lacking)
-    if_json({"number": answer.number, "clients_until_ms": answer.clients_until_ms, "nodes_lacking": lacking})
+    if_json(row_of(answer))
     until = answer.clients_until_ms
     say("the secrets are replaced; " + (f"clients go on with their files until {moment(until)} UTC" if until else NEW_FILES))
     say_lacking(lacking)

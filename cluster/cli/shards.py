@@ -12,13 +12,13 @@ from rich.text import Text
 from cluster.cli.leader import Lost, ShardLeader, lost_quorums, way_out
 from cluster.cli.output import Exit, Refused, Unreachable, add_row, changing, command, if_json, out, say, state, styled, table
 from cluster.cli.reach import Cluster, run
-from cluster.cli.status import replicas_cell, shard_row, split_row
+from cluster.cli.status import replicas_cell, shard_row
 from cluster.errors import ClusterError
 from cluster.overview.calls import Place, ask_all, ask_one
 from cluster.overview.gateways import gateways
+from cluster.overview.rows import row_of, value_of
 from cluster.overview.status import overview_data
-from cluster.overview.words import numbers, word
-from cluster.v1 import admin_pb2
+from cluster.overview.words import numbers
 
 TRANSFER_TIMEOUT_S: Final = 30.0
 ISOLATE_TIMEOUT_S: Final = 30.0
@@ -88,7 +88,7 @@ async def _best_rows(cluster: Cluster) -> tuple[list[dict[str, Any]], int]:
             if shard.shard_id not in best or knowledge > best[shard.shard_id][0]:
                 best[shard.shard_id] = (knowledge, shard)
     by_map = ("hash_begin", "hash_end", "split")
-    newest = {number: {name: shard_row(each)[name] for name in by_map} for number, each in intervals.items()}
+    newest = {number: {name: value_of(each, name) for name in by_map} for number, each in intervals.items()}
     return [shard_row(best[number][1]) | newest[number] for number in sorted(newest)], max(version, 0)
 
 
@@ -141,38 +141,7 @@ async def _configuration(cluster: Cluster, shard: int) -> dict[str, Any]:
     held = [answer for answer in answers.values() if not isinstance(answer, ClusterError)]
     if not held:
         raise next((error for error in answers.values() if error.reason == "UNKNOWN_SHARD"), next(iter(answers.values())))
-    return configuration_row(max(held, key=lambda each: (each.leader == each.node_id, each.term, each.configuration_index)))
-
-
-def configuration_row(answer: Any) -> dict[str, Any]:
-    """What `moot shards show --json` prints."""
-    return {
-        "shard": answer.shard_id,
-        "asked": answer.node_id,
-        "leader": answer.leader or None,
-        "term": answer.term,
-        "members": [
-            {
-                "node_id": member.node_id or None,
-                "replica_id": member.replica_id,
-                "role": word(member.role, admin_pb2.ReplicaRole, "REPLICA_ROLE_"),
-                "outgoing": member.outgoing,
-                "match_index": member.match_index if member.HasField("match_index") else None,
-                "lag_entries": member.lag_entries if member.HasField("lag_entries") else None,
-                "state": word(member.state, admin_pb2.NodeState, "NODE_STATE_"),
-            }
-            for member in answer.members
-        ],
-        "configuration_index": answer.configuration_index,
-        "committed": answer.committed,
-        "joint": answer.joint,
-        "transferring_to": answer.transferring_to or None,
-        "last_index": answer.last_index,
-        "commit_index": answer.commit_index,
-        "hash_begin": answer.hash_begin,
-        "hash_end": answer.hash_end,
-        "split": split_row(answer),
-    }
+    return row_of(max(held, key=lambda each: (each.leader == each.node_id, each.term, each.configuration_index)))
 
 
 def _print_configuration(row: dict[str, Any]) -> None:
@@ -245,15 +214,7 @@ def transfer(
     addresses = cluster.places
     successor = cluster.node_id(to) if to else ""
     done = run(_transfer(addresses, shard, successor, timeout))
-    row = {
-        "shard": shard,
-        "from": done.from_node,
-        "to": done.to_node,
-        "leader": done.leader or None,
-        "term": done.term,
-        "done": done.done,
-    }
-    if_json(row)
+    if_json({"shard": shard, **row_of(done)})
     if not done.done:
         say(f"shard {shard} was not handed to {done.to_node}: {done.leader or 'nobody'} leads it; nothing is lost by that")
     elif done.from_node == done.to_node:
@@ -315,4 +276,4 @@ async def _isolate(addresses: list[Place], shard: int, index: int, offset: int, 
         )
     fields = {"shard_id": shard, "raft_index": index, "offset": offset, "cause": reason}
     answer: Any = await ask_one(places[node], "PoisonCommand", timeout_s=ISOLATE_TIMEOUT_S, **fields)
-    return node, f"{answer.document.space}/{answer.document.key}" if answer.HasField("document") else None
+    return node, value_of(answer, "document")

@@ -23,8 +23,8 @@ from cluster.cli.reach import Cluster, run
 from cluster.cli.shards import ShardNumber
 from cluster.overview.calls import Place
 from cluster.overview.gateways import gateways
-from cluster.overview.words import counted, duration, word
-from cluster.v1 import admin_pb2
+from cluster.overview.rows import value_of
+from cluster.overview.words import counted, duration
 
 MOVE_TIMEOUT_S: Final = 600.0
 POLL_MS_MIN: Final = 20
@@ -64,10 +64,10 @@ class Progress:
 
     def heard(self, answer: Any) -> str:
         """Take an answer of the leader. Returns the name of the stage that has ended, or an empty text."""
-        stage = word(answer.stage, admin_pb2.MoveStage, "MOVE_STAGE_")
+        stage = str(value_of(answer, "stage"))
         self.leader = answer.leader
         self.waiting_for = answer.waiting_for
-        self.lag_entries = answer.lag_entries if answer.HasField("lag_entries") else None
+        self.lag_entries = value_of(answer, "lag_entries")
         self.changed |= answer.changed
         self.done = answer.done
         now, ended = time.monotonic(), ""

@@ -11,7 +11,7 @@ from cluster.cli.output import CommandFailed, Exit, add_row, changing, command, 
 from cluster.cli.reach import Cluster, run
 from cluster.cli.shards import tell_lost_quorums
 from cluster.errors import NotLeader
-from cluster.overview.status import placement_row
+from cluster.overview.rows import row_of
 from cluster.overview.words import counted, duration, numbers
 
 Wanted = Annotated[
@@ -64,7 +64,7 @@ def why(cluster: Cluster, shard: Wanted = None) -> Exit:
             code=Exit.UNREACHABLE,
             reason="NO_LEADER",
         ) from error
-    row = placement_row(answer)
+    row = row_of(answer)
     if_json(row)
     _print(row, shard)
     if not wants_json() and any(each["state"] == "unknown" for each in row["shards"]):
@@ -134,8 +134,7 @@ def thaw(cluster: Cluster, shard: Wanted = None) -> None:
 def _set(shard: int | None, frozen: bool, cluster: Cluster) -> None:
     fields: dict[str, Any] = {} if shard is None else {"shard_id": shard}
     answer = cluster.ask("FreezePlacement", frozen=frozen, **fields)
-    row = {"frozen": answer.frozen, "frozen_shards": list(answer.frozen_shards), "changed": answer.changed}
-    if_json(row)
+    if_json(row_of(answer))
     what = "every shard" if shard is None else f"shard {shard}"
     say(f"{what} {'stands still' if frozen else 'may move by itself'}{'' if answer.changed else ', as before'}")
     if not frozen and (answer.frozen or answer.frozen_shards):

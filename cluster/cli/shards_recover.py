@@ -22,6 +22,7 @@ from cluster.errors import ArchiveDamaged, ClusterError, InvalidRequest, Nothing
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.overview.calls import Place, ask_all, ask_one
 from cluster.overview.gateways import gateways
+from cluster.overview.rows import rows_of
 from cluster.overview.words import moment, numbers
 from cluster.placement.recovery import RecoveryPlan, ShardRecovery, Survey, SurvivingReplica, plan_recovery
 from cluster.restore.catalog import Archive, Catalog, read_catalog
@@ -384,20 +385,7 @@ def _list(addresses: list[Place]) -> None:
         places = await gateways(addresses)
         return await ask_one(next(iter(places.values())), "ListRecoveries")
 
-    rows = [
-        {
-            "at_ms": each.at_ms,
-            "by": each.by,
-            "reason": each.reason,
-            "lost": list(each.lost),
-            "shards": [
-                {"shard": row.shard_id, "source": row.source, "last_index": row.last_index, "commit_index": row.commit_index}
-                for row in each.shards
-            ],
-            "dead": list(each.dead),
-        }
-        for each in run(ask()).recoveries
-    ]
+    rows = rows_of(run(ask()).recoveries)
     if_json({"recoveries": rows})
     if not rows:
         say("no shard was ever recovered without its majority")

@@ -20,6 +20,7 @@ from cluster.cli.shards import ShardNumber
 from cluster.ids import SYSTEM_SHARD
 from cluster.overview.calls import Place
 from cluster.overview.gateways import gateways
+from cluster.overview.rows import row_of
 from cluster.overview.words import counted, duration, size
 from cluster.shardmap.hashing import HASH_SPACE, key_hash
 
@@ -172,22 +173,12 @@ def _goes_on(watched: Watched) -> str:
 
 
 def _row(watched: Watched) -> dict[str, Any]:
-    answer, content = watched.answer, watched.content
     return {
+        **row_of(watched.answer),
         "shard": watched.shard,
         "at": watched.at,
-        "child": answer.child_shard_id or None,
         "changed": watched.changed,
-        "divided": answer.divided,
-        "leader": answer.leader or None,
-        "child_leader": answer.child_leader or None,
-        "content": content
-        and {
-            "documents": content.documents,
-            "bytes": content.bytes,
-            "complete": content.complete,
-            "below_permille": content.below_permille,
-        },
+        "content": watched.content and row_of(watched.content),
         "divided_ms": None if watched.divided_ms is None else round(watched.divided_ms, 1),
         "took_ms": round(watched.took_ms, 1),
     }

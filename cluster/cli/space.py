@@ -12,23 +12,11 @@ from cluster.cli.output import Exit, WrongUsage, add_row, command, if_json, out,
 from cluster.cli.reach import Cluster, run
 from cluster.errors import ClusterError, InvalidName
 from cluster.ids import check_space
+from cluster.overview.rows import row_of, rows_of
 from cluster.overview.words import counted, moment
 from cluster.stubs.names import is_integer
 
 SpaceName = Annotated[str, typer.Argument(help="The space's name, the first half of a document's address.", metavar="NAME")]
-
-
-def space_row(space: Any) -> dict[str, Any]:
-    """A space as --json shows it."""
-    return {
-        "space": space.name,
-        "code_hash": space.code_hash.hex(),
-        "version": space.version,
-        "deployments": space.deployments,
-        "deployed_by": space.deployed_by,
-        "deployed_at_ms": space.deployed_at_ms,
-        "bundle_bytes": space.bundle_bytes,
-    }
 
 
 def checked_space(name: str) -> str:
@@ -48,7 +36,7 @@ def list_(cluster: Cluster) -> None:
 
     Example: moot space list
     """
-    rows = [space_row(space) for space in cluster.ask("ListSpaces").spaces]
+    rows = rows_of(cluster.ask("ListSpaces").spaces)
     if_json({"spaces": rows})
     if not rows:
         say("no space is deployed", hint="moot space deploy NAME FILE")
@@ -83,7 +71,7 @@ def show(cluster: Cluster, name: SpaceName) -> None:
     schema = json.loads(answer.schema or b"{}")
     # After a rollback the same code was deployed twice: its documents count for the later deployment.
     versions = [_version_row(each, counts) for each in reversed(answer.timeline)][::-1]
-    row = {**space_row(answer.space), "schema": schema, "versions": versions, "failed_upgrades": failed}
+    row = {**row_of(answer.space), "schema": schema, "versions": versions, "failed_upgrades": failed}
     if wants_json():
         print_json(row)
         return
@@ -134,10 +122,7 @@ async def _shown(cluster: Cluster, name: str) -> tuple[Any, dict[str, int], list
             continue
         for code in each.documents:
             counts[code.code_hash.hex()] = counts.get(code.code_hash.hex(), 0) + code.documents
-        failed += [
-            {"document": f"{one.document.space}/{one.document.key}", "code_hash": one.code_hash.hex()}
-            for one in each.failed_upgrades
-        ]
+        failed += rows_of(each.failed_upgrades)
     return answer, counts, sorted(failed, key=lambda row: str(row["document"]))
 
 
@@ -154,16 +139,8 @@ def plan_text(plan: Any) -> str:
 
 def _version_row(deployment: Any, counts: dict[str, int]) -> dict[str, Any]:
     """A deployment as --json shows it. Takes its documents out of `counts`."""
-    code = deployment.code_hash.hex()
-    return {
-        "version": deployment.version,
-        "code_hash": code,
-        "plan": plan_text(deployment.plan),
-        "withdrawn": deployment.withdrawn,
-        "deployed_by": deployment.deployed_by,
-        "deployed_at_ms": deployment.deployed_at_ms,
-        "documents_in_memory": counts.pop(code, 0),
-    }
+    documents = counts.pop(deployment.code_hash.hex(), 0)
+    return row_of(deployment) | {"plan": plan_text(deployment.plan), "documents_in_memory": documents}
 
 
 def _print_versions(name: str, versions: list[dict[str, Any]], failed: list[dict[str, Any]]) -> None:
@@ -264,16 +241,5 @@ def _errors(cluster: Cluster, name: str, error_id: str, limit: int) -> list[dict
     found: dict[str, dict[str, Any]] = {}
     for listed in cluster.answers("ListSpaceErrors", space=name, error_id=error_id, limit=limit):
         for each in listed.errors:
-            found.setdefault(
-                each.error_id,
-                {
-                    "error_id": each.error_id,
-                    "document": f"{each.document.space}/{each.document.key}",
-                    "position": f"{each.position.epoch}.{each.position.index}",
-                    "channel": each.channel,
-                    "sender": each.sender,
-                    "time_ms": each.time_ms,
-                    "traceback": each.traceback,
-                },
-            )
+            found.setdefault(each.error_id, row_of(each))
     return sorted(found.values(), key=lambda row: -int(row["time_ms"]))[:limit]

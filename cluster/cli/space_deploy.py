@@ -11,11 +11,12 @@ import typer
 
 from cluster.cli.output import CommandFailed, Exit, WrongUsage, changing, if_json, print_json, say, styled, wants_json
 from cluster.cli.reach import Cluster
-from cluster.cli.space import SpaceName, checked_space, space_row
+from cluster.cli.space import SpaceName, checked_space
 from cluster.cli.space_check import check_code, say_doubts
 from cluster.client import Client
 from cluster.documents.deploy.bundle import Bundle, classes_as_typed, code_hash, format_of, from_path
 from cluster.errors import Applied, ClusterError, CodeMissing, OutcomeUnknown, Unavailable, UnknownSpace
+from cluster.overview.rows import row_of
 from cluster.typescript.building import build, is_typescript
 
 CodePath = Annotated[Path, typer.Argument(help="A Python file, FILE.py:Class, or the folder of a package or project.")]
@@ -107,7 +108,7 @@ def deploy(
         judged = _deploy(cluster, **order, drop_fields=drop_fields, check_only=True)
         agreed = _agreed(judged, drop_fields, force, was)
         answer = _deploy(cluster, **order, drop_fields=agreed)
-    row = {**space_row(answer.space), "changed": answer.changed, "fields_dropped": list(answer.fields_dropped)}
+    row = {**row_of(answer.space), "changed": answer.changed, "fields_dropped": list(answer.fields_dropped)}
     if wants_json():
         print_json({**row, "warnings": list(judged.warnings)})
     elif answer.changed:
@@ -229,7 +230,7 @@ def rollback(
                 reason="FIELDS_LOST",
             )
         answer = cluster.ask("RollbackSpace", space=name)
-    row = {**space_row(answer.space), "returns": answer.returns, "fields_dropped": list(answer.fields_dropped)}
+    row = {**row_of(answer.space), "returns": answer.returns, "fields_dropped": list(answer.fields_dropped)}
     if_json(row)
     say(styled(name, "bold") + f" runs {row['code_hash'][:12]} again (deployment {row['deployments']})")
     if answer.returns:
@@ -251,6 +252,6 @@ def retry(cluster: Cluster, name: SpaceName) -> None:
     Example: moot space retry guestbook
     """
     checked_space(name)
-    row = space_row(cluster.ask("RetryUpgrades", space=name).space)
+    row = row_of(cluster.ask("RetryUpgrades", space=name).space)
     if_json(row)
     say(f"documents of {name} whose upgrade failed are tried again when they are used next")

@@ -7,11 +7,12 @@ from typing import Annotated, Any
 
 import typer
 
-from cluster.cli.authority import Reason, change_rows
+from cluster.cli.authority import Reason
 from cluster.cli.output import WrongUsage, add_row, changing, if_json, out, say, table
 from cluster.cli.reach import Cluster
 from cluster.cli.space import SpaceName, checked_space
 from cluster.errors import UnknownSpace
+from cluster.overview.rows import rows_of
 from cluster.overview.words import moment
 
 
@@ -47,7 +48,7 @@ def settings(
         say(f"this counts for {name} from its first deployment on")
         return
     values = {each.name: json.loads(each.value) if each.value else None for each in found.settings}
-    if_json({"space": name, "changed": changed, "settings": values, "changes": change_rows(found.changes)})
+    if_json({"space": name, "changed": changed, "settings": values, "changes": rows_of(found.changes)})
     shown = table("setting", "value", "legal", "for")
     for each in found.settings:
         value = _text(json.loads(each.value)) if each.value else f"{each.usual} (usual)"

@@ -12,6 +12,7 @@ from cluster.cli.authority import Reason
 from cluster.cli.output import WrongUsage, add_row, changing, command, if_json, out, say, table
 from cluster.cli.reach import Cluster
 from cluster.cli.space import SpaceName, checked_space
+from cluster.overview.rows import row_of, value_of
 from cluster.overview.status import PATIENT_S
 from cluster.overview.words import moment
 
@@ -52,7 +53,7 @@ def _used(cluster: Cluster, space: str, limit: int) -> dict[str, Any]:
     for answer in cluster.answers("GetUsage", timeout_s=PATIENT_S, space=space):
         steps += answer.steps
         steps_read += answer.steps_read
-        balance = _balance_row(answer.balance) if answer.HasField("balance") else balance
+        balance = value_of(answer, "balance") or balance
         for title, counter in uses.items():
             counter.update({use.name: use.steps for use in getattr(answer, title)})
     most = {
@@ -89,20 +90,9 @@ def fund(
         )
     quota = {} if daily is None else {"daily": daily}
     answer = cluster.ask("FundSpace", space=name, steps=steps or 0, unlimited=unlimited, reason=reason, **quota)
-    balance = _balance_row(answer.balance)
+    balance = row_of(answer.balance)
     if_json({"space": name, "balance": balance})
     _show_balance(name, balance)
-
-
-def _balance_row(balance: Any) -> dict[str, Any]:
-    payments = [{"at_ms": each.at_ms, "by": each.by, "steps": each.steps, "reason": each.reason} for each in balance.payments]
-    return {
-        "paid": balance.paid,
-        "left": balance.left,
-        "daily": balance.daily,
-        "limited": balance.limited,
-        "payments": payments,
-    }
 
 
 def _show_balance(name: str, balance: dict[str, Any] | None) -> None:

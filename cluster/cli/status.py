@@ -30,9 +30,8 @@ from cluster.cli.overview import not_shown, overview
 from cluster.cli.reach import Cluster, document_of, run
 from cluster.overview.calls import Place
 from cluster.overview.releases import mixture
+from cluster.overview.rows import value_of
 from cluster.overview.status import overview_data
-from cluster.overview.words import word
-from cluster.v1 import admin_pb2
 
 REFRESH_S: Final = 1.0
 
@@ -172,16 +171,11 @@ def shard_row(shard: Any) -> dict[str, Any]:
         "leader": shard.leader or None,
         "term": shard.term,
         "replicas": [replica.node_id for replica in shard.replicas],
-        "roles": {replica.node_id: word(replica.role, admin_pb2.ReplicaRole, "REPLICA_ROLE_") for replica in shard.replicas},
+        "roles": {replica.node_id: value_of(replica, "role") for replica in shard.replicas},
         "commit_index": shard.commit_index,
         "applied_index": shard.applied_index,
-        "split": split_row(shard),
+        "split": value_of(shard, "split"),
     }
-
-
-def split_row(shard: Any) -> dict[str, Any] | None:
-    """The planned split of a shard as --json shows it; None when there is none."""
-    return {"at": shard.split.at, "child": shard.split.child_shard_id} if shard.HasField("split") else None
 
 
 def replicas_cell(row: dict[str, Any]) -> str:

@@ -12,6 +12,7 @@
     gateways.py     finds a way to every node, from some addresses
     calls.py        one call to one node
     next_steps.py   what a person can do about an error
+    rows.py         an answer of a node as JSON
     words.py        numbers, sizes and lengths of time as people read them
 
 Nothing here changes a cluster.

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
+from cluster.overview.rows import row_of
 from cluster.overview.words import duration
 
 SLOW_MS: Final = 500
@@ -27,39 +28,17 @@ def slowness_row(answer: Any) -> dict[str, Any] | None:
     work = answer.recent_work
     return {
         "node_id": answer.node_id,
-        "window_ms": work.window_ms,
-        "busy_ms": work.busy_ms,
-        "calls": work.calls,
+        **row_of(work),
         "p99_ms": round(work.p99_ms, 1) if work.calls else None,
         "documents": list(map(_spent_row, work.documents)),
         **{kind: [{"name": each.name, "ms": round(each.ms)} for each in getattr(work, kind)] for kind in NAMED},
         "longest": _spent_row(work.longest) if work.HasField("longest") else None,
-        "handlers": _rows(work.handlers),
-        "syncs": work.syncs,
         "sync_ms": round(work.sync_ms, 2) if work.syncs else None,
-        "packets": _rows(work.packets),
-        "peers_hanging": list(work.peers_hanging),
-        "failures": _rows(work.failures),
-        "workers": _rows(work.workers),
-        "clients": _rows(work.clients),
-        "streams_max": work.streams_max,
-        "watches_max": work.watches_max,
     }
 
 
-def _rows(messages: Sequence[Any]) -> list[dict[str, Any]]:
-    """Messages of plain fields, with None for those that are optional and not set."""
-    return [
-        {
-            field.name: None if field.has_presence and not each.HasField(field.name) else getattr(each, field.name)
-            for field in each.DESCRIPTOR.fields
-        }
-        for each in messages
-    ]
-
-
 def _spent_row(spent: Any) -> dict[str, Any]:
-    return {"name": spent.name or None, "ms": round(spent.ms), "principal": spent.principal or None, "reads": spent.reads}
+    return row_of(spent) | {"ms": round(spent.ms)}
 
 
 def slow_answers(rows: Sequence[dict[str, Any]]) -> tuple[str, str] | None:

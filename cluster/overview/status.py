@@ -13,8 +13,8 @@ from cluster.overview.calls import REFUSALS, Place, ask_one
 from cluster.overview.findings import SLEWED, SLOW, findings, lacks_copies
 from cluster.overview.next_steps import next_step
 from cluster.overview.releases import release_heard, release_of
+from cluster.overview.rows import row_of, value_of
 from cluster.overview.slowness import slowness_row
-from cluster.overview.words import word
 from cluster.v1 import admin_pb2
 
 QUICK_S: Final = 2.0
@@ -107,7 +107,7 @@ async def overview_data(
         # Nodes of release 0.2 do not say how many copies there are.
         "copies": status.copies if status.copies_wanted else None,
         "copies_wanted": copies_wanted or status.copies_wanted or None,
-        "failure_domains": [_domain_row(domain) for domain in status.failure_domains],
+        "failure_domains": [row_of(each) | {"may_be_lost": not each.shards_stopped} for each in status.failure_domains],
         "shards_total": status.shards_total,
         "shards_leaderless": list(status.shards_leaderless),
         "shards_without_quorum": list(status.shards_without_quorum),
@@ -115,7 +115,9 @@ async def overview_data(
         "shards_changing": sorted({shard for answer, _ in heard for shard in answer.shards_changing}),
         "shard_map_version": status.shard_map_version,
         "halted": _halted_rows([(answer.node_id, each) for answer, halted in heard for each in halted.halted]),
-        "replicas_lagging": [_lagging_row(answer.node_id, each) for answer, _ in heard for each in answer.replicas_lagging],
+        "replicas_lagging": [
+            row_of(each) | {"leader": answer.node_id} for answer, _ in heard for each in answer.replicas_lagging
+        ],
         "peer_problems": [
             {"node_id": answer.node_id, "peer": each.node_id, "why": each.why}
             for answer, _ in heard
@@ -124,13 +126,9 @@ async def overview_data(
         **documents_time([answer for answer, _ in heard]),
         "archive": _archive_row([answer for answer, _ in heard]),
         "secrets": _secrets_row([answer for answer, _ in heard]),
-        "expiries": [
-            {"node_id": answer.node_id, "what": each.what, "at_ms": each.at_ms}
-            for answer, _ in heard
-            for each in answer.expiries
-        ],
+        "expiries": [{"node_id": answer.node_id, **row_of(each)} for answer, _ in heard for each in answer.expiries],
         "alarms_held": status.alarms_held,
-        "maintenance": maintenance_row(status),
+        "maintenance": value_of(status, "maintenance"),
         "placement": placement,
         "recent_work": [row for row in map(slowness_row, [answer for answer, _ in heard]) if row is not None],
         "nodes": rows,
@@ -161,24 +159,11 @@ def documents_time(answers: Sequence[Any]) -> dict[str, int]:
 
 
 def _node_row(node: Any, answer: Any, local: Processes | None) -> dict[str, Any]:
-    vitals = node.vitals if node.HasField("vitals") else None
     release = answer[0].version if answer is not None else release_heard(node.version)
     row = {
-        "node_id": node.node_id,
-        "state": word(node.state, admin_pb2.NodeState, "NODE_STATE_"),
-        "standing": word(node.standing, admin_pb2.NodeStanding, "NODE_STANDING_"),
-        "gateway_address": node.gateway_address,
-        "shards_led": node.shards_led,
-        "replicas": node.replicas,
-        "boot_generation": node.boot_generation,
+        **row_of(node),
+        **(value_of(node, "vitals") or dict.fromkeys(row_of(node.vitals))),
         "version": release or None,
-        "labels": dict(node.labels),
-        "clock_ahead_ms": node.clock_ahead_ms if node.HasField("clock_ahead_ms") else None,
-        "disk_free_bytes": vitals.disk_free_bytes if vitals is not None else None,
-        "disk_free_bytes_min": vitals.disk_free_bytes_min if vitals is not None else None,
-        "memory_bytes": vitals.memory_bytes if vitals is not None else None,
-        "memory_free_bytes": vitals.memory_free_bytes if vitals is not None else None,
-        "files_short": vitals.files_short if vitals is not None else None,
         "documents_in_memory": answer[0].documents_in_memory if answer is not None else None,
         "uptime_ms": answer[0].uptime_ms if answer is not None else None,
     }
@@ -187,34 +172,9 @@ def _node_row(node: Any, answer: Any, local: Processes | None) -> dict[str, Any]
     return row
 
 
-def _lagging_row(leader: str, lagging: Any) -> dict[str, Any]:
-    return {
-        "shard": lagging.shard_id,
-        "node_id": lagging.node_id,
-        "leader": leader,
-        "last_index": lagging.last_index,
-        "for_ms": lagging.for_ms,
-    }
-
-
 def _archive_row(answers: Sequence[Any]) -> dict[str, Any] | None:
     """How far the archive is, and what each node says of it; None if no node has one."""
-    nodes = [
-        {
-            "node_id": answer.node_id,
-            "lag_ms": answer.archive.lag_ms,
-            "trouble": answer.archive.trouble or None,
-            "ended": answer.archive.ended or None,
-            "shards_cut": list(answer.archive.shards_cut),
-            "shards_without_base": list(answer.archive.shards_without_base),
-            "keeps_versions": answer.archive.keeps_versions,
-            "replaces": answer.archive.replaces,
-            "lacks_files": answer.archive.lacks_files,
-            "files_to_fetch": answer.archive.files_to_fetch,
-        }
-        for answer in answers
-        if answer.HasField("archive")
-    ]
+    nodes = [{"node_id": answer.node_id, **row_of(answer.archive)} for answer in answers if answer.HasField("archive")]
     if not nodes:
         return None
     without = [answer.node_id for answer in answers if not answer.HasField("archive")]
@@ -238,73 +198,12 @@ def _secrets_row(answers: Sequence[Any]) -> dict[str, Any] | None:
     }
 
 
-def _domain_row(domain: Any) -> dict[str, Any]:
-    return {
-        "label": domain.label,
-        "name": domain.name,
-        "nodes": list(domain.nodes),
-        "failures_tolerated": domain.failures_tolerated,
-        "may_be_lost": not domain.shards_stopped,
-        "shards_stopped": list(domain.shards_stopped),
-        "why": domain.why or None,
-    }
-
-
-def maintenance_row(status: Any) -> dict[str, Any] | None:
-    """The node that is under maintenance, as --json shows it. status: an answer that may name one."""
-    if not status.HasField("maintenance"):
-        return None
-    return {"node_id": status.maintenance.node_id, "until_ms": status.maintenance.until_ms}
-
-
 def _halted_rows(told: Sequence[tuple[str, Any]]) -> list[dict[str, Any]]:
     """The replicas that do not take part. told: each with the node that said so. What a node says of itself comes first: a
     shard's leader knows only that a replica does not answer.
     """
     own = {(each.shard_id, each.node_id) for teller, each in told if teller == each.node_id}
-    return [
-        {
-            "shard": each.shard_id,
-            "raft_index": each.raft_index,
-            "offset": each.offset,
-            "document": f"{each.document.space}/{each.document.key}" if each.HasField("document") else None,
-            "cause": each.cause,
-            "node_id": each.node_id,
-        }
-        for teller, each in told
-        if teller == each.node_id or (each.shard_id, each.node_id) not in own
-    ]
-
-
-def placement_row(answer: Any) -> dict[str, Any]:
-    """What `moot shards why --json` prints, and `moot status --json` under `placement`."""
-    return {
-        "controller": answer.node_id,
-        "term": answer.term,
-        "automatic": answer.automatic,
-        "settled": answer.settled,
-        "standstill": answer.standstill or None,
-        "frozen": answer.frozen,
-        "frozen_shards": list(answer.frozen_shards),
-        "moves_running": answer.moves_running,
-        "moves_waiting": answer.moves_waiting,
-        "moves_finished": answer.moves_finished,
-        "remaining_ms": answer.remaining_ms if answer.HasField("remaining_ms") else None,
-        "shards": [
-            {
-                "shard": each.shard_id,
-                "state": each.state,
-                "why": each.why,
-                "moving_ms": each.moving_ms if each.HasField("moving_ms") else None,
-                "lag_entries": each.lag_entries if each.HasField("lag_entries") else None,
-            }
-            for each in answer.shards
-        ],
-        "nodes": [
-            {"node_id": each.node_id, "replicas": each.replicas, "leads": each.leads, "why": each.why or None}
-            for each in answer.nodes
-        ],
-    }
+    return [row_of(each) for teller, each in told if teller == each.node_id or (each.shard_id, each.node_id) not in own]
 
 
 def is_done(row: dict[str, Any] | None) -> bool:
@@ -315,6 +214,6 @@ def is_done(row: dict[str, Any] | None) -> bool:
 async def _placement(speaker: Place) -> dict[str, Any] | None:
     """What moves replicas, and why; None if the leader of shard 0 does not answer."""
     try:
-        return placement_row(await ask_one(speaker, "ExplainPlacement", timeout_s=PATIENT_S))
+        return row_of(await ask_one(speaker, "ExplainPlacement", timeout_s=PATIENT_S))
     except ClusterError:
         return None

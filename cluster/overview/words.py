@@ -4,12 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from datetime import UTC, datetime
-from typing import Any
-
-
-def word(number: int, enum: Any, prefix: str) -> str:
-    """An enum's value as people and --json see it."""
-    return str(enum.Name(number)).removeprefix(prefix).lower()
 
 
 def numbers(shards: Sequence[int]) -> str:

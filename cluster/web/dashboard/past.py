@@ -15,6 +15,7 @@ from cluster.errors import ClusterError, InvalidRequest, PermissionDenied
 from cluster.ids import DocumentId, Position, Principal
 from cluster.overview.calls import Place, ask_documents
 from cluster.overview.history import Ask, exported_from, holder_of, read_end, read_history, what_of
+from cluster.overview.rows import Row
 from cluster.replay.cursor import Cursor
 from cluster.replay.file import CODE_BRINGING, command_row
 from cluster.replay.timeline import ABSENT, causes, shown
@@ -27,8 +28,6 @@ TEXT_SHOWN_MAX: Final = 2_000
 """Characters of a payload or an answer."""
 ANSWER_BYTES_MAX: Final = 2 << 20
 CAUSES_SHOWN_MAX: Final = 50
-
-Row = dict[str, Any]
 
 
 class Past:

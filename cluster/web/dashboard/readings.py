@@ -11,11 +11,12 @@ import time
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final
 
 from cluster.errors import ClusterError, OutcomeUnknown, Unavailable
 from cluster.overview.calls import REFUSALS, Place, ask_one
 from cluster.overview.gateways import gateways
+from cluster.overview.rows import Row
 from cluster.overview.status import Processes, overview_data
 
 ROUND_S: Final = 1.0
@@ -31,8 +32,6 @@ ASK_AGAIN_S: Final = 60.0
 REFUSED: Final = "moot_calls_refused_total"
 
 _COMMAND: Final = re.compile(r"moot(?: (?!lists\b|shows\b)-{0,2}[\w./:,=-]*\w)+")
-
-Row = dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True)

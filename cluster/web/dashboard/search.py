@@ -14,14 +14,13 @@ from cluster.errors import Unavailable
 from cluster.ids import DocumentId
 from cluster.overview.calls import Place, ask_one
 from cluster.overview.history import CALL_TIMEOUT_S
+from cluster.overview.rows import Row
 from cluster.shard.model.document import decode_record
 
 BYTES_MAX: Final = 32 << 20
 """The search ends when it has read so much."""
 AROUND: Final = 30
 """Characters that are shown before and after what was found."""
-
-Row = dict[str, Any]
 
 
 async def search(places: Mapping[str, Place], names: Sequence[DocumentId], text: str, running: asyncio.Lock) -> Row:

@@ -44,6 +44,7 @@ from cluster.overview.busy import added_up
 from cluster.overview.calls import REFUSALS, Place, ask_all, ask_documents, ask_one
 from cluster.overview.gateways import gateways
 from cluster.overview.next_steps import next_step
+from cluster.overview.rows import Row, row_of
 from cluster.overview.status import Processes
 from cluster.web.dashboard.actions import Actions
 from cluster.web.dashboard.past import Pasts
@@ -66,7 +67,6 @@ STATUS_LEFT_OUT: Final = ("placement", "replicas_lagging", "shards_changing", "p
 """What the page shows in other ways, and what may be long."""
 _STATUSES: Final = {error.reason: status for error, status in STATUSES.items()}
 
-Row = dict[str, Any]
 Call = Callable[[Request], Awaitable[Response]]
 
 
@@ -287,15 +287,7 @@ async def _errors(ways: dict[str, Place], space: str) -> list[Row] | None:
     if any(isinstance(answer, REFUSALS) for answer in answers.values()):
         return None
     found = {
-        each.error_id: {
-            "error_id": each.error_id,
-            "document": f"{each.document.space}/{each.document.key}",
-            "position": f"{each.position.epoch}.{each.position.index}",
-            "channel": each.channel,
-            "sender": each.sender,
-            "time_ms": each.time_ms,
-            "traceback": each.traceback,
-        }
+        each.error_id: row_of(each)
         for answer in answers.values()
         if not isinstance(answer, ClusterError)
         for each in answer.errors

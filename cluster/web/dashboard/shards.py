@@ -6,15 +6,12 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Any, Final
 
-from cluster.overview.words import word
-from cluster.v1 import admin_pb2
+from cluster.overview.rows import Row, value_of
 
 SHOWN_MAX: Final = 200
 
 CONDITIONS: Final = ("no majority", "no leader", "halted", "lags", "lacks a replica", "changes", "fine")
 """The worst first."""
-
-Row = dict[str, Any]
 
 
 def conditions(status: Mapping[str, Any]) -> dict[int, str]:
@@ -61,10 +58,7 @@ def _row(shard: Any, condition: str) -> Row:
         "shard": shard.shard_id,
         "condition": condition,
         "leader": (shard.leader or None) if condition != CONDITIONS[0] else None,
-        "replicas": [
-            {"node": replica.node_id, "role": word(replica.role, admin_pb2.ReplicaRole, "REPLICA_ROLE_")}
-            for replica in shard.replicas
-        ],
+        "replicas": [{"node": replica.node_id, "role": value_of(replica, "role")} for replica in shard.replicas],
         "keys_permille": round(1000 * (shard.hash_end - shard.hash_begin) / (1 << 32)),
         "commit_index": shard.commit_index,
     }
