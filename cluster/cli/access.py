@@ -7,7 +7,7 @@ from typing import Annotated, Any, Final
 import typer
 
 from cluster.cli.authority import Reason
-from cluster.cli.output import WrongUsage, add_row, changing, command, if_json, out, say, table
+from cluster.cli.output import WrongUsage, changing, command, if_json, out, say, table
 from cluster.cli.reach import Cluster
 from cluster.cli.space import checked_space
 from cluster.overview.rows import rows_of, value_of
@@ -113,18 +113,18 @@ def list_(cluster: Cluster) -> None:
         for each in answer.authorities:
             signed = each.issuer or ("nobody" if each.anonymous else "the cluster")
             spaces = ", ".join(each.spaces) or ("none" if each.anonymous else "all")
-            add_row(shown, each.name, moment(each.since_ms), each.by, signed, each.audience, spaces)
+            shown.add(each.name, moment(each.since_ms), each.by, signed, each.audience, spaces)
         out.print(shown)
     if answer.grants:
         shown = table("user", "role")
         for each in sorted(answer.grants, key=lambda each: each.principal):
-            add_row(shown, each.principal, role_text(each))
+            shown.add(each.principal, role_text(each))
         out.print()
         out.print(shown)
     if answer.invitations:
         shown = table("open invitation by", "=until")
         for each in answer.invitations:
-            add_row(shown, each.by, moment(each.expires_at_ms))
+            shown.add(each.by, moment(each.expires_at_ms))
         out.print()
         out.print(shown)
 
@@ -152,7 +152,7 @@ def changes(cluster: Cluster) -> None:
     if found:
         shown = table("=at", "by", "what", "why")
         for each in found:
-            add_row(shown, moment(each.at_ms), each.by, each.what, each.reason)
+            shown.add(moment(each.at_ms), each.by, each.what, each.reason)
         out.print(shown)
     else:
         say("nothing was changed yet")

@@ -20,7 +20,6 @@ from cluster.cli.output import (
     Exit,
     Refused,
     WrongUsage,
-    add_row,
     changing,
     command,
     err,
@@ -68,7 +67,7 @@ def list_(store: Store, key_file: KeyFile = "", machine: MachineCredentials = Fa
         for row in rows:
             can = _yes(not row["missing"])
             oldest, newest = [moment(row[name], seconds=True) for name in ("oldest_ms", "newest_ms")]
-            add_row(shown, row["cluster"], oldest, newest, row["shards"], can)
+            shown.add(row["cluster"], oldest, newest, row["shards"], can)
         out.print(shown)
         for row in rows:
             _say_wrong(row)

@@ -9,20 +9,7 @@ from typing import Annotated, Any, Concatenate, Final, ParamSpec, TypeVar
 
 import typer
 
-from cluster.cli.output import (
-    CommandFailed,
-    Exit,
-    WrongUsage,
-    add_row,
-    command,
-    err,
-    if_json,
-    out,
-    progress,
-    say,
-    styled,
-    table,
-)
+from cluster.cli.output import CommandFailed, Exit, WrongUsage, command, err, if_json, out, progress, say, styled, table
 from cluster.cli.reach import run
 from cluster.config import SHARDS_MAX
 from cluster.overview.words import counted
@@ -141,8 +128,7 @@ def _show_send(found: dict[str, Any]) -> None:
         for name in [name for name in WAYS if name in level]:
             values = level[name]
             ratio, cpu_ratio = (values.get(which) for which in ("ratio", "cpu_ratio"))
-            add_row(
-                shown,
+            shown.add(
                 level["in_flight"],
                 name.replace("_", " "),
                 f"{values['acked_per_s']:,}",
@@ -201,10 +187,10 @@ def flood(
     found = measured(bench_flood, folder, others=others, seconds=seconds, repeat=repeat, limit=limit)
     kept = found["kept_percent"]
     shown = table("the others", ">acked/s", ">they keep", ">the flood gets")
-    add_row(shown, "alone", f"{found['others_per_s']['alone']:,}", "", "")
+    shown.add("alone", f"{found['others_per_s']['alone']:,}", "", "")
     for name, text in (("limited", "beside a flood"), ("unlimited", "beside a flood without limits")):
         rates = f"{found['others_per_s'][name]:,}", f"{kept[name]} %", f"{found['flood_per_s'][name]:,}/s"
-        add_row(shown, text, *rates)
+        shown.add(text, *rates)
     out.print(shown)
     say(f"\nprincipal_operations_per_second = {found['limit']}")
     return Exit.DONE if kept["limited"] >= 50 else Exit.NO
@@ -234,7 +220,7 @@ def strangers(
     )
     for name, row in kinds.items():
         figures = (f"{row[each]:,}" for each in ("begun", "mib", "visits", "longest_ms", "unanswered"))
-        add_row(shown, name, *figures, row["first_unanswered"])
+        shown.add(name, *figures, row["first_unanswered"])
     out.print(shown)
     is_fine = all(row["mib"] <= GROWTH_MIB_MAX and not row["unanswered"] for row in kinds.values())
     return Exit.DONE if is_fine else Exit.NO
@@ -346,7 +332,7 @@ def failover(
     for kind, systems in found["kinds"].items():
         for name in [name for name in ("moot", "etcd") if name in systems]:
             values = systems[name]
-            add_row(shown, kind, name, *(f"{values[which]:,.0f}" for which in ("p50_ms", "max_ms", "min_ms")))
+            shown.add(kind, name, *(f"{values[which]:,.0f}" for which in ("p50_ms", "max_ms", "min_ms")))
     out.print(shown)
 
 
@@ -373,7 +359,7 @@ def gossip(
     found = measured(bench_gossip, folder, rounds=rounds, serf=against == "serf", seed=seed)
     shown = table("held dead by both others", ">median ms", ">longest ms", ">shortest ms")
     for name in [name for name in ("moot", "serf") if name in found]:
-        add_row(shown, name, *(f"{found[name][which]:,.0f}" for which in ("p50_ms", "max_ms", "min_ms")))
+        shown.add(name, *(f"{found[name][which]:,.0f}" for which in ("p50_ms", "max_ms", "min_ms")))
     out.print(shown)
 
 
@@ -402,7 +388,7 @@ def idle(
     for name, percent in found["cpu_percent"].items():
         few, memory = found["cpu_percent_baseline"][name], found["rss_bytes"][name] / (1 << 20)
         replicas, size = f"{found['replicas'][name]:,}", f"{found['bytes_per_group'][name]:,}"
-        add_row(shown, name, replicas, f"{percent:.2f}", f"{few:.2f}", size, f"{memory:.0f}")
+        shown.add(name, replicas, f"{percent:.2f}", f"{few:.2f}", size, f"{memory:.0f}")
     out.print(shown)
     say(f"{found['start_s']:8.1f} s from start until every gateway answered")
     say(f"{found['leaders_s']:8.1f} s until every node knew a leader of each of {counted(groups, 'group')}")
@@ -436,7 +422,7 @@ def aggregate(
         ("p99_ms", "99 %"),
         ("longest_ms", "longest, with a shard split and a node killed"),
     ):
-        add_row(shown, what, f"{found[name]:,.1f}")
+        shown.add(what, f"{found[name]:,.1f}")
     out.print(shown)
     say(f"equal to what {counted(documents, 'document')} have, read one by one", "dim")
 
@@ -468,7 +454,7 @@ def query(
     shown = table(f"{pages:,} pages watch", ">median ms", ">99 % ms", ">CPU ms of all nodes for a change")
     for what in ("list", "document"):
         times = (f"{found[what][name]:,.1f}" for name in ("p50_ms", "p99_ms", "node_cpu_ms"))
-        add_row(shown, f"a {what}", *times)
+        shown.add(f"a {what}", *times)
     out.print(shown)
     say(f"{found['cpu_ratio']:8.2f} times the CPU time of a document")
     say(f"{found['batch_cpu_ratio']:8.2f} times the CPU time of a batch of writes, if somebody watches the list")
@@ -547,7 +533,7 @@ def _show_grow(found: dict[str, Any]) -> None:
     for name, (text, factor, decimals) in _GROWTH_ROWS.items():
         values = [mean_of(step[name]) * factor for step in found["steps"]]
         ratio = found["ratio"][name]
-        add_row(shown, text, *(f"{value:,.{decimals}f}" for value in values), "" if ratio is None else f"{ratio:.2f}")
+        shown.add(text, *(f"{value:,.{decimals}f}" for value in values), "" if ratio is None else f"{ratio:.2f}")
     out.print(shown)
     say(
         f"\n{counted(found['nodes'], 'node')}, {counted(found['shards'], 'shard')}; "
@@ -579,7 +565,7 @@ def links(
     shown = table("documents", ">writes", ">p50 ms", ">p99 ms", ">CPU us/update")
     for name, where in (("one_node", "at one node"), ("two_nodes", "at two nodes in turn")):
         row = found[name]
-        add_row(shown, where, f"{row['writes']:,}", row["p50_ms"], row["p99_ms"], row["cpu_us_per_update"])
+        shown.add(where, f"{row['writes']:,}", row["p50_ms"], row["p99_ms"], row["cpu_us_per_update"])
     out.print(shown)
     then = "is silent then" if found["ring_silent"] else "does not fall silent"
     say(f"in a ring one write causes {counted(found['ring_updates'], 'command')}, and it {then}")
@@ -616,7 +602,7 @@ def services(
                 f"{row['p99_ms']:.1f}",
                 f"{row['cpu_us_per_request_all']:,}",
             )
-            add_row(shown, text, level["in_flight"], *figures, found["lines"]["grpc" if name == "grpc" else "documents"])
+            shown.add(text, level["in_flight"], *figures, found["lines"]["grpc" if name == "grpc" else "documents"])
     out.print(shown)
 
 
@@ -673,7 +659,7 @@ def crowd(
             "longest_s",
             "unanswered",
         )
-        add_row(shown, text, *(f"{row[name]:,}" for name in names))
+        shown.add(text, *(f"{row[name]:,}" for name in names))
     out.print(shown)
     return Exit.NO if lost else Exit.DONE
 
@@ -701,8 +687,7 @@ def _overload(users: int, rounds: int, folder: Path | None) -> Exit:
         figures = (f"{each['usual']['good_per_s']:.0f}", f"{crowd['per_s']:.0f}", f"{crowd['good_per_s']:.0f}")
         counts = (f"{100 * each['kept']:.0f} %", f"{crowd['overloaded']:,}", f"{crowd['outcome_unknown']:,}")
         times = (f"{crowd['longest_s']:.1f}", "never" if normal_s is None else f"{normal_s:.1f}")
-        add_row(
-            shown,
+        shown.add(
             str(number),
             f"{each['at_once_s']:.1f} s",
             f"{each['at_once_refused']:,}",
@@ -766,7 +751,7 @@ def http(
         for way, name in WAYS.items():
             figures = level[way]
             ratio = f"{figures['ratio']:.2f}" if "ratio" in figures else ""
-            add_row(shown, f"{level['in_flight']}", name, f"{figures['per_s']:,}", f"{figures['cpu_us']:,}", ratio)
+            shown.add(f"{level['in_flight']}", name, f"{figures['per_s']:,}", f"{figures['cpu_us']:,}", ratio)
     out.print(shown)
 
 
@@ -789,8 +774,7 @@ def views(commands: Annotated[int, typer.Option("--commands", help="Commands of 
         for which in ("small", "large"):
             values = case[which]
             ratio = f"{case['ratio']['command']:.2f}, {case['ratio']['deltas']:.2f}" if which == "large" else ""
-            add_row(
-                shown,
+            shown.add(
                 case["case"],
                 f"{values['size']:,}",
                 f"{values['viewers']:,}",
@@ -823,7 +807,7 @@ def wasm(commands: Annotated[int, typer.Option("--commands", help="Commands to e
     )
     for lang, row in found["languages"].items():
         cells = (f"{row[name] / factor:,.0f}" if name in row else "" for name, factor in _WASM_COLUMNS.items())
-        add_row(shown, lang, *cells)
+        shown.add(lang, *cells)
     out.print(shown)
     for lang, install in found["missing"].items():
         say(f"{lang} has no compiler here: {install}", "dim")

@@ -8,7 +8,7 @@ from typing import Annotated
 import typer
 
 from cluster.cli.bench import InFolder, measured
-from cluster.cli.output import AsJson, Exit, WrongUsage, add_row, command, out, say, table
+from cluster.cli.output import AsJson, Exit, WrongUsage, command, out, say, table
 from cluster.overview.words import counted
 
 
@@ -64,7 +64,7 @@ def peers(
     elif not as_json:
         shown = table(*HEADS)
         for row in cells(found):
-            add_row(shown, *row)
+            shown.add(*row)
         out.print(shown)
         for each in sentences(found):
             say(each)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from cluster.cli.output import Exit, WrongUsage, add_row, command, err, if_json, out, progress, say, styled, table
+from cluster.cli.output import Exit, WrongUsage, command, err, if_json, out, progress, say, styled, table
 from cluster.overview.words import counted
 
 if TYPE_CHECKING:
@@ -101,7 +101,7 @@ def _one(seed: int) -> Exit:
 def _show(found: dict[str, Any]) -> None:
     shown = table("met", ">times", ">seeds")
     for mark, met in found["marks"].items():
-        add_row(shown, mark.replace("_", " "), f"{met['count']:,}", met["seeds"])
+        shown.add(mark.replace("_", " "), f"{met['count']:,}", met["seeds"])
     out.print(shown)
     if found["marks_unmet"]:
         say(f"\nnever met: {', '.join(mark.replace('_', ' ') for mark in found['marks_unmet'])}", "yellow")
@@ -251,7 +251,7 @@ def _show_mutants(found: list[Caught], seconds: float) -> None:
     shown = table("planted bug", "caught by", ">seeds", ">seconds", "story")
     for one in found:
         by = styled(one.checker, "green") if one.caught else styled("missed", "red")
-        add_row(shown, one.name, by, one.seeds, f"{one.seconds:.1f}", one.story)
+        shown.add(one.name, by, one.seeds, f"{one.seconds:.1f}", one.story)
     out.print(shown)
     caught = [one for one in found if one.caught]
     counts = sorted(one.seeds for one in caught)

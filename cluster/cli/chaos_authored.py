@@ -9,7 +9,7 @@ from collections.abc import Mapping, Set
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from cluster.cli.output import Exit, WrongUsage, add_row, err, only_text, out, print_json, progress, say, table, wants_json
+from cluster.cli.output import Exit, WrongUsage, err, only_text, out, print_json, progress, say, table, wants_json
 from cluster.errors import ClusterError
 from cluster.overview.words import counted
 
@@ -149,7 +149,7 @@ def show_outcomes(declaration: Declaration, ended: Mapping[tuple[str, str], int]
     for channel, counts in sorted(ends.items()):
         refused = sorted((-count, name) for name, count in counts.items() if name not in (DONE, UNKNOWN))
         told = ", ".join(f"{-count:,} {name}" for count, name in refused)
-        add_row(shown, channel, f"{counts.get(DONE, 0):,}", f"{counts.get(UNKNOWN, 0):,}", told)
+        shown.add(channel, f"{counts.get(DONE, 0):,}", f"{counts.get(UNKNOWN, 0):,}", told)
     out.print(shown)
     reached = Reached()
     reached.messages = {name for name, counts in ends.items() if counts.get(DONE)}

@@ -7,7 +7,7 @@ from typing import Annotated, Any
 import typer
 
 from cluster.cli.chaos import Jobs
-from cluster.cli.output import Exit, WrongUsage, add_row, command, if_json, out, progress, say, styled, table
+from cluster.cli.output import Exit, WrongUsage, command, if_json, out, progress, say, styled, table
 from cluster.overview.words import counted
 
 STORIES = "3-5-3, dead-node, zone-loss, rolling-restart, unwell, stolen-node, killed-while-deploying"
@@ -104,14 +104,14 @@ def _show_soak(report: dict[str, Any]) -> None:
     pauses = table("waited", ">after", ">for", "because of")
     for pause in report["pauses"]:
         cause = pause["explained_by"] or styled("nothing that is known", "red")
-        add_row(pauses, pause["who"], f"{pause['at_s']:,.0f} s", f"{pause['lasted_s']:.1f} s", cause)
+        pauses.add(pause["who"], f"{pause['at_s']:,.0f} s", f"{pause['lasted_s']:.1f} s", cause)
     out.print(pauses)
     nodes = table("node", ">ran for", ">memory", ">open files", "")
     for node in report["nodes"]:
         memory = " to ".join(f"{each / 2**20:.0f}" for each in node["memory_bytes"])
         files = " to ".join(f"{each:.0f}" for each in node["files"])
         verdict = styled("flat", "green") if node["flat"] else styled("grows", "red")
-        add_row(nodes, node["node"], f"{node['lived_s'] / 60:.0f} min", f"{memory} MiB", files, verdict)
+        nodes.add(node["node"], f"{node['lived_s'] / 60:.0f} min", f"{memory} MiB", files, verdict)
     out.print(nodes)
     stories = ", ".join(f"{name} {counted(count, 'time')}" for name, count in report["stories"].items())
     say(
@@ -128,7 +128,7 @@ def _show(rows: list[dict[str, Any]]) -> None:
     for row in rows:
         failed = len(row["failures"])
         verdict = styled(f"{failed} failed", "red") if failed else styled("nothing lost", "green")
-        add_row(shown, row["story"], row["runs"], _cell(row["alone"]), _cell(row["beside_faults"]), verdict)
+        shown.add(row["story"], row["runs"], _cell(row["alone"]), _cell(row["beside_faults"]), verdict)
     out.print(shown)
     say("no write acknowledged for: median, at worst; share of 100 ms windows in which one was", "dim")
     for row in rows:

@@ -6,7 +6,7 @@ from typing import Annotated, Any
 
 import typer
 
-from cluster.cli.output import Exit, add_row, command, if_json, out, progress, say, styled, table
+from cluster.cli.output import Exit, command, if_json, out, progress, say, styled, table
 from cluster.overview.words import counted
 
 MIB = 1 << 20
@@ -39,7 +39,7 @@ def disks(
 def _show(report: dict[str, Any]) -> None:
     shown = table("writes were taken", ">times", ">median", ">at worst")
     for what, found in report["writes_after_room_s"].items():
-        add_row(shown, what, found["times"], f"{found['median']:.1f} s", f"{found['max']:.1f} s")
+        shown.add(what, found["times"], f"{found['median']:.1f} s", f"{found['max']:.1f} s")
     out.print(shown)
     again = ", ".join(f"{node} {counted(count, 'time')}" for node, count in report["begun_again"].items())
     say(

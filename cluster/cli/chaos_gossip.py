@@ -6,7 +6,7 @@ from typing import Annotated, Any
 
 import typer
 
-from cluster.cli.output import Exit, WrongUsage, add_row, command, if_json, out, say, styled, table
+from cluster.cli.output import Exit, WrongUsage, command, if_json, out, say, styled, table
 
 _ROWS = (
     ("join", "join_s_max", "s"),
@@ -113,5 +113,5 @@ def _show(found: dict[str, Any], rows: tuple[tuple[str, str, str], ...]) -> None
         met_by = found.get("met", {}).get(met)
         style = "" if met_by is None else "green" if met_by else "red"
         wanted = f"{found['targets'][target]:g}" if target and "targets" in found else ""
-        add_row(shown, what, styled(f"{value:,}", style), unit, wanted)
+        shown.add(what, styled(f"{value:,}", style), unit, wanted)
     out.print(shown)

@@ -15,7 +15,7 @@ from typing import Annotated, Any, Final
 import typer
 from rich.markup import escape
 
-from cluster.cli.output import add_row, command, if_json, out, styled, table
+from cluster.cli.output import command, if_json, out, styled, table
 from cluster.cli.target_options import keyword
 from cluster.config import NodeConfig, load, settings
 from cluster.errors import ConfigurationInvalid
@@ -100,9 +100,7 @@ def show(
         value = row["value"]
         text = "\n".join(map(str, value)) if isinstance(value, list) else "" if value is None else str(value)
         given = styled(text, "bold") if value != row["default"] else text
-        add_row(
-            shown, row["name"], given, row["unit"], *((row["source"],) if sources else ()), styled(str(row["legal"]), "dim")
-        )
+        shown.add(row["name"], given, row["unit"], *((row["source"],) if sources else ()), styled(str(row["legal"]), "dim"))
     out.print(shown)
 
 

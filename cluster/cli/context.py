@@ -9,7 +9,7 @@ from typing import Annotated, Any
 
 import typer
 
-from cluster.cli.output import WrongUsage, add_row, command, if_json, out, print_json, say, styled, table, wants_json
+from cluster.cli.output import WrongUsage, command, if_json, out, say, styled, table
 from cluster.cli.target_options import DEFAULT_FOLDER
 from cluster.client.context_file import Context
 from cluster.client.contexts import Contexts
@@ -101,9 +101,7 @@ def list_() -> None:
             rows.append(_row(name, saved.load(name), saved.used))
         except ConfigurationInvalid as error:
             rows.append({"name": name, "used": name == saved.used, "error": error.message})
-    if wants_json():
-        print_json({"contexts": rows})
-        return
+    if_json({"contexts": rows})
     if not rows:
         say("there are none: moot context add NAME --from FILE")
         return
@@ -111,11 +109,11 @@ def list_() -> None:
     for row in rows:
         used = styled("●" if row["used"] else "", "green")
         if "error" in row:
-            add_row(shown, used, row["name"], styled("cannot be read", "red"), "", row["error"])
+            shown.add(used, row["name"], styled("cannot be read", "red"), "", row["error"])
             continue
         until_ms = row["expires_at_ms"]
         until = "" if until_ms is None else styled("expired", "red") if row["expired"] else moment(until_ms)
-        add_row(shown, used, row["name"], row["principal"] or "as the command says", until, " ".join(row["addresses"]))
+        shown.add(used, row["name"], row["principal"] or "as the command says", until, " ".join(row["addresses"]))
     out.print(shown)
 
 

@@ -12,20 +12,7 @@ import typer
 from rich.progress import Progress, ProgressColumn, Task, TaskID, TextColumn, TimeElapsedColumn
 from rich.text import Text
 
-from cluster.cli.output import (
-    CommandFailed,
-    Exit,
-    WrongUsage,
-    add_row,
-    command,
-    err,
-    if_json,
-    out,
-    say,
-    styled,
-    table,
-    wants_json,
-)
+from cluster.cli.output import CommandFailed, Exit, WrongUsage, command, err, if_json, out, say, styled, table, wants_json
 from cluster.cli.reach import run
 from cluster.overview.words import counted
 
@@ -208,9 +195,9 @@ def _report(values: dict[str, Any]) -> None:
         ("text_matches", "text as typed"),
         ("hashes_equal", "records equal, byte for byte"),
     ):
-        add_row(shown, text, _cell(values[name]), _cell(after[name]))
-    add_row(shown, "watcher's text as typed", _cell(values["watcher_matches"]), "")
-    add_row(shown, "watcher's view replaced", _cell(values["watcher_resets"]), "")
+        shown.add(text, _cell(values[name]), _cell(after[name]))
+    shown.add("watcher's text as typed", _cell(values["watcher_matches"]), "")
+    shown.add("watcher's view replaced", _cell(values["watcher_resets"]), "")
     out.print(shown)
     say(
         f"\n{counted(values['messages'], 'message')} in {values['seconds'] - values['held_s']:.1f} s "
@@ -228,7 +215,7 @@ def _report_together(values: dict[str, Any]) -> None:
         ("characters_match", "every character that was typed and not deleted is there once"),
         ("hashes_equal", "records equal, byte for byte"),
     ):
-        add_row(shown, text, _cell(values[name]))
+        shown.add(text, _cell(values[name]))
     out.print(shown)
     say(
         f"\n{counted(values['strokes'], 'stroke')} by {counted(values['authors'], 'author')} in "

@@ -13,7 +13,18 @@ from typing import Annotated, Any, Final
 import typer
 from rich.text import Text
 
-from cluster.cli.output import AsJson, Exit, WrongUsage, cannot_listen, command, err, out, print_json, print_line, say
+from cluster.cli.output import (
+    Exit,
+    WrongUsage,
+    cannot_listen,
+    command,
+    err,
+    if_json,
+    out,
+    print_line,
+    say,
+    wants_json,
+)
 from cluster.documents.deploy.bundle import split_class
 from cluster.errors import InvalidBundle
 from cluster.typescript.building import build
@@ -30,7 +41,6 @@ def dev(
     check: Annotated[
         bool, typer.Option("--check", help="Only check the code as a deployment would, and print what is wrong.")
     ] = False,
-    as_json: AsJson = False,
 ) -> Exit:
     """Try a document type in a browser while you write it.
 
@@ -51,7 +61,7 @@ def dev(
     from cluster.web.development_node import DevelopmentNode
 
     def printed(line: str) -> None:
-        if as_json:
+        if wants_json():
             print_line({"printed": line})
         else:
             out.print(line, end="", soft_wrap=True)
@@ -60,36 +70,33 @@ def dev(
     if check:
         build(path)
         node.look_at_files()
-        return _checked(node.code(), as_json)
+        return _checked(node.code())
     from cluster.cli.module_builder import ModuleBuilder
 
     def told(line: str) -> None:
-        if not as_json:
-            out.print(line, style="dim")
+        out.print(line, style="dim")
 
     with contextlib.suppress(KeyboardInterrupt), ModuleBuilder(node, told) as builder:
         builder.look_at_files(wait=True)
-        asyncio.run(_serve(node, builder.look_at_files, port, as_json))
+        asyncio.run(_serve(node, builder.look_at_files, port))
     return Exit.DONE
 
 
-def _checked(code: dict[str, Any], as_json: bool) -> Exit:
+def _checked(code: dict[str, Any]) -> Exit:
     if code["findings"]:
         raise InvalidBundle(code["findings"])
-    if as_json:
-        print_json(code)
-    else:
-        for schema in code["spaces"].values():
-            say(f"{code['path']}: {schema['document']}, version {schema['version']}: can be deployed")
+    if_json(code)
+    for schema in code["spaces"].values():
+        say(f"{code['path']}: {schema['document']}, version {schema['version']}: can be deployed")
     return Exit.DONE
 
 
-async def _serve(node: Any, look_at_files: Callable[[], bool], port: int, as_json: bool) -> None:
+async def _serve(node: Any, look_at_files: Callable[[], bool], port: int) -> None:
     from cluster.gateway.http_server import HOST, listen
     from cluster.web.server import DevelopmentServer
 
     def told(code: dict[str, Any]) -> None:
-        if as_json:
+        if wants_json():
             print_line({name: code[name] for name in ("saves", "findings")})
         elif code["findings"]:
             err.print(f"{code['findings']}\nnot deployed: the page goes on with what was there", style="red")
@@ -102,17 +109,16 @@ async def _serve(node: Any, look_at_files: Callable[[], bool], port: int, as_jso
         raise cannot_listen(HOST, port, error) from None
     site = f"http://{HOST}:{listening.getsockname()[1]}"
     url = f"{site}/?as=alice&as=ben"
-    if as_json:
+    if wants_json():
         print_line({"url": url})
     told(node.code())
-    if not as_json:
-        say(Text.assemble("try it at ", (url, "bold")), hint="Ctrl-C ends it")
-        say("it shows the document `main`; for another one, add &key=NAME", "dim")
-        for page in node.pages():
-            say(f"your own page is at {site}{page}?as=alice")
+    say(Text.assemble("try it at ", (url, "bold")), hint="Ctrl-C ends it")
+    say("it shows the document `main`; for another one, add &key=NAME", "dim")
+    for page in node.pages():
+        say(f"your own page is at {site}{page}?as=alice")
 
     def printed(text: str) -> None:
-        if as_json:
+        if wants_json():
             print_line({"worker": text})
         else:
             out.print(text, soft_wrap=True)

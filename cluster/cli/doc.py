@@ -12,7 +12,6 @@ from rich.text import Text
 
 from cluster.cli.output import (
     WrongUsage,
-    add_row,
     changing,
     command,
     if_json,
@@ -287,7 +286,7 @@ def list_(
         return
     shown = table("document", ">position")
     for key, position in rows:
-        add_row(shown, f"{space}/{key}", position)
+        shown.add(f"{space}/{key}", position)
     out.print(shown)
     if more:
         say("and more; --limit 0 lists all, --prefix narrows", "dim")

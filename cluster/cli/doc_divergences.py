@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from cluster.cli.output import Exit, Unreachable, add_row, command, if_json, out, say, styled, table
+from cluster.cli.output import Exit, Unreachable, command, if_json, out, say, styled, table
 from cluster.cli.reach import Cluster, run
 from cluster.errors import ClusterError
 from cluster.overview.rows import row_of
@@ -33,7 +33,7 @@ def divergences(cluster: Cluster) -> Exit:
             sides = " | ".join(",".join(side["nodes"]) for side in row["sides"])
             since = row["position"] if row["raft_index"] else "older than what is kept"
             remedy = styled(row["remedy"], _COLORS.get(row["remedy"], "red"))
-            add_row(shown, row["document"], since, row["channel"], ", ".join(row["differs"]), row["field"], sides, remedy)
+            shown.add(row["document"], since, row["channel"], ", ".join(row["differs"]), row["field"], sides, remedy)
         out.print(shown)
         for row in rows:
             if row["misled"]:

@@ -9,7 +9,7 @@ from typing import Annotated, Any
 import typer
 
 from cluster.cli.doc import Address, place
-from cluster.cli.output import Exit, add_row, command, if_json, out, say, table
+from cluster.cli.output import Exit, command, if_json, out, say, table
 from cluster.cli.reach import Cluster, Who, document_of, run
 from cluster.documents.handlers.flow_status import FlowStatus, flows_in
 from cluster.errors import UnknownDocument
@@ -51,7 +51,7 @@ def flows(
         shown = table("id", "at", "since", "waits for", "until", ">failures")
         for each in found:
             until = "" if each.due is None else f"{each.due:%F %T}"
-            add_row(shown, each.id, each.at, f"{each.since:%F %T}", ", ".join(each.waits_for), until, str(each.failures or ""))
+            shown.add(each.id, each.at, f"{each.since:%F %T}", ", ".join(each.waits_for), until, str(each.failures or ""))
         out.print(shown)
     return Exit.NO if any(each.failures for each in found) else Exit.DONE
 

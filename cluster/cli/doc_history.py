@@ -16,7 +16,6 @@ from cluster.cli.output import (
     Exit,
     Unreachable,
     WrongUsage,
-    add_row,
     command,
     err,
     if_json,
@@ -74,7 +73,7 @@ def inspect(cluster: Cluster, document: Address) -> Exit:
     shown = table("node", ">position", "record", "chain", ">state bytes", ">sessions", "code", "")
     for row in rows:
         notes = ", ".join(name for name in ("deleted", "frozen", "unsaved") if row[name])
-        add_row(shown, *_replica_cells(row), notes)
+        shown.add(*_replica_cells(row), notes)
     out.print(shown)
     for node, text in errors.items():
         out.print(Text(f"{node} could not be asked: {text}", style="yellow"))
@@ -151,8 +150,7 @@ def log(
     shown = table(">position", "=time (UTC)", "=who", "what", "ended", "answer")
     for each in commands:
         row = command_row(each)
-        add_row(
-            shown,
+        shown.add(
             f"{each.position.epoch}.{each.position.index}",
             moment(row["time_ms"], seconds=True),
             row["sender"],
@@ -253,7 +251,7 @@ def replay(cluster: Cluster, source: Source) -> Exit:
     if differences:
         shown = table(">position", "what", "logged", "replayed")
         for row in differences[:SHOWN_MAX]:
-            add_row(shown, row["position"], row["what"], *shortened_apart(row["logged"], row["replayed"], 50))
+            shown.add(row["position"], row["what"], *shortened_apart(row["logged"], row["replayed"], 50))
         out.print(shown)
     if len(verdict.failures) > SHOWN_MAX:
         say(f"the last {SHOWN_MAX} of {len(verdict.failures)} failures; all: --json", "dim")

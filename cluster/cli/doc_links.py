@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from cluster.cli.doc import Address, place
-from cluster.cli.output import Exit, add_row, command, if_json, out, say, shortened, table
+from cluster.cli.output import Exit, command, if_json, out, say, shortened, table
 from cluster.cli.reach import Cluster, document_of, run
 from cluster.overview.links import LinkStatus, links_of
 
@@ -33,7 +33,7 @@ def links(cluster: Cluster, document: Address) -> Exit:
         shown = table("document", "export", "value", ">of position", "")
         for each in found:
             value = "nothing" if each.held is None else shortened(each.held)
-            add_row(shown, str(each.source), each.export, value, str(each.position or ""), each.why)
+            shown.add(str(each.source), each.export, value, str(each.position or ""), each.why)
         if found:
             out.print(shown)
     return Exit.NO if failures or any(each.why for each in found) else Exit.DONE

@@ -17,7 +17,6 @@ from cluster.cli.doc_history import Source, history_of, reading
 from cluster.cli.output import (
     Exit,
     WrongUsage,
-    add_row,
     command,
     if_json,
     one_line,
@@ -110,7 +109,7 @@ def show_patch(patch: list[dict[str, Any]]) -> None:
     changes = table("what", "path", "value")
     for operation in patch:
         value = {name: each for name, each in operation.items() if name not in ("op", "path")}
-        add_row(changes, operation["op"], operation["path"], _short(value.get("value", value)))
+        changes.add(operation["op"], operation["path"], _short(value.get("value", value)))
     if patch:
         out.print(changes)
 
@@ -137,13 +136,8 @@ def why(
     for cause in found:
         row = cause.row
         cells = [one_line("" if value is ABSENT else _short(value)) for value in (cause.before, cause.after)]
-        add_row(
-            shown_causes,
-            str(cause.position),
-            moment(row["time_ms"], seconds=True),
-            row["sender"],
-            one_line(shortened(what_of(row))),
-            *cells,
+        shown_causes.add(
+            str(cause.position), moment(row["time_ms"], seconds=True), row["sender"], one_line(shortened(what_of(row))), *cells
         )
     out.print(shown_causes) if found else say(f"nothing has set {path}", "dim")
 

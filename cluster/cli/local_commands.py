@@ -14,20 +14,7 @@ from rich.live import Live
 
 from cluster.cli.local import NODES_MAX, PORT_BASE, ClusterExists, LocalCluster, LocalNode
 from cluster.cli.local_dashboard import LocalDashboard
-from cluster.cli.output import (
-    CommandFailed,
-    Exit,
-    WrongUsage,
-    add_row,
-    command,
-    if_json,
-    note,
-    out,
-    print_line,
-    say,
-    table,
-    wants_json,
-)
+from cluster.cli.output import CommandFailed, Exit, WrongUsage, command, if_json, note, out, print_line, say, table, wants_json
 from cluster.cli.overview import overview
 from cluster.cli.ports import preferred
 from cluster.cli.project_workers import has_workers, project_workers
@@ -257,7 +244,7 @@ def _print_places(local: LocalCluster, deployed: list[str], page: str) -> None:
     shown = table("node", "gateway", *(("http",) if local.secure else ()), "pid", "log")
     for node in local.nodes:
         http = (node.url or "off",) if local.secure else ()  # elsewhere the gateway serves it too
-        add_row(shown, node.node_id, node.address, *http, node.pid, _short(local.log_path(node)))
+        shown.add(node.node_id, node.address, *http, node.pid, _short(local.log_path(node)))
     out.print(shown)
     elsewhere = f"export MOOT_CLUSTER={_short(local.folder)} lets commands find it"
     say(f"\ndata     {_short(local.folder)}", hint=elsewhere if local.folder != DEFAULT_FOLDER.absolute() else "")

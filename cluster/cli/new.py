@@ -15,7 +15,7 @@ import typer
 
 from cluster.cli.compilers import INSTALL_JAVASCRIPT, INSTALL_PYTHON
 from cluster.cli.installed_from import requirement
-from cluster.cli.output import AsJson, CommandFailed, Exit, WrongUsage, command, print_json, say
+from cluster.cli.output import CommandFailed, Exit, WrongUsage, command, if_json, say
 from cluster.gateway import npm_package
 from cluster.shardmap.map import SYSTEM_SPACE
 
@@ -95,7 +95,6 @@ def new(
         Language,
         typer.Option("--lang", help="What it is written in. All but python run in a sandbox, and begin with a counter."),
     ] = Language.PYTHON,
-    as_json: AsJson = False,
 ) -> Exit:
     """Make a new project with a document type that works.
 
@@ -127,9 +126,7 @@ def new(
     if not (folder / ".gitignore").exists():
         more = PAGE_IGNORED if template is Template.WEB else TYPESCRIPT_IGNORED if lang is Language.TYPESCRIPT else ""
         (folder / ".gitignore").write_text(IGNORED + more)
-    if as_json:
-        print_json({"folder": name, "template": str(template), "lang": str(lang), "files": sorted(files)})
-        return Exit.DONE
+    if_json({"folder": name, "template": str(template), "lang": str(lang), "files": sorted(files)})
     library = f"{npm_package.NAME}/"
     say(f"made {name}: {', '.join(sorted({library if file.startswith(library) else file for file in files}))}")
     if template is Template.WEB:

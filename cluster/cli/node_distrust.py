@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from cluster.cli.authority import Reason
 from cluster.cli.node_drain import NodeName
-from cluster.cli.output import Exit, add_row, changing, if_json, out, say, table
+from cluster.cli.output import Exit, changing, if_json, out, say, table
 from cluster.cli.reach import Cluster, ask_first, run
 from cluster.cli.secrets import NEW_FILES, say_lacking
 from cluster.overview.rows import row_of
@@ -35,6 +35,6 @@ def distrust(cluster: Cluster, node: NodeName, reason: Reason) -> Exit:
     say_lacking(lacking)
     shown = table("at", "by", "what", "why", title="Do you know all of this?")
     for each in answer.recent:
-        add_row(shown, moment(each.at_ms), each.by, each.what, each.reason)
+        shown.add(moment(each.at_ms), each.by, each.what, each.reason)
     out.print(shown)
     return Exit.NO if lacking else Exit.DONE

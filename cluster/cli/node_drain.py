@@ -9,7 +9,7 @@ from typing import Annotated, Any, Final
 import typer
 
 from cluster.cli.leader import check_quorum
-from cluster.cli.output import Exit, Refused, Unreachable, add_row, changing, if_json, out, print_json, say, table, wants_json
+from cluster.cli.output import Exit, Refused, Unreachable, changing, if_json, out, print_json, say, table, wants_json
 from cluster.cli.reach import Cluster, run
 from cluster.errors import ClusterError, OutcomeUnknown, RetryableError
 from cluster.ids import SYSTEM_SHARD
@@ -67,7 +67,7 @@ async def _others_first(addresses: list[Place], node: str) -> list[Place]:
 def _show_blockers(row: dict[str, Any]) -> None:
     shown = table(">shard", "would lack", "why")
     for each in row["blockers"]:
-        add_row(shown, each["shard"], each["lacks"], each["why"])
+        shown.add(each["shard"], each["lacks"], each["why"])
     out.print(shown)
 
 

@@ -10,7 +10,7 @@ from typing import Any
 
 from rich.text import Text
 
-from cluster.cli.output import Exit, Refused, Unreachable, add_row, if_json, out, state, styled, table
+from cluster.cli.output import Exit, Refused, Unreachable, if_json, out, state, styled, table
 from cluster.cli.reach import run
 from cluster.errors import ClusterError, UnknownNode
 from cluster.overview.calls import Place, ask_all
@@ -64,7 +64,7 @@ def _show(node: str, opinions: list[dict[str, Any]]) -> None:
         itself = each["observer"] == node
         rtt = "" if each["rtt_us"] is None else f"{each['rtt_us'] / 1000:.1f} ms"
         since = "" if itself else duration(each["in_state_ms"])
-        add_row(held, styled(each["observer"], "bold"), state(each["state"]), since, rtt, _ways(each, itself), _health(each))
+        held.add(styled(each["observer"], "bold"), state(each["state"]), since, rtt, _ways(each, itself), _health(each))
     out.print(held)
     told = table(">ago", "seen from", "", "accused by", "as told by")
     episodes = sorted(
@@ -76,7 +76,7 @@ def _show(node: str, opinions: list[dict[str, Any]]) -> None:
             for accuser in episode["accusers"]
         )
         saying = _SAYINGS.get(episode["what"], episode["what"])
-        add_row(told, duration(episode["ago_ms"]), observer, saying, accusers, episode["teller"])
+        told.add(duration(episode["ago_ms"]), observer, saying, accusers, episode["teller"])
     if episodes:
         out.print("")
         out.print(told)

@@ -42,7 +42,7 @@ from rich.json import JSON
 from rich.segment import Segment
 from rich.text import Text
 
-from cluster.cli.tables import Rows
+from cluster.cli.tables import Rows, visible
 from cluster.cli.target_options import keyword, targeted
 from cluster.errors import (
     Applied,
@@ -62,16 +62,6 @@ COLOURED_MAX: Final = 50_000
 
 LINES_S: Final = 10.0
 """Between two lines about the progress of a command, where there is no terminal."""
-
-_OBEYED: Final = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
-"""Characters that a terminal obeys in place of showing them, or that turn others around. Lines and tabs do no harm."""
-
-
-def visible(text: str) -> str:
-    """A text with its control characters written out, `\\u001b`: names, payloads and errors come from anybody. JSON stays
-    JSON.
-    """
-    return _OBEYED.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
 
 
 class _Form:
@@ -420,11 +410,6 @@ def note(text: str) -> None:
 def table(*columns: str, title: str = "") -> Rows:
     """A table without a frame. A column whose name begins with `>` is aligned to the right, one with `=` is never wrapped."""
     return Rows(tuple(map(visible, columns)), visible(title))
-
-
-def add_row(made: Rows, *cells: Any) -> None:
-    """Add a row. Text that looks like markup is shown as it is."""
-    made.add(*[cell if isinstance(cell, Text) else "" if cell is None else visible(str(cell)) for cell in cells])
 
 
 def styled(text: str, style: str) -> Text:

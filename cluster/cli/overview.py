@@ -7,7 +7,7 @@ from typing import Any, Final
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from cluster.cli.output import CommandFailed, Exit, Unreachable, add_row, sign, state, styled, table
+from cluster.cli.output import CommandFailed, Exit, Unreachable, sign, state, styled, table
 from cluster.overview.words import counted, duration, numbers, size
 
 STATE_STYLES: Final = {"healthy": "green", "unknown": "yellow", "degraded": "yellow"}
@@ -61,8 +61,7 @@ def _nodes_table(rows: list[dict[str, Any]]) -> RenderableType:
     shown = table("node", "state", "gateway", ">leads", ">holds", ">disk free", ">memory", ">clock", ">up")
     for row in rows:
         ahead_ms, up_ms = row["clock_ahead_ms"], row["uptime_ms"]
-        add_row(
-            shown,
+        shown.add(
             styled(row["node_id"], "bold"),
             _condition(row),
             row["gateway_address"],
@@ -105,7 +104,7 @@ def _domains_table(rows: list[dict[str, Any]]) -> RenderableType:
             count = row["failures_tolerated"]
             some = f"; {count} of its nodes may fail" if count else ""
             meaning = styled(f"{numbers(row['shards_stopped'])} would stop: {row['why']}{some}", "yellow")
-        add_row(shown, f"{row['label']} {row['name']}", " ".join(row["nodes"]), meaning)
+        shown.add(f"{row['label']} {row['name']}", " ".join(row["nodes"]), meaning)
     return shown
 
 
@@ -115,5 +114,5 @@ def _findings_table(found: list[dict[str, str]]) -> RenderableType:
         text = Text(each["text"])
         if each["next"]:
             text.append(f"\n{each['next']}", style="dim")
-        add_row(shown, styled(each["severity"], SEVERITY_STYLES[each["severity"]]), text)
+        shown.add(styled(each["severity"], SEVERITY_STYLES[each["severity"]]), text)
     return shown

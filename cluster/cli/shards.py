@@ -10,7 +10,7 @@ import typer
 from rich.text import Text
 
 from cluster.cli.leader import Lost, ShardLeader, lost_quorums, way_out
-from cluster.cli.output import Exit, Refused, Unreachable, add_row, changing, command, if_json, out, say, state, styled, table
+from cluster.cli.output import Exit, Refused, Unreachable, changing, command, if_json, out, say, state, styled, table
 from cluster.cli.reach import Cluster, run
 from cluster.cli.status import replicas_cell, shard_row
 from cluster.errors import ClusterError
@@ -55,7 +55,7 @@ def list_(
     for row in rows:
         leader = styled(row["leader"], "bold") if row["leader"] else styled("none", "red")
         span = "the cluster's own" if row["shard"] == 0 else f"{row['hash_begin']:08x}-{row['hash_end'] - 1:08x}"
-        add_row(shown, row["shard"], span, leader, row["term"], replicas_cell(row), row["commit_index"], row["applied_index"])
+        shown.add(row["shard"], span, leader, row["term"], replicas_cell(row), row["commit_index"], row["applied_index"])
     out.print(shown)
     for row in rows:
         if row["split"]:
@@ -102,7 +102,7 @@ def _list_halted(addresses: list[Place]) -> Exit:
     else:
         shown = table(">shard", "node", ">entry", ">offset", "document", "cause")
         for row in rows:
-            add_row(shown, row["shard"], row["node_id"], row["raft_index"], row["offset"], row["document"], row["cause"])
+            shown.add(row["shard"], row["node_id"], row["raft_index"], row["offset"], row["document"], row["cause"])
         out.print(shown)
     return Exit.NO if rows else Exit.DONE
 
@@ -152,16 +152,8 @@ def _print_configuration(row: dict[str, Any]) -> None:
     shown = table("node", "state", "role", ">replica", ">has entries to", ">lacks")
     for member in row["members"]:
         role = member["role"] + (", outgoing" if member["outgoing"] else "")
-        match, lag = member["match_index"], member["lag_entries"]
-        add_row(
-            shown,
-            styled(member["node_id"] or "?", "bold"),
-            state(member["state"]),
-            role,
-            member["replica_id"],
-            "" if match is None else match,
-            "" if lag is None else lag,
-        )
+        name = styled(member["node_id"] or "?", "bold")
+        shown.add(name, state(member["state"]), role, member["replica_id"], member["match_index"], member["lag_entries"])
     out.print(shown)
     for line in _what_is_under_way(row):
         say(f"\n{line}", "yellow")

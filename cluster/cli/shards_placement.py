@@ -7,7 +7,7 @@ from typing import Annotated, Any
 import typer
 
 from cluster.cli.leader import lost_quorums
-from cluster.cli.output import CommandFailed, Exit, add_row, changing, command, if_json, out, say, state, table, wants_json
+from cluster.cli.output import CommandFailed, Exit, changing, command, if_json, out, say, state, table, wants_json
 from cluster.cli.reach import Cluster, run
 from cluster.cli.shards import tell_lost_quorums
 from cluster.errors import NotLeader
@@ -85,15 +85,8 @@ def _print(row: dict[str, Any], shard: int | None) -> None:
     else:
         shown = table(">shard", "", "why", ">for", ">lacks")
         for each in row["shards"]:
-            since, lag = each["moving_ms"], each["lag_entries"]
-            add_row(
-                shown,
-                each["shard"],
-                state(each["state"]),
-                each["why"],
-                "" if since is None else duration(since),
-                "" if lag is None else lag,
-            )
+            since = None if each["moving_ms"] is None else duration(each["moving_ms"])
+            shown.add(each["shard"], state(each["state"]), each["why"], since, each["lag_entries"])
         out.print(shown)
         line = summary(row)
         if line:

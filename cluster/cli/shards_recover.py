@@ -16,7 +16,7 @@ from typing import Annotated, Any, Final
 import typer
 
 from cluster.cli.archive_place import ArchivePlace, KeyFile, MachineCredentials
-from cluster.cli.output import CommandFailed, Refused, WrongUsage, add_row, changing, if_json, out, progress, say, styled, table
+from cluster.cli.output import CommandFailed, Refused, WrongUsage, changing, if_json, out, progress, say, styled, table
 from cluster.cli.reach import Cluster, run
 from cluster.errors import ArchiveDamaged, ClusterError, InvalidRequest, NothingSurvives, StaleConfiguration
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
@@ -361,9 +361,7 @@ def _show(plan: RecoveryPlan, newer: Mapping[ShardId, list[Stretch]], *, offer: 
     shown = table(">shard", "voters were", "goes on from", ">its log ends at", ">known committed", "rebuilt")
     for each in plan.shards:
         voters = " ".join(f"{voter}(lost)" if voter in plan.lost else voter for voter in each.voters)
-        add_row(
-            shown, each.shard, voters, styled(each.source, "bold"), each.last_index, each.commit_index, " ".join(each.rebuilt)
-        )
+        shown.add(each.shard, voters, styled(each.source, "bold"), each.last_index, each.commit_index, " ".join(each.rebuilt))
     out.print(shown)
     for each in plan.shards:
         if each.caution:
@@ -394,5 +392,5 @@ def _list(addresses: list[Place]) -> None:
     for row in rows:
         shards = ", ".join(f"{each['shard']} ({each['source']}, {each['last_index']})" for each in row["shards"])
         lost, dead = " ".join(row["lost"]), " ".join(map(str, row["dead"]))
-        add_row(shown, moment(row["at_ms"]), row["by"], row["reason"], lost, shards, dead)
+        shown.add(moment(row["at_ms"]), row["by"], row["reason"], lost, shards, dead)
     out.print(shown)

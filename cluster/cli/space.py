@@ -8,7 +8,7 @@ from typing import Annotated, Any
 import typer
 from rich.text import Text
 
-from cluster.cli.output import Exit, WrongUsage, add_row, command, if_json, out, print_json, say, styled, table, wants_json
+from cluster.cli.output import Exit, WrongUsage, command, if_json, out, say, styled, table
 from cluster.cli.reach import Cluster, run
 from cluster.errors import ClusterError, InvalidName
 from cluster.ids import check_space
@@ -43,8 +43,7 @@ def list_(cluster: Cluster) -> None:
         return
     shown = table("space", "code", ">version", "deployed by", "=at (UTC)", ">bytes")
     for row in rows:
-        add_row(
-            shown,
+        shown.add(
             styled(row["space"], "bold"),
             row["code_hash"][:12],
             row["version"],
@@ -72,9 +71,7 @@ def show(cluster: Cluster, name: SpaceName) -> None:
     # After a rollback the same code was deployed twice: its documents count for the later deployment.
     versions = [_version_row(each, counts) for each in reversed(answer.timeline)][::-1]
     row = {**row_of(answer.space), "schema": schema, "versions": versions, "failed_upgrades": failed}
-    if wants_json():
-        print_json(row)
-        return
+    if_json(row)
     what = f"version {row['version']}, code {row['code_hash'][:12]}, {counted(row['bundle_bytes'], 'byte')}"
     say(styled(name, "bold") + f"  {what}")
     _print_versions(name, versions, failed)
@@ -82,7 +79,7 @@ def show(cluster: Cluster, name: SpaceName) -> None:
         out.print(Text(schema["description"], style="dim"))
     shown = table("channel", "parameters", "answer")
     for channel, description in {"(create)": schema.get("construct", {}), **schema.get("channels", {})}.items():
-        add_row(shown, styled(channel, "bold"), _parameters(description), _type(description.get("result", {})))
+        shown.add(styled(channel, "bold"), _parameters(description), _type(description.get("result", {})))
     out.print()
     out.print(shown)
     fields = {**schema.get("fields", {}), **schema.get("views", {})}
@@ -90,13 +87,13 @@ def show(cluster: Cluster, name: SpaceName) -> None:
         seen = table("viewers see", "type", "who")
         for field, description in fields.items():
             who = description.get("visible") or ("per viewer" if description.get("perViewer") else "everybody admitted")
-            add_row(seen, styled(field, "bold"), _type(description), "everybody admitted" if who == "public" else who)
+            seen.add(styled(field, "bold"), _type(description), "everybody admitted" if who == "public" else who)
         out.print()
         out.print(seen)
     if schema.get("$defs"):
         records = table("record", "fields")
         for record, description in schema["$defs"].items():
-            add_row(records, styled(record, "bold"), _members(description))
+            records.add(styled(record, "bold"), _members(description))
         out.print()
         out.print(records)
     for aggregate, measures in schema.get("aggregates", {}).items():
@@ -147,14 +144,8 @@ def _print_versions(name: str, versions: list[dict[str, Any]], failed: list[dict
     shown = table(">version", "code", "for", "=at (UTC)", ">documents in memory", "")
     for row in versions:
         note = "withdrawn" if row["withdrawn"] else ""
-        add_row(
-            shown,
-            row["version"],
-            row["code_hash"][:12],
-            row["plan"],
-            moment(row["deployed_at_ms"]),
-            row["documents_in_memory"],
-            note,
+        shown.add(
+            row["version"], row["code_hash"][:12], row["plan"], moment(row["deployed_at_ms"]), row["documents_in_memory"], note
         )
     out.print(shown)
     for one in failed:

@@ -9,19 +9,7 @@ from typing import Annotated, Any, Final
 import msgspec
 import typer
 
-from cluster.cli.output import (
-    WrongUsage,
-    add_row,
-    command,
-    out,
-    print_json,
-    print_line,
-    say,
-    shortened,
-    styled,
-    table,
-    wants_json,
-)
+from cluster.cli.output import WrongUsage, command, out, print_json, print_line, say, shortened, styled, table, wants_json
 from cluster.cli.reach import Cluster, Who, run
 from cluster.cli.space import SpaceName, checked_space
 from cluster.documents.views.indexes import PAGE_SIZE_DEFAULT
@@ -71,7 +59,7 @@ def _show_counted(found: Counted, print_as: Callable[[Any], None], name: str, wa
     shown = table("measure", "of", ">value")
     for measure, value in found.value.items():
         for place, (of, each) in enumerate(_rows(value)):
-            add_row(shown, styled("" if place else measure, "bold"), of, each)
+            shown.add(styled("" if place else measure, "bold"), of, each)
     out.print(shown)
     say(f"{counted(found.documents, 'document')} counted", "dim")
     _say_what_lacks(found)
@@ -136,7 +124,7 @@ def _show_found(found: Found, print_as: Callable[[Any], None], name: str, index:
     fields = list(dict.fromkeys(field for value in values for field in value))
     shown = table("document", *fields)
     for row, value in zip(found.rows, values, strict=True):
-        add_row(shown, styled(row["document"], "bold"), *(_text(value.get(field)) for field in fields))
+        shown.add(styled(row["document"], "bold"), *(_text(value.get(field)) for field in fields))
     out.print(shown)
     say(f"{counted(len(found.rows), 'document')}{found.next and f'; there are more: --after {found.next}'}", "dim")
     _say_what_lacks(found)

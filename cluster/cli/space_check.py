@@ -15,7 +15,7 @@ from typing import Any, Final
 import msgspec
 from rich.text import Text
 
-from cluster.cli.output import Exit, add_row, if_json, out, progress, say, shortened_apart, styled, table
+from cluster.cli.output import Exit, if_json, out, progress, say, shortened_apart, styled, table
 from cluster.cli.reach import Cluster, run
 from cluster.client import Client
 from cluster.documents.deploy.link_check import BrokenLink, broken_links, may_link, sources_of
@@ -203,7 +203,7 @@ def print_differences(found: list[Shadowed], skipped: dict[str, str], dropped: l
         for one in found:
             counts = [one.counts[what] for what in DIFFERENCE_KINDS]
             cells = [styled(str(count), "bold red") if count else "" for count in counts]
-            add_row(shown, styled(one.document, "bold"), one.commands, *cells)
+            shown.add(styled(one.document, "bold"), one.commands, *cells)
         out.print(shown)
     total = sum(one.counts.total() for one in found)
     differences = telling([each for one in found for each in one.differences], SHOWN_MAX)
@@ -231,7 +231,7 @@ def _print_rows(differences: list[Difference], heading: str = "") -> None:
         told = table("document", ">position", "what", "where", "now", "then")
         for each in differences:
             now, then = shortened_apart(each.before, each.after, 48)
-            add_row(told, each.document, each.position, each.what, each.where, now, then)
+            told.add(each.document, each.position, each.what, each.where, now, then)
         out.print()
         if heading:
             say(heading, "bold")

@@ -10,7 +10,7 @@ from typing import Annotated
 
 import typer
 
-from cluster.cli.output import AsJson, Exit, WrongUsage, add_row, command, out, print_json, say, styled, table
+from cluster.cli.output import Exit, WrongUsage, command, out, print_json, say, styled, table, wants_json
 from cluster.documents.deploy.in_typescript import IN_TYPESCRIPT
 from cluster.documents.deploy.lint_explanations import EXPLANATIONS, GROUPS, Explanation, whole
 from cluster.typescript.building import is_typescript
@@ -19,7 +19,6 @@ from cluster.typescript.building import is_typescript
 @command
 def explain(
     code: Annotated[str, typer.Argument(help="A code that `moot space deploy` prints. Without one, all are listed.")] = "",
-    as_json: AsJson = False,
 ) -> Exit:
     """Explain why code is refused, with an example that breaks the rule and the corrected example.
 
@@ -33,7 +32,7 @@ def explain(
         raise WrongUsage(f"nothing is refused with the code {code!r}", next_step="moot space explain lists all codes")
     only_typescript = is_typescript(Path()) and (not code or code in IN_TYPESCRIPT)
     known = IN_TYPESCRIPT if only_typescript else EXPLANATIONS
-    if as_json:
+    if wants_json():
         print_json(asdict(known[code]) if code else {"codes": [asdict(each) for each in known.values()]})
     elif code:
         _print_one(known[code], str if only_typescript else whole)
@@ -44,7 +43,7 @@ def explain(
         for title, group in ({"TypeScript": tuple(known.values())} if only_typescript else GROUPS).items():
             shown = table("=code", "refused", "instead", title=title)
             for each in group:
-                add_row(shown, styled(each.code, "bold"), each.refused, each.instead)
+                shown.add(styled(each.code, "bold"), each.refused, each.instead)
             out.print(shown)
             out.print()
     return Exit.DONE

@@ -9,10 +9,11 @@ from typing import Annotated, Any
 
 import typer
 
-from cluster.cli.output import command, json_text, named_file, print_json, say, visible, wants_json
+from cluster.cli.output import command, json_text, named_file, print_json, say, wants_json
 from cluster.cli.reach import Cluster
 from cluster.cli.space import checked_space
 from cluster.cli.space_deploy import read_bundle
+from cluster.cli.tables import visible
 from cluster.documents.deploy.loader import BundleLoader
 
 

@@ -8,7 +8,7 @@ from typing import Annotated, Any
 import typer
 
 from cluster.cli.authority import Reason
-from cluster.cli.output import WrongUsage, add_row, changing, if_json, out, say, table
+from cluster.cli.output import WrongUsage, changing, if_json, out, say, table
 from cluster.cli.reach import Cluster
 from cluster.cli.space import SpaceName, checked_space
 from cluster.errors import UnknownSpace
@@ -52,12 +52,12 @@ def settings(
     shown = table("setting", "value", "legal", "for")
     for each in found.settings:
         value = _text(json.loads(each.value)) if each.value else f"{each.usual} (usual)"
-        add_row(shown, each.name, value, each.legal, each.about)
+        shown.add(each.name, value, each.legal, each.about)
     out.print(shown)
     if found.changes:
         listed = table("=changed at (UTC)", "what", "by", "reason")
         for each in found.changes[-5:]:
-            add_row(listed, moment(each.at_ms), each.what, each.by, each.reason)
+            listed.add(moment(each.at_ms), each.what, each.by, each.reason)
         out.print(listed)
     if given and not changed:
         say("nothing has changed: the space had these settings", "dim")

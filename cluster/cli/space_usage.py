@@ -9,7 +9,7 @@ import typer
 from rich.text import Text
 
 from cluster.cli.authority import Reason
-from cluster.cli.output import WrongUsage, add_row, changing, command, if_json, out, say, table
+from cluster.cli.output import WrongUsage, changing, command, if_json, out, say, table
 from cluster.cli.reach import Cluster
 from cluster.cli.space import SpaceName, checked_space
 from cluster.overview.rows import row_of, value_of
@@ -41,7 +41,7 @@ def usage(
         if found[title]:
             shown = table(title, ">steps")
             for row in found[title]:
-                add_row(shown, row["name"], f"{row['steps']:,}")
+                shown.add(row["name"], f"{row['steps']:,}")
             out.print(shown)
     _show_balance(name, found["balance"])
 
@@ -104,5 +104,5 @@ def _show_balance(name: str, balance: dict[str, Any] | None) -> None:
     say(Text.assemble("balance: ", (f"{balance['left']:,}", style), f" steps left{daily}"))
     shown = table("=paid at (UTC)", ">steps", "by", "reason")
     for each in balance["payments"][-5:]:
-        add_row(shown, moment(each["at_ms"]), f"{each['steps']:,}", each["by"], each["reason"])
+        shown.add(moment(each["at_ms"]), f"{each['steps']:,}", each["by"], each["reason"])
     out.print(shown)

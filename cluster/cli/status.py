@@ -12,20 +12,7 @@ from rich.console import RenderableType
 from rich.live import Live
 
 from cluster.cli.local import LocalCluster
-from cluster.cli.output import (
-    Exit,
-    add_row,
-    command,
-    if_json,
-    out,
-    print_json,
-    print_line,
-    say,
-    state,
-    styled,
-    table,
-    wants_json,
-)
+from cluster.cli.output import Exit, command, if_json, out, print_json, print_line, say, state, styled, table, wants_json
 from cluster.cli.overview import not_shown, overview
 from cluster.cli.reach import Cluster, document_of, run
 from cluster.overview.calls import Place
@@ -148,15 +135,14 @@ def _nodes_table(rows: list[dict[str, Any]]) -> RenderableType:
     labels = sorted({label for row in rows for label in row["labels"]})
     shown = table("node", "state", "standing", "gateway", ">leads", ">replicas", "release", *labels)
     for row in rows:
-        add_row(
-            shown,
+        shown.add(
             styled(row["node_id"], "bold"),
             state(row["state"]),
             state(row["standing"]),
             row["gateway_address"],
             row["shards_led"],
             row["replicas"],
-            row["version"] or "",
+            row["version"],
             *[row["labels"].get(label, "") for label in labels],
         )
     return shown
@@ -204,14 +190,6 @@ def where(
     if_json(row)
     shown = table("document", "hash", ">shard", "leader", "at", "replicas")
     leader = styled(row["leader"], "bold") if row["leader"] else styled("none", "red")
-    add_row(
-        shown,
-        row["document"],
-        f"{row['hash']:08x}",
-        row["shard"],
-        leader,
-        row["leader_gateway_address"] or "",
-        replicas_cell(row),
-    )
+    shown.add(row["document"], f"{row['hash']:08x}", row["shard"], leader, row["leader_gateway_address"], replicas_cell(row))
     out.print(shown)
     return Exit.DONE if row["leader"] else Exit.NO

@@ -4,6 +4,7 @@ rows, so long ones are plain lines.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from typing import Final
 
@@ -21,6 +22,15 @@ PIECE_ROWS: Final = 1000
 WORD_MAX: Final = 16
 """Longer words may be folded. Names and addresses of this machine are no longer."""
 _GAP: Final = "  "
+_OBEYED: Final = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
+"""Characters that a terminal obeys in place of showing them, or that turn others around. Lines and tabs do no harm."""
+
+
+def visible(text: str) -> str:
+    """A text with its control characters written out, `\\u001b`: names, payloads and errors come from anybody. JSON stays
+    JSON.
+    """
+    return _OBEYED.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
 
 
 class Rows:
@@ -31,8 +41,9 @@ class Rows:
         self._title = title
         self._rows: list[tuple[str | Text, ...]] = []
 
-    def add(self, *cells: str | Text) -> None:
-        """Add a row."""
+    def add(self, *values: object) -> None:
+        """Add a row. None is an empty cell. Text that looks like markup is shown as it is."""
+        cells = tuple(each if isinstance(each, Text) else "" if each is None else visible(str(each)) for each in values)
         if self.is_long:
             cells = tuple(cell.plain if isinstance(cell, Text) else cell for cell in cells)
         self._rows.append(cells)

@@ -12,7 +12,7 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
-from cluster.cli.output import Exit, add_row, command, if_json, out, styled, table, wants_json
+from cluster.cli.output import Exit, command, if_json, out, styled, table, wants_json
 from cluster.cli.reach import Cluster, run
 from cluster.cli.tables import Rows
 from cluster.overview.busy import KINDS, busy_data
@@ -101,28 +101,28 @@ def _nodes(rows: Listed) -> Rows:
     for row in rows:
         resent = "" if row["resent"] is None else _percent(row["resent"])
         times = [_time(row["p99_ms"]), _time(row["sync_ms"])]
-        add_row(shown, styled(row["name"], "bold"), _percent(row["busy"]), row["calls_per_second"], *times, resent)
+        shown.add(styled(row["name"], "bold"), _percent(row["busy"]), row["calls_per_second"], *times, resent)
     return shown
 
 
 def _spent(kind: str, rows: Listed) -> Rows:
     shown = table(kind.removesuffix("s"), ">busy", *(["for"] if "reads" in rows[0] else []))
     for row in rows:
-        add_row(shown, row["name"], _percent(row["busy"]), *([_whose(row)] if "reads" in row else []))
+        shown.add(row["name"], _percent(row["busy"]), *([_whose(row)] if "reads" in row else []))
     return shown
 
 
 def _handlers(rows: Listed) -> Rows:
     shown = table("handler", ">busy", ">each")
     for row in rows:
-        add_row(shown, row["name"], _percent(row["busy"]), _time(row["each_ms"]))
+        shown.add(row["name"], _percent(row["busy"]), _time(row["each_ms"]))
     return shown
 
 
 def _clients(rows: Listed) -> Rows:
     shown = table("client", ">streams", ">watches")
     for row in rows:
-        add_row(shown, row["name"], row["streams"], row["watches"])
+        shown.add(row["name"], row["streams"], row["watches"])
     return shown
 
 
@@ -130,7 +130,7 @@ def _workers(rows: Listed) -> Rows:
     shown = table("workers", "of", ">in work", ">oldest", ">documents wait", ">behind for")
     for row in rows:
         oldest, behind = [duration(row[name]) if row[name] else "" for name in ("oldest_ms", "behind_ms")]
-        add_row(shown, row["principal"], row["space"], row["in_work"], oldest, row["documents_waiting"], behind)
+        shown.add(row["principal"], row["space"], row["in_work"], oldest, row["documents_waiting"], behind)
     return shown
 
 

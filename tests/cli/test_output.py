@@ -16,7 +16,7 @@ from typer.testing import CliRunner
 from cluster import errors
 from cluster.cli import output
 from cluster.cli.app import app
-from cluster.cli.output import Exit, _with_names, add_row, err, failure_of, one_line, out, report, say, shortened_apart, table
+from cluster.cli.output import Exit, _with_names, err, failure_of, one_line, out, report, say, shortened_apart, table
 from cluster.cli.tables import LONG_ROWS
 from cluster.errors import Applied, ClusterError
 from cluster.overview.next_steps import NEXT_STEPS
@@ -185,7 +185,7 @@ def test_a_table_for_a_file_or_program_is_whole(
     if columns:
         monkeypatch.setenv("COLUMNS", columns)
     shown = table("name", "why")
-    add_row(shown, "n" * 50, " ".join(["because"] * 30))
+    shown.add("n" * 50, " ".join(["because"] * 30))
     out.print(shown)
     lines = capsys.readouterr().out.splitlines()
     assert (len(lines) == 2 and lines[1].endswith("because because")) is whole
@@ -288,7 +288,7 @@ async def test_no_text_of_others_commands_the_terminal(tmp_path: Path) -> None:
 
 def test_errors_tables_and_lines_show_control_characters(capsys: pytest.CaptureFixture[str]) -> None:
     rows = table("name", "more", title="\x1b]0;x\x07")
-    add_row(rows, "\x1b[8m", one_line("\x9b8m"))
+    rows.add("\x1b[8m", one_line("\x9b8m"))
     out.print(rows, JSON('["\x9b"]'))
     say("\x1b[1A", hint="\x1b")
     report(failure_of(errors.HandlerRefused("no\x1b[2K\r")), as_json=False)
@@ -308,7 +308,7 @@ def test_long_values_are_cut_so_that_their_difference_is_shown() -> None:
 def test_a_table_of_any_length_has_all_its_rows(rows: int, capsys: pytest.CaptureFixture[str]) -> None:
     made = table("name", ">place", "what", title="all")
     for place in range(rows):
-        add_row(made, f"n{place}", place, one_line("\x1b[2J" if place else "茶"))
+        made.add(f"n{place}", place, one_line("\x1b[2J" if place else "茶"))
     out.print(made)
     title, head, first, *others = capsys.readouterr().out.splitlines()
     assert (title.rstrip(), head.split()) == ("all", ["name", "place", "what"])
@@ -320,7 +320,7 @@ def test_a_table_of_any_length_has_all_its_rows(rows: int, capsys: pytest.Captur
 def test_a_long_table_shows_control_characters_of_cells_with_styles(capsys: pytest.CaptureFixture[str]) -> None:
     made = table("what")
     for _ in range(2 * LONG_ROWS):
-        add_row(made, output.styled("said: ", "dim") + "\x1b[2J")
+        made.add(output.styled("said: ", "dim") + "\x1b[2J")
     out.print(made)
     assert set(capsys.readouterr().out.splitlines()[1:]) == {r"said: \u001b[2J"}
 
@@ -329,8 +329,8 @@ def test_a_long_table_cuts_only_what_may_be_cut(capsys: pytest.CaptureFixture[st
     monkeypatch.setenv("COLUMNS", "60")
     made = table("document", "answer", "what")
     for _ in range(2 * LONG_ROWS):
-        add_row(made, "k" * 30, one_line("ok"), one_line("w" * 100))
-    add_row(made, "k" * 70, one_line("ok"), one_line("two\nlines"))
+        made.add("k" * 30, one_line("ok"), one_line("w" * 100))
+    made.add("k" * 70, one_line("ok"), one_line("two\nlines"))
     out.print(made)
     _, *lines, last = capsys.readouterr().out.splitlines()
     assert set(lines) == {f"{'k' * 30}  ok      {'w' * 19}…"}
@@ -341,7 +341,7 @@ def test_a_table_that_would_break_short_words_is_a_list(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     shown = table("node", ">disk free", "gateway")
-    add_row(shown, "n1", "72 GiB", "127.0.0.1:23195")
+    shown.add("n1", "72 GiB", "127.0.0.1:23195")
     as_table = ["        disk", "node    free  gateway", "n1    72 GiB  127.0.0.1:23195"]
     as_list = ["node       n1", "disk free  72 GiB", "gateway    127.0.0.1:23195", ""]
     for columns, lines in (("29", as_table), ("26", as_list)):
@@ -352,7 +352,7 @@ def test_a_table_that_would_break_short_words_is_a_list(
 
 def test_a_long_key_is_folded_in_its_column(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     shown = table("document", "position")
-    add_row(shown, "k" * 60, "1.1")
+    shown.add("k" * 60, "1.1")
     monkeypatch.setenv("COLUMNS", "40")
     out.print(shown)
     assert capsys.readouterr().out.split() == ["document", "position", "k" * 30, "1.1", "k" * 30]
@@ -360,7 +360,7 @@ def test_a_long_key_is_folded_in_its_column(capsys: pytest.CaptureFixture[str], 
 
 def test_a_column_that_is_not_folded_is_never_cut(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     shown = table("=cluster", "=from (UTC)", ">shards")
-    add_row(shown, "c" * 32, "2023-11-14 22:13:20", "3")
+    shown.add("c" * 32, "2023-11-14 22:13:20", "3")
     for columns in ("61", "50"):
         monkeypatch.setenv("COLUMNS", columns)
         out.print(shown)
@@ -375,6 +375,6 @@ def test_rows_of_a_long_table_are_not_laid_out_one_by_one(monkeypatch: pytest.Mo
     monkeypatch.setattr(out, "render", lambda *given: laid_out.append(given) or render(*given))
     made = table("name")
     for place in range(3 * LONG_ROWS):
-        add_row(made, place)
+        made.add(place)
     out.print(made)
     assert len(laid_out) < LONG_ROWS

@@ -19,7 +19,8 @@ def test_values_are_written_as_people_type_them() -> None:
     told.document.space, told.document.key, told.position.epoch, told.position.index = "chat", "lobby", 1, 42
     row = row_of(told)
     assert (row["document"], row["position"], row["remedy"]) == ("chat/lobby", "1.42", "healed")
-    assert row["sides"] == [{"chain": "ab", "nodes": ["n1"]}] and row["shard"] == 0 and "node_id" not in row
+    assert row["sides"] == [{"chain": "ab", "nodes": ["n1"]}]
+    assert {"shard", "shard_id", "node_id"} & row.keys() == {"shard"}
 
 
 def test_null_is_for_what_is_not_known() -> None:
