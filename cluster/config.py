@@ -18,7 +18,7 @@ import json
 import re
 import tomllib
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import KW_ONLY, dataclass, field
 from pathlib import Path
 from typing import Any, NoReturn
 
@@ -465,26 +465,24 @@ class NodeConfig:
         "TEST HOOK: node,node:text; on these nodes handlers see the name of the node instead of the text; empty is off",
         default="",
     )
+    _: KW_ONLY
     advertise: str = _setting(
         _OPTIONAL_ADDRESS,
         "the address under which other nodes reach this one, if it is not `host`; needed if that is 0.0.0.0 or ::, unless "
         "initial_nodes has the node",
         default="",
-        kw_only=True,
     )
     advertise_peer_port: int = _setting(
         Range(0, 65535),
         "the port under which other nodes reach `peer_port`, if a container or a router forwards another one; 0 if not",
         default=0,
-        kw_only=True,
     )
-    advertise_gossip_port: int = _setting(Range(0, 65535), "the same for `gossip_port`, UDP and TCP", default=0, kw_only=True)
+    advertise_gossip_port: int = _setting(Range(0, 65535), "the same for `gossip_port`, UDP and TCP", default=0)
     advertise_clients: str = _setting(
         _OPTIONAL_HOST_PORT,
         "the address under which clients reach this node, if it is not that for other nodes with client_port; for nodes behind "
         "NAT or a load balancer",
         default="",
-        kw_only=True,
     )
     secrets_file: str = _setting(
         _OPTIONAL_PATH,
@@ -492,7 +490,6 @@ class NodeConfig:
         "has newer secrets than the node, which replaced them while it was away",
         change=NEW_NODE,
         default="",
-        kw_only=True,
     )
     invitation: str = _setting(
         _OPTIONAL_PATH,
@@ -500,40 +497,34 @@ class NodeConfig:
         "node has a cluster",
         change=NEW_NODE,
         default="",
-        kw_only=True,
         repr=False,
     )
     client_names: tuple[str, ...] = _setting(
         None,
         "further host names and IP addresses by which clients reach a node of a secure cluster; its certificate has them",
         default=(),
-        kw_only=True,
     )
     http_origins: tuple[str, ...] = _setting(
         None,
         "other web sites whose pages may use the cluster, such as https://app.example; those of its own documents always may",
         default=(),
-        kw_only=True,
     )
     client_certificate: str = _setting(
         _OPTIONAL_PATH,
         "a certificate chain for clients (PEM), instead of one that the cluster signs; read again when it changes",
         default="",
-        kw_only=True,
     )
-    client_key: str = _setting(_OPTIONAL_PATH, "the key of client_certificate (PEM)", default="", kw_only=True)
+    client_key: str = _setting(_OPTIONAL_PATH, "the key of client_certificate (PEM)", default="")
     insecure: str = _setting(
         Choice(("off", "on")),
         "on says that other machines may reach this node although the cluster has no secrets, so the log does not warn of it",
         default="off",
-        kw_only=True,
     )
     principal_streams_max: int = _setting(
         Range(1, 1 << 20),
         "sessions, watches and workers of one principal that are open at this node; a server that follows documents for its "
         "users has hundreds",
         default=1024,
-        kw_only=True,
     )
     principal_operations_per_second: int = _setting(
         Range(0, 1 << 30),
@@ -541,7 +532,6 @@ class NodeConfig:
         "to the others; `moot bench flood` finds the number for your machines; 0 is 5,000 in a secure cluster, and no bound in "
         "a plain one, where names prove nothing",
         default=0,
-        kw_only=True,
     )
     principal_bytes_per_second: int = _setting(
         Range(0, 1 << 40),
@@ -549,7 +539,6 @@ class NodeConfig:
         "16 MiB in a secure cluster",
         unit="bytes",
         default=0,
-        kw_only=True,
     )
     chaos: str = _setting(
         Choice(("off", "network", "pause", "kill")),
@@ -557,27 +546,23 @@ class NodeConfig:
         "seconds; network: what it sends to other nodes is late or held back; pause: it may also stand still; kill: its "
         "process may also crash and start again",
         default="off",
-        kw_only=True,
     )
     archive: str = _setting(
         ARCHIVE,
         "where the cluster keeps an archive of all commands, from which it can be restored; use the same value on all nodes",
         default="",
-        kw_only=True,
     )
     archive_credentials: str = _setting(
         Choice(("environment", "machine")),
         "environment takes the keys of the archive from variables such as AWS_ACCESS_KEY_ID; machine asks the cloud that the "
         "node runs in, at its metadata address",
         default="environment",
-        kw_only=True,
     )
     archive_key_file: str = _setting(
         _OPTIONAL_PATH,
         "a file with the keys that encrypt the archive, the same on all nodes; keep a copy elsewhere, because without them "
         "nothing can be restored",
         default="",
-        kw_only=True,
     )
     archive_every_ms: int = _setting(
         Range(100, 3_600_000),
@@ -585,21 +570,18 @@ class NodeConfig:
         "object is a request that the store may charge for",
         unit="ms",
         default=5_000,
-        kw_only=True,
     )
     archive_backlog_bytes: int = _setting(
         Range(1 << 20, 1 << 44),
         "how much log a node keeps for an archive that does not answer; beyond that the archive gets a gap",
         unit="bytes",
         default=1 << 30,
-        kw_only=True,
     )
     archive_days: int = _setting(
         Range(0, 36_500),
         "the archive keeps what any moment of so many last days needs, and older objects are deleted; 0 keeps everything",
         unit="days",
         default=14,
-        kw_only=True,
     )
     cold_after_days: int = _setting(
         Range(0, 36_500),
@@ -607,7 +589,6 @@ class NodeConfig:
         "the same value on all nodes; 0 keeps them all on the disks",
         unit="days",
         default=0,
-        kw_only=True,
     )
     history_days: int = _setting(
         Range(0, 36_500),
@@ -615,7 +596,6 @@ class NodeConfig:
         "before that, unless archive_days is longer; use the same value on all nodes; 0 keeps everything",
         unit="days",
         default=0,
-        kw_only=True,
     )
     uploads_kept_s: int = _setting(
         Range(10, 7 * 24 * 3600),
@@ -623,9 +603,8 @@ class NodeConfig:
         "nodes",
         unit="s",
         default=3600,
-        kw_only=True,
     )
-    origins: Mapping[str, str] = field(default_factory=dict, repr=False, compare=False)
+    origins: Mapping[str, str] = field(default_factory=dict, repr=False, compare=False, kw_only=False)
 
     def __post_init__(self) -> None:
         for item in dataclasses.fields(self):
