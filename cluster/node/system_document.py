@@ -68,6 +68,15 @@ class SystemDocumentClient:
         answer: dict[str, Any] = msgspec.json.decode(reply.payload)
         return answer
 
+    async def decide(self, channel: str, payload: dict[str, Any]) -> dict[str, Any]:
+        """Have the system document decide, and wait until this node knows it. Raises ClusterError, see `refusal_of`."""
+        try:
+            answer = await self.send(channel, payload)
+        except HandlerRefused as refused:
+            raise refusal_of(refused) from None
+        await self.wait_for_version(answer["version"])
+        return answer
+
     async def wait_for_version(self, version: int) -> None:
         """Wait until this node knows the decisions of `version`, so that the caller can rely on them here. Raises
         Unavailable.

@@ -11,13 +11,12 @@ from typing import TYPE_CHECKING, Final
 
 from cluster.access import ANYONE, RESERVED_AUTHORITIES, Access, Authority, Login, Role
 from cluster.config import address_text
-from cluster.errors import HandlerRefused, InvalidRequest, PermissionDenied
+from cluster.errors import InvalidRequest, PermissionDenied
 from cluster.gossip.messages import State
 from cluster.ids import Principal, check_space
 from cluster.node.admin import spaces
 from cluster.node.admin.context import AdminContext, Row
 from cluster.node.membership.membership import NodeStatus
-from cluster.node.system_document import refusal_of
 from cluster.shard.system.access import LIMITS_PROTOCOL_VERSION
 
 if TYPE_CHECKING:
@@ -224,9 +223,5 @@ def _granted(request: Row) -> Row:
 async def decide(context: AdminContext, request: Row) -> Row:
     """Have the system document decide, and wait until this node knows it. Raises ClusterError."""
     security_of(context)
-    try:
-        answer = await context.system_document.send("access", request)
-    except HandlerRefused as refused:
-        raise refusal_of(refused) from None
-    await context.system_document.wait_for_version(answer["version"])
+    answer = await context.system_document.decide("access", request)
     return {"changed": answer["changed"]}

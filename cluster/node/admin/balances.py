@@ -9,10 +9,10 @@ import msgspec
 
 from cluster.access import CLUSTER_AUTHORITY
 from cluster.documents.deploy.bundle import from_path
-from cluster.errors import HandlerRefused, InvalidRequest
+from cluster.errors import InvalidRequest
 from cluster.node.admin import spaces
 from cluster.node.admin.context import AdminContext, Row, list_limit
-from cluster.node.system_document import refusal_of, send_until_answered
+from cluster.node.system_document import send_until_answered
 from cluster.pump.clients.balances import ACCOUNTS
 from cluster.session.operations import Kind, Operation
 from cluster.shard.model.usage import Uses
@@ -30,10 +30,7 @@ async def fund_space(context: AdminContext, request: Row) -> Row:
         code: Row = {"bundle": from_path(ACCOUNT).encode(), "files": [], "plan": None}
         await spaces.deploy_space(context, {"space": ACCOUNTS, "settings": {}, "force": False, "check_only": False, **code})
     wanted = {name: request[name] for name in ("space", "steps", "daily", "reason")}
-    try:
-        answer = await context.system_document.send("fund", {**wanted, "limited": not request["unlimited"]})
-    except HandlerRefused as refused:
-        raise refusal_of(refused) from None
+    answer = await context.system_document.decide("fund", {**wanted, "limited": not request["unlimited"]})
     await spaces.wait_until_known(context, answer["version"])
     return {"balance": await _balance(context, space)}
 

@@ -32,7 +32,7 @@ from cluster.ids import DocumentId, check_key, check_space
 from cluster.node.admin.context import AdminContext, Row, list_limit, make_durable, named_document, no_replica, wait_until
 from cluster.node.system_document import send_until_answered
 from cluster.restore.history import NOTHING_OLDER, OlderPage, read_older, read_packed
-from cluster.session.operations import Kind, Operation, Reply
+from cluster.session.operations import Kind, Operation
 from cluster.shard.apply.erasures import EraseOrder
 from cluster.shard.apply.forks import ForkOrder
 from cluster.shard.apply.thaws import ThawOrder
@@ -230,9 +230,8 @@ async def repair_document(context: AdminContext, request: Row, principal: str) -
     except UNDECODABLE as error:
         raise InvalidPatch(f"the patch is not a list of operations: {error}") from None
     position = None if expected is None else (expected["epoch"], expected["index"])
-    order = msgspec.json.encode(RepairOrder(patch, request["reason"], position, request["thaw"]))
-    operation = Operation(1, Kind.REPAIR, document.space, document.key, principal, payload=order)
-    return _position_row(await send_until_answered(context.ask, operation))
+    order = RepairOrder(patch, request["reason"], position, request["thaw"])
+    return await _send(context, Kind.REPAIR, document, principal, order)
 
 
 async def thaw_document(context: AdminContext, request: Row, principal: str) -> Row:
@@ -242,9 +241,8 @@ async def thaw_document(context: AdminContext, request: Row, principal: str) -> 
     may have different ones. The epoch in the order makes it run once.
     """
     document = _document_to_change(request)
-    order = msgspec.json.encode(ThawOrder(request["node_id"], request["reason"], request["epoch"], request["record"]))
-    operation = Operation(1, Kind.THAW, document.space, document.key, principal, payload=order)
-    return _position_row(await send_until_answered(context.ask, operation, keyed=False))
+    order = ThawOrder(request["node_id"], request["reason"], request["epoch"], request["record"])
+    return await _send(context, Kind.THAW, document, principal, order, keyed=False)
 
 
 async def fork_document(context: AdminContext, request: Row, principal: str) -> Row:
@@ -253,17 +251,13 @@ async def fork_document(context: AdminContext, request: Row, principal: str) -> 
     position = request["position"] or {"epoch": 0, "index": 0}
     place = (position["epoch"], position["index"])
     order = ForkOrder(request["source"], place, request["seen_by"], request["code_hash"].hex(), request["state"])
-    payload = msgspec.json.encode(order)
-    operation = Operation(1, Kind.FORK, document.space, document.key, principal, payload=payload)
-    return _position_row(await send_until_answered(context.ask, operation))
+    return await _send(context, Kind.FORK, document, principal, order)
 
 
 async def erase_document(context: AdminContext, request: Row, principal: str) -> Row:
     """AdminService.EraseDocument. Raises ClusterError; nothing is changed unless it is OutcomeUnknown."""
     document = _document_to_change(request)
-    order = msgspec.json.encode(EraseOrder(request["reason"], request["history"]))
-    operation = Operation(1, Kind.ERASE, document.space, document.key, principal, payload=order)
-    erased = _position_row(await send_until_answered(context.ask, operation))
+    erased = await _send(context, Kind.ERASE, document, principal, EraseOrder(request["reason"], request["history"]))
     now_ms, days = int(time.time() * 1000), context.archive_days
     erased["disks_clear_ms"] = now_ms + DISKS_CLEAR_DAYS * DAY_MS
     erased["archive_clear_ms"] = now_ms + (days + CLEAR_AFTER_DAYS) * DAY_MS if days else 0
@@ -283,5 +277,7 @@ def _document_to_change(request: Row) -> DocumentId:
     return document
 
 
-def _position_row(reply: Reply) -> Row:
+async def _send(context: AdminContext, kind: Kind, to: DocumentId, principal: str, order: object, *, keyed: bool = True) -> Row:
+    operation = Operation(1, kind, to.space, to.key, principal, payload=msgspec.json.encode(order))
+    reply = await send_until_answered(context.ask, operation, keyed=keyed)
     return {"position": {"epoch": reply.epoch, "index": reply.index}}

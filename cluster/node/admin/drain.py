@@ -12,13 +12,13 @@ from __future__ import annotations
 import asyncio
 import logging
 
-from cluster.errors import ClusterError, HandlerRefused, InvalidRequest, NodeRemoved
+from cluster.errors import ClusterError, InvalidRequest, NodeRemoved
 from cluster.gossip.messages import State
 from cluster.ids import SYSTEM_SHARD, NodeId
 from cluster.logs import log_event
 from cluster.node.admin.context import Row
 from cluster.node.membership.membership import NodeStatus
-from cluster.node.system_document import SystemDocumentClient, refusal_of
+from cluster.node.system_document import SystemDocumentClient
 from cluster.placement.drain import Blocker, Others, blocks_decommission, blocks_drain
 from cluster.pump.pump import Pump
 from cluster.shardmap import nodes as registry
@@ -51,11 +51,7 @@ async def change_standing(pump: Pump, nodes: list[NodeStatus], system_document: 
     if blockers or request["dry_run"]:
         return _standing_row(pump, node, blockers, changed=False)
     message = {"do": "standing", "node": name, "standing": standing, "expected": decisions.members_epoch}
-    try:
-        answer = await system_document.send("node", message)
-    except HandlerRefused as refused:
-        raise refusal_of(refused) from None
-    await system_document.wait_for_version(answer["version"])
+    answer = await system_document.decide("node", message)
     return _standing_row(pump, registry.get(pump.directory.decisions.nodes, name), [], changed=answer["changed"])
 
 

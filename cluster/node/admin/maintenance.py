@@ -14,13 +14,12 @@ from typing import Final
 
 import msgspec
 
-from cluster.errors import HandlerRefused, InvalidRequest, NodeRemoved, Unavailable
+from cluster.errors import InvalidRequest, NodeRemoved, Unavailable
 from cluster.gossip.messages import State
 from cluster.ids import SYSTEM_SHARD, NodeId
 from cluster.node.admin.context import AdminContext, Row, serving_replica, to_row
 from cluster.node.admin.leader_messages import SET_MAINTENANCE, Blocker, SetMaintenanceRequest, SetMaintenanceResponse
 from cluster.node.admin.status import current_maintenance, voters_by_shard
-from cluster.node.system_document import refusal_of
 from cluster.placement.drain import Lack
 from cluster.placement.move import CATCH_UP_ENTRIES
 from cluster.placement.tolerance import Tolerance
@@ -59,11 +58,7 @@ async def set_maintenance_as_leader(context: AdminContext, request: SetMaintenan
         return SetMaintenanceResponse(current_maintenance(pump), blockers=blockers)
     until_ms = 0 if ends else now_ms + request.duration_ms
     change = {"maintenance": node.node, "maintenance_until_ms": until_ms}
-    try:
-        answer = await context.system_document.send("placement", change)
-    except HandlerRefused as refused:
-        raise refusal_of(refused) from None
-    await context.system_document.wait_for_version(answer["version"])
+    answer = await context.system_document.decide("placement", change)
     return SetMaintenanceResponse(current_maintenance(pump), changed=answer["changed"])
 
 

@@ -6,10 +6,9 @@ import msgspec
 from msgspec.structs import asdict
 
 from cluster.config import Choice
-from cluster.errors import HandlerRefused, InvalidRequest, InvalidSetting
+from cluster.errors import InvalidRequest, InvalidSetting
 from cluster.node.admin import access, spaces
 from cluster.node.admin.context import AdminContext, Row
-from cluster.node.system_document import refusal_of
 from cluster.pump.clients.balances import ACCOUNTS
 from cluster.shard.model.entries import SEMANTICS_MIN
 from cluster.shard.model.settings import NEWER, SETTINGS, given_settings, parse
@@ -37,12 +36,9 @@ async def configure_space(context: AdminContext, request: Row) -> Row:
         raise InvalidRequest(
             "nodes of release 0.1 may still take part, and they know no settings; deploy new code with this release first"
         )
-    try:
-        answer = await context.system_document.send(
-            CONFIGURE_CHANNEL, {"space": space.name, **given, "reason": request["reason"]}
-        )
-    except HandlerRefused as refused:
-        raise refusal_of(refused) from None
+    answer = await context.system_document.decide(
+        CONFIGURE_CHANNEL, {"space": space.name, **given, "reason": request["reason"]}
+    )
     await spaces.wait_until_known(context, answer["version"])
     return {"changed": answer["changed"]}
 

@@ -26,6 +26,7 @@ from cluster.gossip.messages import State
 from cluster.node.admin import access
 from cluster.node.admin.context import AdminContext, Row, Security
 from cluster.node.membership.join_server import required_version
+from cluster.node.system_document import SystemDocumentClient
 from cluster.security.invitation import Invitation
 from cluster.security.tokens import TokenSigner, TokenVerifier
 from cluster.shard.model.deployments import Deployment, Space
@@ -76,6 +77,8 @@ class Node:
     @property
     def decisions(self) -> Any:
         return msgspec.structs.replace(self.cluster.instance.decisions, spaces=self.spaces)
+
+    decide = SystemDocumentClient.decide
 
     async def send(self, channel: str, payload: dict[str, Any]) -> dict[str, Any]:
         outcome = self.cluster.run(channel, on_behalf_of(self.who), **payload)

@@ -36,7 +36,7 @@ async def test_settings_do_not_wait_for_nodes_to_compile_code() -> None:
     """A node that was restarted compiles the code of a space when it needs it, perhaps never."""
     sent: list[str] = []
 
-    async def send(channel: str, message: dict[str, object]) -> dict[str, object]:
+    async def decide(channel: str, message: dict[str, object]) -> dict[str, object]:
         sent.append(channel)
         return {"version": 7, "changed": True}
 
@@ -52,7 +52,7 @@ async def test_settings_do_not_wait_for_nodes_to_compile_code() -> None:
         compilations=SimpleNamespace(has=never),
     )
     pump = SimpleNamespace(node="n1", connected=["n2"], directory=directory, decision_sync=SimpleNamespace(versions={"n2": 7}))
-    system = SimpleNamespace(send=send, wait_for_version=wait_for_version)
+    system = SimpleNamespace(decide=decide, wait_for_version=wait_for_version)
     context = cast(AdminContext, SimpleNamespace(pump=pump, system_document=system))
     answer = await configure_space(context, {"space": "chat", "settings": {"steps_max": "5000"}, "reason": ""})
     assert (answer, sent) == ({"changed": True}, [CONFIGURE_CHANNEL])
