@@ -15,6 +15,7 @@ from typing import Final
 from cluster.access import NODE_AUTHORITY
 from cluster.cli.local import LocalCluster
 from cluster.cli.output import WrongUsage
+from cluster.config import address_text
 from cluster.errors import ConfigurationInvalid, Unavailable
 from cluster.node.membership.cluster_file import ClusterFile, load_cluster_file
 from cluster.node.membership.data_directory import load_directory_identity
@@ -100,11 +101,7 @@ def _reachable(cluster: ClusterFile, node_id: str) -> str:
     for place in places:
         try:
             with socket.create_connection(place, PROBE_TIMEOUT_S):
-                return _joined(*place)
+                return address_text(*place)
         except OSError:
             continue
-    return _joined(*places[0])
-
-
-def _joined(host: str, port: int) -> str:
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+    return address_text(*places[0])

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from cluster.errors import ClusterError
-from cluster.overview.calls import Place, ask_one
+from cluster.overview.calls import Place, ask_all
 from cluster.overview.gateways import gateways
 from cluster.overview.hindrances import workers_added_up
 from cluster.overview.slowness import slowness_row
@@ -21,15 +20,7 @@ TIMEOUT_S: Final = 10.0
 
 async def busy_data(addresses: Sequence[Place]) -> dict[str, Any]:
     """What `moot top --json` prints. Raises Unreached, or the refusal of the cluster."""
-
-    async def one(place: Place) -> Any:
-        try:
-            return await ask_one(place, "GetStatus", timeout_s=TIMEOUT_S)
-        except ClusterError as error:
-            return error
-
-    places = await gateways(addresses)
-    answers = dict(zip(places, await asyncio.gather(*map(one, places.values())), strict=True))
+    answers = await ask_all(await gateways(addresses), "GetStatus", timeout_s=TIMEOUT_S)
     silent = sorted(node for node, answer in answers.items() if isinstance(answer, ClusterError))
     rows = [slowness_row(answer) for answer in answers.values() if not isinstance(answer, ClusterError)]
     return {**added_up([row for row in rows if row is not None]), "silent": silent}

@@ -93,10 +93,9 @@ class GossipTransport:
     """One gossip core on real sockets. Not thread safe.
 
     core: built with `clock_ms()` as its time. host, port: where to listen, for datagrams and streams. on_changes: called with
-    changed opinions after the step that changed them; may call back into this object. on_superseded: called with the boot
-    generation of a newer process of this node. on_cut: called with each change of the published view. data_path: a node's boot
-    generation on the data path, and whether that reaches it now; None if the data path does not know the node. seal: with it
-    everything is sealed, and only what is sealed is heard.
+    changed opinions after the step that changed them; may call back into this object. on_cut: called with each change of the
+    published view. data_path: a node's boot generation on the data path, and whether that reaches it now; None if the data path
+    does not know the node. seal: with it everything is sealed, and only what is sealed is heard.
     """
 
     def __init__(
@@ -106,7 +105,6 @@ class GossipTransport:
         host: str,
         port: int,
         on_changes: Callable[[list[MemberChange]], None],
-        on_superseded: Callable[[int], None] = lambda generation: None,
         on_cut: Callable[[Cut], None] = lambda cut: None,
         data_path: Callable[[NodeId], tuple[int, bool] | None] = lambda node: None,
         seal: Seal | None = None,
@@ -116,7 +114,6 @@ class GossipTransport:
         self.port = port
         self.counters = GossipCounters()
         self._on_changes = on_changes
-        self._on_superseded = on_superseded
         self._on_cut = on_cut
         self._data_path = data_path
         self._seal = seal
@@ -221,8 +218,6 @@ class GossipTransport:
             self._on_changes(effects.changes)
         if effects.cut is not None:
             self._on_cut(effects.cut)
-        if effects.superseded_by:
-            self._on_superseded(effects.superseded_by)
         if (
             effects.foreign is not None
             and effects.foreign not in self._foreign
