@@ -19,7 +19,7 @@ from cluster.node.membership.data_directory import load_directory_identity
 from cluster.node.object_store import Created, ObjectStore
 from cluster.restore.restore import Restore
 from cluster.security.archive_keys import ArchiveKeys
-from tests.cli.scripted import scripted, typed
+from tests.cli.scripted import ScriptedNode, typed
 from tests.pump.archiving.store import add, started
 
 CLUSTER = "0123456789abcdef" * 2
@@ -175,10 +175,9 @@ def test_an_encrypted_archive_is_restored_with_its_key_file_alone(written: Path,
         assert done.exit_code == 0, done.output
 
 
-async def test_alarms_are_released_at_a_rate(tmp_path: Path) -> None:
-    async with scripted("n1") as (node,):
-        node.answers["ReleaseAlarms"] = [{}, InvalidRequest("nothing is held")]
-        released = await typed(node, tmp_path, "backup", "release", "--per-second", "20")
-        assert (released.code, "20 a second" in released.out) == (0, True)
-        assert node.asked("ReleaseAlarms") == [{"per_second": 20}]
-        assert (await typed(node, tmp_path, "backup", "release")).code == 4
+async def test_alarms_are_released_at_a_rate(node: ScriptedNode, tmp_path: Path) -> None:
+    node.answers["ReleaseAlarms"] = [{}, InvalidRequest("nothing is held")]
+    released = await typed(node, tmp_path, "backup", "release", "--per-second", "20")
+    assert (released.code, "20 a second" in released.out) == (0, True)
+    assert node.asked("ReleaseAlarms") == [{"per_second": 20}]
+    assert (await typed(node, tmp_path, "backup", "release")).code == 4

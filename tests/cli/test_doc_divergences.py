@@ -7,7 +7,7 @@ from typing import Any
 
 from cluster.cli.output import Exit
 from cluster.errors import Unavailable
-from tests.cli.scripted import scripted, typed
+from tests.cli.scripted import ScriptedNode, scripted, typed
 
 LIST = ("doc", "divergences")
 REPORT: dict[str, Any] = {
@@ -44,14 +44,12 @@ async def test_a_divergence_that_several_nodes_report_is_listed_once(tmp_path: P
         assert "board/a: n2 led and was in the minority" in shown.out
 
 
-async def test_a_divergence_that_is_not_healed_gives_exit_code_1(tmp_path: Path) -> None:
-    async with scripted("n1") as nodes:
-        nodes[0].answers["ListDivergences"] = [{"divergences": [{**REPORT, "remedy": "REMEDY_FROZEN", "right": []}]}]
-        assert (await typed(nodes[0], tmp_path, *LIST, "--json")).code == Exit.NO
+async def test_a_divergence_that_is_not_healed_gives_exit_code_1(node: ScriptedNode, tmp_path: Path) -> None:
+    node.answers["ListDivergences"] = [{"divergences": [{**REPORT, "remedy": "REMEDY_FROZEN", "right": []}]}]
+    assert (await typed(node, tmp_path, *LIST, "--json")).code == Exit.NO
 
 
-async def test_no_divergences_give_exit_code_0(tmp_path: Path) -> None:
-    async with scripted("n1") as nodes:
-        nodes[0].answers["ListDivergences"] = [{"divergences": []}]
-        done = await typed(nodes[0], tmp_path, *LIST, "--json")
-        assert (done.code, done.json) == (Exit.DONE, {"divergences": []})
+async def test_no_divergences_give_exit_code_0(node: ScriptedNode, tmp_path: Path) -> None:
+    node.answers["ListDivergences"] = [{"divergences": []}]
+    done = await typed(node, tmp_path, *LIST, "--json")
+    assert (done.code, done.json) == (Exit.DONE, {"divergences": []})

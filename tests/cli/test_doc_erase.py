@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from cluster.archive.names import DAY_MS
-from tests.cli.scripted import scripted, typed
+from tests.cli.scripted import ScriptedNode, typed
 
 
 @pytest.mark.parametrize(
@@ -23,10 +23,11 @@ from tests.cli.scripted import scripted, typed
         ({"archive_keeps": True}, "the archive keeps everything (archive_days = 0)"),
     ],
 )
-async def test_it_says_when_the_last_traces_are_gone(tmp_path: Path, archive: dict[str, Any], said: str) -> None:
-    async with scripted("n1") as (node,):
-        node.answers["EraseDocument"] = [{"position": {"epoch": 1, "index": 8}, "disks_clear_ms": 2 * DAY_MS, **archive}]
-        done = await typed(node, tmp_path, "doc", "erase", "chat/ann", "--reason", "#12")
-        assert said in done.out, done.err
-        (told,) = node.asked("EraseDocument")
-        assert (told["document"], told["reason"], told["history"]) == ({"space": "chat", "key": "ann"}, "#12", False)
+async def test_it_says_when_the_last_traces_are_gone(
+    node: ScriptedNode, tmp_path: Path, archive: dict[str, Any], said: str
+) -> None:
+    node.answers["EraseDocument"] = [{"position": {"epoch": 1, "index": 8}, "disks_clear_ms": 2 * DAY_MS, **archive}]
+    done = await typed(node, tmp_path, "doc", "erase", "chat/ann", "--reason", "#12")
+    assert said in done.out, done.err
+    (told,) = node.asked("EraseDocument")
+    assert (told["document"], told["reason"], told["history"]) == ({"space": "chat", "key": "ann"}, "#12", False)

@@ -12,7 +12,7 @@ import pytest
 from cluster.cli.lengths import length_ms
 from cluster.cli.output import CommandFailed, Exit
 from cluster.errors import Unavailable, UnderMaintenance
-from tests.cli.scripted import ScriptedNode, scripted
+from tests.cli.scripted import ScriptedNode
 from tests.cli.terminal import Finished, called
 
 TAKEN = {"maintenance": {"node_id": "n1", "until_ms": 1 << 50}, "changed": True}
@@ -38,64 +38,60 @@ def durations(node: ScriptedNode) -> list[int]:
     return [request["duration_ms"] for request in node.asked("SetMaintenance")]
 
 
-async def test_a_node_may_be_stopped_when_it_leads_no_shard(tmp_path: Path) -> None:
-    async with scripted("n1") as (node,):
-        node.answers["SetMaintenance"] = [Unavailable("shard 3 catches up"), TAKEN]
-        node.answers["ChangeStanding"] = [{**LEADS_NOTHING, "shards_led": [4]}, LEADS_NOTHING]
-        done = await typed(node, tmp_path, "--for", "2h")
-        assert (done.code, done.json["done"], done.json["shards_led"]) == (Exit.DONE, True, []), done.out
-        assert durations(node) == [7_200_000, 7_200_000]
-        node.answers["ChangeStanding"] = [{**LEADS_NOTHING, "shards_led": [4]}]
-        assert (await typed(node, tmp_path, "--timeout", "0")).code == Exit.NO
+async def test_a_node_may_be_stopped_when_it_leads_no_shard(node: ScriptedNode, tmp_path: Path) -> None:
+    node.answers["SetMaintenance"] = [Unavailable("shard 3 catches up"), TAKEN]
+    node.answers["ChangeStanding"] = [{**LEADS_NOTHING, "shards_led": [4]}, LEADS_NOTHING]
+    done = await typed(node, tmp_path, "--for", "2h")
+    assert (done.code, done.json["done"], done.json["shards_led"]) == (Exit.DONE, True, []), done.out
+    assert durations(node) == [7_200_000, 7_200_000]
+    node.answers["ChangeStanding"] = [{**LEADS_NOTHING, "shards_led": [4]}]
+    assert (await typed(node, tmp_path, "--timeout", "0")).code == Exit.NO
 
 
-async def test_a_refused_maintenance_names_the_reasons_and_does_not_wait(tmp_path: Path) -> None:
-    async with scripted("n1") as (node,):
-        blocker = {"shard_id": 4, "lack": "SHARD_LACK_QUORUM", "why": "1 of its 3 voters would be gone"}
-        node.answers["SetMaintenance"] = [{"blockers": [blocker]}]
-        refused = await typed(node, tmp_path)
-        assert (refused.code, [each["shard"] for each in refused.json["blockers"]]) == (Exit.REFUSED, [4])
-        node.answers["SetMaintenance"] = [UnderMaintenance("n3 is under maintenance", node="n3")]
-        other = await typed(node, tmp_path)
-        assert (other.code, other.json["error"]["reason"]) == (Exit.REFUSED, "UNDER_MAINTENANCE")
-        assert not node.asked("ChangeStanding")
+async def test_a_refused_maintenance_names_the_reasons_and_does_not_wait(node: ScriptedNode, tmp_path: Path) -> None:
+    blocker = {"shard_id": 4, "lack": "SHARD_LACK_QUORUM", "why": "1 of its 3 voters would be gone"}
+    node.answers["SetMaintenance"] = [{"blockers": [blocker]}]
+    refused = await typed(node, tmp_path)
+    assert (refused.code, [each["shard"] for each in refused.json["blockers"]]) == (Exit.REFUSED, [4])
+    node.answers["SetMaintenance"] = [UnderMaintenance("n3 is under maintenance", node="n3")]
+    other = await typed(node, tmp_path)
+    assert (other.code, other.json["error"]["reason"]) == (Exit.REFUSED, "UNDER_MAINTENANCE")
+    assert not node.asked("ChangeStanding")
 
 
-async def test_a_command_is_run_and_the_maintenance_ends_when_the_node_is_back_as_a_new_process(tmp_path: Path) -> None:
-    async with scripted("n1") as (node,):
-        node.answers["SetMaintenance"], node.answers["ChangeStanding"] = [TAKEN, ENDED], [LEADS_NOTHING]
-        processes(node, 5, 5, 6)
-        work = (sys.executable, "-c", "open('done', 'w').close(); print('noise')")
-        done = await typed(node, tmp_path, "--", *work)
-        assert (done.code, done.json["maintenance"]) == (Exit.DONE, None), done.out + done.err
-        assert (tmp_path / "done").exists()
-        assert durations(node) == [1_800_000, 0]
-        assert len(node.asked("ListNodes")) == 3
+async def test_a_command_is_run_and_the_maintenance_ends_when_the_node_is_back_as_a_new_process(
+    node: ScriptedNode, tmp_path: Path
+) -> None:
+    node.answers["SetMaintenance"], node.answers["ChangeStanding"] = [TAKEN, ENDED], [LEADS_NOTHING]
+    processes(node, 5, 5, 6)
+    work = (sys.executable, "-c", "open('done', 'w').close(); print('noise')")
+    done = await typed(node, tmp_path, "--", *work)
+    assert (done.code, done.json["maintenance"]) == (Exit.DONE, None), done.out + done.err
+    assert (tmp_path / "done").exists()
+    assert durations(node) == [1_800_000, 0]
+    assert len(node.asked("ListNodes")) == 3
 
 
-async def test_the_maintenance_continues_after_a_failed_command(tmp_path: Path) -> None:
-    async with scripted("n1") as (node,):
-        node.answers["SetMaintenance"], node.answers["ChangeStanding"] = [TAKEN], [LEADS_NOTHING]
-        processes(node, 5)
-        failed = await typed(node, tmp_path, "--", sys.executable, "-c", "raise SystemExit(3)")
-        assert (failed.code, failed.json["error"]["reason"]) == (Exit.NO, "COMMAND_FAILED")
-        assert durations(node) == [1_800_000]
+async def test_the_maintenance_continues_after_a_failed_command(node: ScriptedNode, tmp_path: Path) -> None:
+    node.answers["SetMaintenance"], node.answers["ChangeStanding"] = [TAKEN], [LEADS_NOTHING]
+    processes(node, 5)
+    failed = await typed(node, tmp_path, "--", sys.executable, "-c", "raise SystemExit(3)")
+    assert (failed.code, failed.json["error"]["reason"]) == (Exit.NO, "COMMAND_FAILED")
+    assert durations(node) == [1_800_000]
 
 
-async def test_a_node_that_does_not_come_back_in_time_is_an_error(tmp_path: Path) -> None:
-    async with scripted("n1") as (node,):
-        over: dict[str, Any] = {"maintenance": {"node_id": "n1", "until_ms": 1}, "changed": True}
-        node.answers["SetMaintenance"], node.answers["ChangeStanding"] = [over], [LEADS_NOTHING]
-        processes(node, 5)
-        late = await typed(node, tmp_path, "--", sys.executable, "-c", "")
-        assert (late.code, late.json["error"]["reason"]) == (Exit.NO, "NOT_BACK")
+async def test_a_node_that_does_not_come_back_in_time_is_an_error(node: ScriptedNode, tmp_path: Path) -> None:
+    over: dict[str, Any] = {"maintenance": {"node_id": "n1", "until_ms": 1}, "changed": True}
+    node.answers["SetMaintenance"], node.answers["ChangeStanding"] = [over], [LEADS_NOTHING]
+    processes(node, 5)
+    late = await typed(node, tmp_path, "--", sys.executable, "-c", "")
+    assert (late.code, late.json["error"]["reason"]) == (Exit.NO, "NOT_BACK")
 
 
-async def test_a_wrong_command_line_changes_nothing(tmp_path: Path) -> None:
-    async with scripted("n1") as (node,):
-        for arguments in (("--for", "3 days"), ("n2",), ("--end", "--", "true"), ("--dry-run", "--", "true")):
-            assert (await typed(node, tmp_path, *arguments)).code == Exit.USAGE, arguments
-        assert not node.asked("SetMaintenance")
+async def test_a_wrong_command_line_changes_nothing(node: ScriptedNode, tmp_path: Path) -> None:
+    for arguments in (("--for", "3 days"), ("n2",), ("--end", "--", "true"), ("--dry-run", "--", "true")):
+        assert (await typed(node, tmp_path, *arguments)).code == Exit.USAGE, arguments
+    assert not node.asked("SetMaintenance")
 
 
 def test_lengths_of_time_have_a_unit() -> None:

@@ -21,7 +21,7 @@ from cluster.cli.tables import LONG_ROWS
 from cluster.errors import Applied, ClusterError
 from cluster.overview.next_steps import NEXT_STEPS
 from cluster.overview.words import counted
-from tests.cli.scripted import scripted, typed
+from tests.cli.scripted import ScriptedNode, typed
 from tests.cli.terminal import ROOT, called, environment, own_ports
 
 runner = CliRunner(env={"MOOT_ADDRESS": "", "COLUMNS": "200"})
@@ -201,26 +201,22 @@ def test_a_node_without_a_usable_data_directory_says_so(tmp_path: Path) -> None:
     assert "data_dir" in failed.err
 
 
-async def test_a_next_step_names_the_document_of_the_command(tmp_path: Path) -> None:
-    async with scripted("n1") as (node,):
-        node.answers["Where"] = [errors.UnknownDocument(), errors.UnknownChannel()]
-        failed = [
-            await typed(node, tmp_path, *command, "--json") for command in (("where", "board/a"), ("doc", "log", "board/a"))
-        ]
-        steps = [each.json["error"]["next"] for each in failed]
-        assert steps == ["create it: moot doc create board/a", "moot space show board lists the channels"]
+async def test_a_next_step_names_the_document_of_the_command(node: ScriptedNode, tmp_path: Path) -> None:
+    node.answers["Where"] = [errors.UnknownDocument(), errors.UnknownChannel()]
+    failed = [await typed(node, tmp_path, *command, "--json") for command in (("where", "board/a"), ("doc", "log", "board/a"))]
+    steps = [each.json["error"]["next"] for each in failed]
+    assert steps == ["create it: moot doc create board/a", "moot space show board lists the channels"]
 
 
-async def test_a_change_without_an_answer_says_how_to_see_whether_it_happened(tmp_path: Path) -> None:
+async def test_a_change_without_an_answer_says_how_to_see_whether_it_happened(node: ScriptedNode, tmp_path: Path) -> None:
     (tmp_path / "orders.py").write_text("from cluster import Document, anyone\nclass Orders(Document):\n    gate = anyone\n")
-    async with scripted("n1") as (node,):
-        node.answers["DeploySpace"] = [{"space": {"name": "orders"}}, errors.OutcomeUnknown()]
-        node.answers["GrantRole"] = [errors.Unavailable(applied=Applied.UNKNOWN)]
-        deployed = await typed(node, tmp_path, "space", "deploy", "orders", "orders.py", "--json")
-        granted = await typed(node, tmp_path, "access", "grant", "ann@acme", "operator", "--json")
-        assert (deployed.code, granted.code) == (Exit.UNKNOWN, Exit.UNKNOWN)
-        assert deployed.json["error"]["next"] == "look before you repeat it: moot space show orders"
-        assert granted.json["error"]["next"] == "look before you repeat it: moot access list"
+    node.answers["DeploySpace"] = [{"space": {"name": "orders"}}, errors.OutcomeUnknown()]
+    node.answers["GrantRole"] = [errors.Unavailable(applied=Applied.UNKNOWN)]
+    deployed = await typed(node, tmp_path, "space", "deploy", "orders", "orders.py", "--json")
+    granted = await typed(node, tmp_path, "access", "grant", "ann@acme", "operator", "--json")
+    assert (deployed.code, granted.code) == (Exit.UNKNOWN, Exit.UNKNOWN)
+    assert deployed.json["error"]["next"] == "look before you repeat it: moot space show orders"
+    assert granted.json["error"]["next"] == "look before you repeat it: moot access list"
 
 
 def test_commands_that_show_what_a_change_did_are_filled_with_its_parameters() -> None:
@@ -255,11 +251,10 @@ def test_words_between_colons_do_not_become_pictures(capsys: pytest.CaptureFixtu
     assert "no :tea: left" in capsys.readouterr().err
 
 
-async def test_keys_in_brackets_are_shown_as_they_are(tmp_path: Path) -> None:
-    async with scripted("n1") as (node,):
-        for done in ("create", "read", "delete"):
-            said = await typed(node, tmp_path, "doc", done, "app/[id]/notes[/old]")
-            assert (said.code, "app/[id]/notes[/old]" in said.out) == (Exit.DONE, True), done
+async def test_keys_in_brackets_are_shown_as_they_are(node: ScriptedNode, tmp_path: Path) -> None:
+    for done in ("create", "read", "delete"):
+        said = await typed(node, tmp_path, "doc", done, "app/[id]/notes[/old]")
+        assert (said.code, "app/[id]/notes[/old]" in said.out) == (Exit.DONE, True), done
 
 
 def test_no_output_reads_markup(capsys: pytest.CaptureFixture[str]) -> None:
@@ -272,18 +267,17 @@ def test_no_output_reads_markup(capsys: pytest.CaptureFixture[str]) -> None:
     assert [path.name for path in (ROOT / "cluster" / "cli").glob("*.py") if "[/" in path.read_text()] == []
 
 
-async def test_no_text_of_others_commands_the_terminal(tmp_path: Path) -> None:
+async def test_no_text_of_others_commands_the_terminal(node: ScriptedNode, tmp_path: Path) -> None:
     """A user chose it: it would clear the screen, hide lines, or turn a name around."""
     text = "a\x1b[2J\x9b1A\x7f\u202eb"
     shown = r"a\u001b[2J\u009b1A\u007f\u202eb"
     failed = {"error_id": "e", "document": {"space": "chat", "key": text}, "channel": "say", "sender": text, "traceback": text}
-    async with scripted("n1") as (node,):
-        node.answers["ListSpaceErrors"] = [{"errors": [failed]}]
-        for options in ([], ["--json"]):
-            said = await typed(node, tmp_path, "space", "errors", "chat", *options)
-            assert shown in said.out
-            assert not set(text) & set(said.out) - set("a[2J1Ab")
-        assert json.loads(said.out)["errors"][0]["sender"] == text
+    node.answers["ListSpaceErrors"] = [{"errors": [failed]}]
+    for options in ([], ["--json"]):
+        said = await typed(node, tmp_path, "space", "errors", "chat", *options)
+        assert shown in said.out
+        assert not set(text) & set(said.out) - set("a[2J1Ab")
+    assert json.loads(said.out)["errors"][0]["sender"] == text
 
 
 def test_errors_tables_and_lines_show_control_characters(capsys: pytest.CaptureFixture[str]) -> None:

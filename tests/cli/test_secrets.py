@@ -10,7 +10,7 @@ from cluster.cli.output import Exit
 from cluster.errors import ClusterError, OutcomeUnknown, Unauthenticated
 from cluster.node.membership.cluster_file import CLUSTER_FILE
 from cluster.security.secrets import Secrets, SecretsFolder
-from tests.cli.scripted import scripted, typed
+from tests.cli.scripted import ScriptedNode, scripted, typed
 from tests.cli.terminal import called
 
 
@@ -30,16 +30,15 @@ def test_secrets_are_printed_once_and_recognised_later(tmp_path: Path) -> None:
         assert len(secret) < 20 or secret not in second.out
 
 
-async def test_replaced_secrets_say_who_lacks_them_and_until_when_clients_go_on(tmp_path: Path) -> None:
-    async with scripted("n1") as (node,):
-        answer = {"number": 2, "clients_until_ms": 1_800_000_000_000}
-        node.answers["RotateSecrets"] = [answer, answer | {"nodes_lacking": ["n2", "n3"]}]
-        done = await typed(node, tmp_path, "secrets", "rotate", "--reason", "a year has passed")
-        assert done.code == Exit.DONE
-        assert "2027-01-15" in done.out
-        assert node.asked("RotateSecrets") == [{"reason": "a year has passed", "stolen": False}]
-        told = await typed(node, tmp_path, "secrets", "rotate")
-        assert (told.code, "n2, n3" in told.out) == (Exit.NO, True)
+async def test_replaced_secrets_say_who_lacks_them_and_until_when_clients_go_on(node: ScriptedNode, tmp_path: Path) -> None:
+    answer = {"number": 2, "clients_until_ms": 1_800_000_000_000}
+    node.answers["RotateSecrets"] = [answer, answer | {"nodes_lacking": ["n2", "n3"]}]
+    done = await typed(node, tmp_path, "secrets", "rotate", "--reason", "a year has passed")
+    assert done.code == Exit.DONE
+    assert "2027-01-15" in done.out
+    assert node.asked("RotateSecrets") == [{"reason": "a year has passed", "stolen": False}]
+    told = await typed(node, tmp_path, "secrets", "rotate")
+    assert (told.code, "n2, n3" in told.out) == (Exit.NO, True)
 
 
 async def test_a_stolen_node_is_shut_out_by_another_one_which_tells_what_happened_lately(tmp_path: Path) -> None:

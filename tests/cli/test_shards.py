@@ -16,7 +16,7 @@ from cluster.cli import shards_move
 from cluster.cli.output import Exit
 from cluster.errors import ChangePending, InvalidRequest, InvalidSplit, NotLeader, OutcomeUnknown, Unavailable
 from cluster.shardmap.hashing import key_hash
-from tests.cli.scripted import scripted, typed
+from tests.cli.scripted import ScriptedNode, scripted, typed
 from tests.cli.terminal import environment
 from tests.gateway.serving import eventually
 
@@ -110,24 +110,22 @@ async def test_a_move_continues_at_the_next_leader_until_it_is_done(tmp_path: Pa
         assert nodes[1].asked("MoveReplica") == [asked] * 3
 
 
-async def test_a_move_that_was_done_before_changes_nothing_and_succeeds(tmp_path: Path) -> None:
-    async with scripted("n1") as (node,):
-        node.answers["MoveReplica"] = [step("DONE", leader="n1", changed=False, done=True)]
-        done = await typed(node, tmp_path, *MOVE)
-        assert (done.code, done.json["changed"], done.json["stages_ms"]) == (Exit.DONE, False, {})
-        assert "nothing to do" in (await typed(node, tmp_path, *MOVE[:-1])).out
+async def test_a_move_that_was_done_before_changes_nothing_and_succeeds(node: ScriptedNode, tmp_path: Path) -> None:
+    node.answers["MoveReplica"] = [step("DONE", leader="n1", changed=False, done=True)]
+    done = await typed(node, tmp_path, *MOVE)
+    assert (done.code, done.json["changed"], done.json["stages_ms"]) == (Exit.DONE, False, {})
+    assert "nothing to do" in (await typed(node, tmp_path, *MOVE[:-1])).out
 
 
-async def test_a_move_that_takes_too_long_reports_its_state_and_the_next_step(tmp_path: Path) -> None:
-    async with scripted("n1") as (node,):
-        waiting = step("CATCHING_UP", leader="n1", changed=False, lag_entries=7, waiting_for="n4 does not answer")
-        node.answers["MoveReplica"] = [waiting]
-        late = await typed(node, tmp_path, *MOVE, "--timeout", "0.5")
-        error = late.json["error"]
-        assert (late.code, error["reason"]) == (Exit.NO, "NOT_DONE")
-        assert "7 entries" in error["message"]
-        assert "n4 does not answer" in error["message"]
-        assert "moot shards show 3" in error["next"]
+async def test_a_move_that_takes_too_long_reports_its_state_and_the_next_step(node: ScriptedNode, tmp_path: Path) -> None:
+    waiting = step("CATCHING_UP", leader="n1", changed=False, lag_entries=7, waiting_for="n4 does not answer")
+    node.answers["MoveReplica"] = [waiting]
+    late = await typed(node, tmp_path, *MOVE, "--timeout", "0.5")
+    error = late.json["error"]
+    assert (late.code, error["reason"]) == (Exit.NO, "NOT_DONE")
+    assert "7 entries" in error["message"]
+    assert "n4 does not answer" in error["message"]
+    assert "moot shards show 3" in error["next"]
 
 
 async def test_an_unreachable_leader_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -146,31 +144,29 @@ async def test_an_unreachable_leader_is_named(tmp_path: Path, monkeypatch: pytes
         assert f"n3 is said to lead shard 3 and cannot be reached at {nowhere}" in late.json["error"]["message"]
 
 
-async def test_a_refused_move_is_reported_at_once(tmp_path: Path) -> None:
-    async with scripted("n1") as (node,):
-        node.answers["MoveReplica"] = [InvalidRequest("n1 has no replica of shard 3")]
-        refused = await typed(node, tmp_path, *MOVE)
-        assert (refused.code, refused.json["error"]["state"]) == (Exit.REFUSED, "nothing changed")
-        assert len(node.asked("MoveReplica")) == 1
-        same = await typed(node, tmp_path, "shards", "move", "3", "--from", "n1", "--to", "n1")
-        assert same.code == Exit.USAGE
-        assert "itself" in same.err
+async def test_a_refused_move_is_reported_at_once(node: ScriptedNode, tmp_path: Path) -> None:
+    node.answers["MoveReplica"] = [InvalidRequest("n1 has no replica of shard 3")]
+    refused = await typed(node, tmp_path, *MOVE)
+    assert (refused.code, refused.json["error"]["state"]) == (Exit.REFUSED, "nothing changed")
+    assert len(node.asked("MoveReplica")) == 1
+    same = await typed(node, tmp_path, "shards", "move", "3", "--from", "n1", "--to", "n1")
+    assert same.code == Exit.USAGE
+    assert "itself" in same.err
 
 
-async def test_an_interrupted_move_tells_how_to_continue(tmp_path: Path) -> None:
-    async with scripted("n1") as (node,):
-        node.answers["MoveReplica"] = [step("CATCHING_UP", leader="n1", changed=False, lag_entries=7)]
-        command = ["-m", "cluster", *MOVE[:-1], "--address", node.address]
-        pipe = asyncio.subprocess.PIPE
-        moving = await asyncio.create_subprocess_exec(
-            sys.executable, *command, cwd=tmp_path, env=environment(), stdout=pipe, stderr=pipe
-        )
-        await eventually(lambda: len(node.asked("MoveReplica")) >= 3, within_ms=30_000)
-        moving.send_signal(signal.SIGINT)
-        _, said = await asyncio.wait_for(moving.communicate(), 30)
-        assert moving.returncode == Exit.INTERRUPTED
-        assert "moot shards show 3" in said.decode()
-        assert "Traceback" not in said.decode()
+async def test_an_interrupted_move_tells_how_to_continue(node: ScriptedNode, tmp_path: Path) -> None:
+    node.answers["MoveReplica"] = [step("CATCHING_UP", leader="n1", changed=False, lag_entries=7)]
+    command = ["-m", "cluster", *MOVE[:-1], "--address", node.address]
+    pipe = asyncio.subprocess.PIPE
+    moving = await asyncio.create_subprocess_exec(
+        sys.executable, *command, cwd=tmp_path, env=environment(), stdout=pipe, stderr=pipe
+    )
+    await eventually(lambda: len(node.asked("MoveReplica")) >= 3, within_ms=30_000)
+    moving.send_signal(signal.SIGINT)
+    _, said = await asyncio.wait_for(moving.communicate(), 30)
+    assert moving.returncode == Exit.INTERRUPTED
+    assert "moot shards show 3" in said.decode()
+    assert "Traceback" not in said.decode()
 
 
 async def test_show_explains_an_unfinished_move(tmp_path: Path) -> None:
@@ -217,28 +213,26 @@ async def test_a_shard_is_split_where_its_leader_says_and_watched_until_both_ser
         assert all(each == {"shard_id": 3, "at": 0x7FFF0000, "dry_run": False} for each in others)
 
 
-async def test_a_split_is_planned_at_a_hash_or_a_document_without_waiting(tmp_path: Path) -> None:
-    async with scripted("n1") as (node,):
-        node.answers["SplitShard"] = [division(divided=False, changed=True)]
-        split = ("shards", "split", "3", "--no-wait")
-        said = await typed(node, tmp_path, *split, "--at", "7fff0000")
-        assert (said.code, "is to be divided at 7fff0000; the new one is 5" in said.out) == (Exit.DONE, True)
-        await typed(node, tmp_path, *split, "--at-key", "chat/lobby")
-        assert [each["at"] for each in node.asked("SplitShard")] == [0x7FFF0000, key_hash("chat", "lobby")]
-        for wrong in (["--at", "lobby"], ["--at", "1ffffffff"], ["--at", "1", "--at-key", "chat/lobby"]):
-            assert (await typed(node, tmp_path, *split, *wrong)).code == Exit.USAGE
-        assert len(node.asked("SplitShard")) == 2
+async def test_a_split_is_planned_at_a_hash_or_a_document_without_waiting(node: ScriptedNode, tmp_path: Path) -> None:
+    node.answers["SplitShard"] = [division(divided=False, changed=True)]
+    split = ("shards", "split", "3", "--no-wait")
+    said = await typed(node, tmp_path, *split, "--at", "7fff0000")
+    assert (said.code, "is to be divided at 7fff0000; the new one is 5" in said.out) == (Exit.DONE, True)
+    await typed(node, tmp_path, *split, "--at-key", "chat/lobby")
+    assert [each["at"] for each in node.asked("SplitShard")] == [0x7FFF0000, key_hash("chat", "lobby")]
+    for wrong in (["--at", "lobby"], ["--at", "1ffffffff"], ["--at", "1", "--at-key", "chat/lobby"]):
+        assert (await typed(node, tmp_path, *split, *wrong)).code == Exit.USAGE
+    assert len(node.asked("SplitShard")) == 2
 
 
-async def test_a_split_that_takes_too_long_or_is_impossible_is_reported(tmp_path: Path) -> None:
-    async with scripted("n1") as (node,):
-        node.answers["SplitShard"] = [division(divided=False)]
-        late = await typed(node, tmp_path, "shards", "split", "3", "--at", "7fff0000", "--timeout", "0.3", "--json")
-        assert (late.code, late.json["error"]["reason"]) == (Exit.NO, "NOT_DONE")
-        assert "moot shards split 3 --at 7fff0000" in late.json["error"]["next"]
-        node.answers["SplitShard"] = [InvalidSplit("shard 3 is being divided at 00000007 already", at=7, child=5)]
-        refused = await typed(node, tmp_path, "shards", "split", "3", "--at", "7fff0000", "--json")
-        assert (refused.code, refused.json["error"]["state"]) == (Exit.REFUSED, "nothing changed")
+async def test_a_split_that_takes_too_long_or_is_impossible_is_reported(node: ScriptedNode, tmp_path: Path) -> None:
+    node.answers["SplitShard"] = [division(divided=False)]
+    late = await typed(node, tmp_path, "shards", "split", "3", "--at", "7fff0000", "--timeout", "0.3", "--json")
+    assert (late.code, late.json["error"]["reason"]) == (Exit.NO, "NOT_DONE")
+    assert "moot shards split 3 --at 7fff0000" in late.json["error"]["next"]
+    node.answers["SplitShard"] = [InvalidSplit("shard 3 is being divided at 00000007 already", at=7, child=5)]
+    refused = await typed(node, tmp_path, "shards", "split", "3", "--at", "7fff0000", "--json")
+    assert (refused.code, refused.json["error"]["state"]) == (Exit.REFUSED, "nothing changed")
 
 
 async def test_the_hashes_of_shards_come_from_the_newest_map(tmp_path: Path) -> None:
@@ -262,15 +256,14 @@ async def test_the_hashes_of_shards_come_from_the_newest_map(tmp_path: Path) -> 
         assert rows[0]["term"] == 9
 
 
-async def test_a_busy_shard_is_listed_and_gives_exit_code_0(tmp_path: Path) -> None:
-    async with scripted("n1") as (node,):
-        busy = {"shard_id": 1, "state": "busy", "why": "its commands take 60 % of a core"}
-        node.answers["ExplainPlacement"] = [{"node_id": "n1", "automatic": True, "settled": True, "shards": [busy]}]
-        told = await typed(node, tmp_path, "shards", "why")
-        assert (told.code, "60 % of a core" in told.out, "1 shard busy" in told.out) == (Exit.DONE, True, True)
-        dividing = {"shard_id": 2, "state": "dividing", "why": "it holds more than 512 MiB"}
-        node.answers["ExplainPlacement"] = [{"node_id": "n1", "automatic": True, "shards": [busy, dividing]}]
-        assert (await typed(node, tmp_path, "shards", "why")).code == Exit.NO
+async def test_a_busy_shard_is_listed_and_gives_exit_code_0(node: ScriptedNode, tmp_path: Path) -> None:
+    busy = {"shard_id": 1, "state": "busy", "why": "its commands take 60 % of a core"}
+    node.answers["ExplainPlacement"] = [{"node_id": "n1", "automatic": True, "settled": True, "shards": [busy]}]
+    told = await typed(node, tmp_path, "shards", "why")
+    assert (told.code, "60 % of a core" in told.out, "1 shard busy" in told.out) == (Exit.DONE, True, True)
+    dividing = {"shard_id": 2, "state": "dividing", "why": "it holds more than 512 MiB"}
+    node.answers["ExplainPlacement"] = [{"node_id": "n1", "automatic": True, "shards": [busy, dividing]}]
+    assert (await typed(node, tmp_path, "shards", "why")).code == Exit.NO
 
 
 @pytest.mark.parametrize(
@@ -287,19 +280,18 @@ async def test_a_busy_shard_is_listed_and_gives_exit_code_0(tmp_path: Path) -> N
     ids=lambda value: " ".join(value) if isinstance(value, tuple) else str(value),
 )
 async def test_a_command_does_not_wait_for_a_leader_that_cannot_come(
-    tmp_path: Path, command: tuple[str, ...], method: str, shard: int
+    node: ScriptedNode, tmp_path: Path, command: tuple[str, ...], method: str, shard: int
 ) -> None:
     """Without a majority there is no election, so the default timeouts of minutes would pass in silence."""
-    async with scripted("n1") as (node,):
-        places = [{"node_id": name, "replica_id": number} for number, name in enumerate(("n1", "n2", "n3"), 1)]
-        node.answers["GetStatus"] = [{"node_id": "n1", "shards_without_quorum": [shard]}]
-        node.answers["ListShards"] = [{"shards": [{"shard_id": shard, "replicas": places}]}]
-        node.answers[method] = [NotLeader("nobody leads it")]
-        failed = await typed(node, tmp_path, *command, "--json")
-        error = failed.json["error"]
-        assert (failed.code, error["reason"]) == (Exit.UNREACHABLE, "NO_LEADER")
-        assert f"shard {shard} has no leader" in error["message"]
-        assert "start n2, n3 again" in error["next"]
+    places = [{"node_id": name, "replica_id": number} for number, name in enumerate(("n1", "n2", "n3"), 1)]
+    node.answers["GetStatus"] = [{"node_id": "n1", "shards_without_quorum": [shard]}]
+    node.answers["ListShards"] = [{"shards": [{"shard_id": shard, "replicas": places}]}]
+    node.answers[method] = [NotLeader("nobody leads it")]
+    failed = await typed(node, tmp_path, *command, "--json")
+    error = failed.json["error"]
+    assert (failed.code, error["reason"]) == (Exit.UNREACHABLE, "NO_LEADER")
+    assert f"shard {shard} has no leader" in error["message"]
+    assert "start n2, n3 again" in error["next"]
 
 
 async def test_a_node_that_was_cut_off_does_not_stop_a_command(tmp_path: Path) -> None:

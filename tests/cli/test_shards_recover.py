@@ -16,7 +16,7 @@ from cluster.cli.shards_recover import _Recovery
 from cluster.ids import NodeId
 from cluster.placement.recovery import RecoveryPlan
 from cluster.restore.catalog import Archive
-from tests.cli.scripted import scripted
+from tests.cli.scripted import ScriptedNode
 from tests.cli.terminal import called
 from tests.restore.test_catalog import CLUSTER
 from tests.restore.test_survivors import idle, survivor
@@ -25,25 +25,24 @@ RECOVER = ("shards", "recover", "--unsafe", "--lost", "n2", "--reason", "its dis
 
 
 async def test_a_local_cluster_forgets_the_nodes_that_a_recovery_removed(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    node: ScriptedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise `moot status` asks them for ever and calls the cluster degraded, and `moot up` starts them."""
     monkeypatch.setattr(LocalCluster, "check_address", lambda *_: None)  # this process answers for the node
     folder = tmp_path / "cluster"
     local = LocalCluster.create(folder, 2)
-    async with scripted("n1") as (node,):
-        local.nodes[0].client_port = int(node.address.rpartition(":")[2])
-        local._save()
-        node.answers["GetStatus"] = [{"node_id": "n1", "healthy": True, "nodes_alive": 1, "nodes_total": 1}]
-        node.answers["ListHalted"] = [{}]
-        node.answers["ExplainPlacement"] = [{"automatic": True, "settled": True, "nodes": [{"node_id": "n1"}]}]
-        node.answers["SurveyReplicas"] = [{"node_id": "n1", "known": ["n1", "n2"], "barred": ["n2"], "removed": ["n2"]}]
-        for _ in range(2):  # the same command may come again
-            done = await asyncio.to_thread(called, *RECOVER, "--data", str(folder), cwd=tmp_path)
-            assert (done.code, done.json["lost"]) == (Exit.DONE, ["n2"]), done.out
-        assert [each.node_id for each in LocalCluster.open(folder).nodes] == ["n1"]
-        status = await asyncio.to_thread(called, "status", "--json", "--data", str(folder), cwd=tmp_path)
-        assert (status.code, status.json["findings"]) == (Exit.DONE, [])
+    local.nodes[0].client_port = int(node.address.rpartition(":")[2])
+    local._save()
+    node.answers["GetStatus"] = [{"node_id": "n1", "healthy": True, "nodes_alive": 1, "nodes_total": 1}]
+    node.answers["ListHalted"] = [{}]
+    node.answers["ExplainPlacement"] = [{"automatic": True, "settled": True, "nodes": [{"node_id": "n1"}]}]
+    node.answers["SurveyReplicas"] = [{"node_id": "n1", "known": ["n1", "n2"], "barred": ["n2"], "removed": ["n2"]}]
+    for _ in range(2):  # the same command may come again
+        done = await asyncio.to_thread(called, *RECOVER, "--data", str(folder), cwd=tmp_path)
+        assert (done.code, done.json["lost"]) == (Exit.DONE, ["n2"]), done.out
+    assert [each.node_id for each in LocalCluster.open(folder).nodes] == ["n1"]
+    status = await asyncio.to_thread(called, "status", "--json", "--data", str(folder), cwd=tmp_path)
+    assert (status.code, status.json["findings"]) == (Exit.DONE, [])
 
 
 def test_an_archive_of_other_clusters_is_no_help(tmp_path: Path) -> None:

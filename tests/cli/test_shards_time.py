@@ -7,7 +7,7 @@ from pathlib import Path
 
 from cluster.cli.output import Exit
 from cluster.errors import InvalidRequest
-from tests.cli.scripted import scripted
+from tests.cli.scripted import ScriptedNode, scripted
 from tests.cli.terminal import called
 
 
@@ -29,8 +29,7 @@ async def test_every_node_gets_the_speed_and_those_without_it_are_named(tmp_path
         assert (partly.code, partly.json["nodes_lacking"]) == (Exit.NO, ["n2"])
 
 
-async def test_nothing_is_told_of_clocks_that_are_right(tmp_path: Path) -> None:
-    async with scripted("n1") as (node,):
-        node.answers["GetStatus"] = [{"node_id": "n1"}]
-        shown = await asyncio.to_thread(called, "shards", "time", "--address", node.address, cwd=tmp_path)
-        assert (shown.code, "is that of the clocks" in shown.out) == (Exit.DONE, True)
+async def test_nothing_is_told_of_clocks_that_are_right(node: ScriptedNode, tmp_path: Path) -> None:
+    node.answers["GetStatus"] = [{"node_id": "n1"}]
+    shown = await asyncio.to_thread(called, "shards", "time", "--address", node.address, cwd=tmp_path)
+    assert (shown.code, "is that of the clocks" in shown.out) == (Exit.DONE, True)

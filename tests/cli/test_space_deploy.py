@@ -16,7 +16,7 @@ from cluster.documents.deploy.bundle import code_hash, from_path, from_source
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import InvalidBundle, OutcomeUnknown, PermissionDenied, UnknownSpace
 from cluster.replay.shadow import Shadowed
-from tests.cli.scripted import scripted, typed
+from tests.cli.scripted import ScriptedNode, typed
 from tests.cli.terminal import called
 
 
@@ -110,48 +110,50 @@ def test_codes_are_listed_for_whoever_names_none_or_a_wrong_one(tmp_path: Path) 
     assert "stored-twice" in called("space", "explain", cwd=tmp_path).out
 
 
-async def test_a_deployment_asks_before_it_drops_values(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_deployment_asks_before_it_drops_values(
+    node: ScriptedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     (tmp_path / "note.py").write_text("from cluster import Document, anyone\nclass Note(Document):\n    gate = anyone\n")
     space = {"name": "note", "code_hash": b"1"}
     told = 'note.py:8: upgrade: title ends, and documents hold values in it; write was="title" on headline'
-    async with scripted("n1") as (node,):
-        judged = {"space": space, "changed": True, "fields_dropped": ["title"], "warnings": [told]}
-        node.answers["DeploySpace"] = [judged]
-        deploy = ("space", "deploy", "note", "note.py")
-        refused = await typed(node, tmp_path, *deploy)
-        assert (refused.code, told in refused.err, "--drop-fields" in refused.err) == (Exit.REFUSED, True, True)
-        assert all(asked["check_only"] for asked in node.asked("DeploySpace")), "nothing was deployed"
-        assert (await typed(node, tmp_path, *deploy, "--drop-fields")).code == Exit.DONE
-        assert node.asked("DeploySpace")[-1]["drop_fields"]
+    judged = {"space": space, "changed": True, "fields_dropped": ["title"], "warnings": [told]}
+    node.answers["DeploySpace"] = [judged]
+    deploy = ("space", "deploy", "note", "note.py")
+    refused = await typed(node, tmp_path, *deploy)
+    assert (refused.code, told in refused.err, "--drop-fields" in refused.err) == (Exit.REFUSED, True, True)
+    assert all(asked["check_only"] for asked in node.asked("DeploySpace")), "nothing was deployed"
+    assert (await typed(node, tmp_path, *deploy, "--drop-fields")).code == Exit.DONE
+    assert node.asked("DeploySpace")[-1]["drop_fields"]
 
-        answers: list[bool] = [False, True]
-        monkeypatch.setattr(space_deploy, "in_terminal", lambda: True)
-        monkeypatch.setattr(space_deploy.typer, "confirm", lambda *_, **__: answers.pop(0))
-        asked = [await typed(node, tmp_path, *deploy) for _ in range(2)]
-        assert [each.code for each in asked] == [Exit.REFUSED, Exit.DONE]
-        assert all(told in each.out for each in asked)
-        assert [each["drop_fields"] for each in node.asked("DeploySpace")[-2:]] == [False, True]
-        node.answers["DeploySpace"] = [{"space": space, "changed": True, "warnings": ["clients read title"]}]
-        monkeypatch.setattr(space_deploy, "in_terminal", lambda: False)
-        warned = await typed(node, tmp_path, *deploy)
-        assert (warned.code, "clients read title" in warned.out) == (Exit.DONE, True), "scripts go on"
-
-
-async def test_a_rollback_keeps_fields_when_told_to(tmp_path: Path) -> None:
-    async with scripted("n1") as (node,):
-        space = {"name": "note", "deployments": 3}
-        held = {"space": space, "returns": True, "fields_dropped": ["Work.grade"], "held_back": True}
-        node.answers["RollbackSpace"] = [held, {"space": space, "returns": True, "fields_dropped": ["Work.grade"]}]
-        refused = await typed(node, tmp_path, "space", "rollback", "note", "--keep-fields", "--json")
-        error = refused.json["error"]
-        assert (refused.code, error["message"]) == (Exit.REFUSED, "documents would lose Work.grade, with all values")
-        assert error["next"] == "moot space rollback note --drop-fields"
-        done = await typed(node, tmp_path, "space", "rollback", "note", "--json")
-        assert done.code == Exit.DONE
-        assert [asked["keep_fields"] for asked in node.asked("RollbackSpace")] == [True, False]
+    answers: list[bool] = [False, True]
+    monkeypatch.setattr(space_deploy, "in_terminal", lambda: True)
+    monkeypatch.setattr(space_deploy.typer, "confirm", lambda *_, **__: answers.pop(0))
+    asked = [await typed(node, tmp_path, *deploy) for _ in range(2)]
+    assert [each.code for each in asked] == [Exit.REFUSED, Exit.DONE]
+    assert all(told in each.out for each in asked)
+    assert [each["drop_fields"] for each in node.asked("DeploySpace")[-2:]] == [False, True]
+    node.answers["DeploySpace"] = [{"space": space, "changed": True, "warnings": ["clients read title"]}]
+    monkeypatch.setattr(space_deploy, "in_terminal", lambda: False)
+    warned = await typed(node, tmp_path, *deploy)
+    assert (warned.code, "clients read title" in warned.out) == (Exit.DONE, True), "scripts go on"
 
 
-async def test_a_space_shows_records_and_enums_and_counts_documents_once_after_a_rollback(tmp_path: Path) -> None:
+async def test_a_rollback_keeps_fields_when_told_to(node: ScriptedNode, tmp_path: Path) -> None:
+    space = {"name": "note", "deployments": 3}
+    held = {"space": space, "returns": True, "fields_dropped": ["Work.grade"], "held_back": True}
+    node.answers["RollbackSpace"] = [held, {"space": space, "returns": True, "fields_dropped": ["Work.grade"]}]
+    refused = await typed(node, tmp_path, "space", "rollback", "note", "--keep-fields", "--json")
+    error = refused.json["error"]
+    assert (refused.code, error["message"]) == (Exit.REFUSED, "documents would lose Work.grade, with all values")
+    assert error["next"] == "moot space rollback note --drop-fields"
+    done = await typed(node, tmp_path, "space", "rollback", "note", "--json")
+    assert done.code == Exit.DONE
+    assert [asked["keep_fields"] for asked in node.asked("RollbackSpace")] == [True, False]
+
+
+async def test_a_space_shows_records_and_enums_and_counts_documents_once_after_a_rollback(
+    node: ScriptedNode, tmp_path: Path
+) -> None:
     source = (
         "import enum\nfrom cluster import Command, Document, Record, anyone, field, on\n"
         "class Suit(enum.Enum):\n    CLUBS = 'clubs'\n    HEARTS = 'hearts'\n"
@@ -161,107 +163,105 @@ async def test_a_space_shows_records_and_enums_and_counts_documents_once_after_a
     )
     schema = json.dumps(BundleLoader().load(from_source(source).encode()).schema()).encode()
     first, second = ({"code_hash": code, "version": version} for version, code in enumerate((b"1", b"2"), 1))
-    async with scripted("n1") as (node,):
-        node.answers["GetSpace"] = [
-            {
-                "space": {"name": "game"},
-                "schema": schema,
-                "timeline": [first, {**second, "withdrawn": True}, first],
-                "documents": [{"code_hash": b"1", "documents": 1}],
-            }
-        ]
-        told = await typed(node, tmp_path, "space", "show", "game", "--json")
-        assert [each["documents_in_memory"] for each in told.json["versions"]] == [0, 0, 1]
-        shown = (await typed(node, tmp_path, "space", "show", "game")).out
-        assert shown.count('suit: "clubs" | "hearts"') == 2, shown
-        assert "rank?: integer, marks?: integer (private)" in shown
+    node.answers["GetSpace"] = [
+        {
+            "space": {"name": "game"},
+            "schema": schema,
+            "timeline": [first, {**second, "withdrawn": True}, first],
+            "documents": [{"code_hash": b"1", "documents": 1}],
+        }
+    ]
+    told = await typed(node, tmp_path, "space", "show", "game", "--json")
+    assert [each["documents_in_memory"] for each in told.json["versions"]] == [0, 0, 1]
+    shown = (await typed(node, tmp_path, "space", "show", "game")).out
+    assert shown.count('suit: "clubs" | "hearts"') == 2, shown
+    assert "rank?: integer, marks?: integer (private)" in shown
 
 
-async def test_a_check_names_links_and_messages_of_other_spaces_that_would_not_arrive(tmp_path: Path) -> None:
+async def test_a_check_names_links_and_messages_of_other_spaces_that_would_not_arrive(
+    node: ScriptedNode, tmp_path: Path
+) -> None:
     head = "from cluster import Command, Document, anyone, link, on, read\nclass Person(Document):\n    gate = anyone\n"
     export = "    @read.export\n    def card(self) -> str:\n        return ''\n"
     export += "    @on.message\n    def hear(self, ctx: Command) -> None:\n        pass\n"
     room = "class Room(Document):\n    gate = anyone\n    host = link(Person.card, key=lambda self: 'ann')\n"
     room += "    @on.message\n    def call(self, ctx: Command) -> None:\n        ctx.send(Person.hear, 'ann')\n"
     (tmp_path / "person.py").write_text(head)
-    async with scripted("n1") as (node,):
-        node.answers["DeploySpace"] = [{"space": {"name": "person", "code_hash": b"1"}}]
-        node.answers["ListSpaces"] = [{"spaces": [{"name": "rooms", "code_hash": b"2"}]}]
-        node.answers["GetBundle"] = [{"bundle": from_source(head + export + room, entry="document:Room").encode()}]
-        node.answers["GetSpace"] = [UnknownSpace("no such space")]
-        told = await typed(node, tmp_path, "space", "deploy", "person", "person.py", "--check", "--json")
-        assert (told.code, told.json["differs"]) == (Exit.NO, True), told.err
-        assert [(each["space"], each["link"], each["why"]) for each in told.json["links_broken"]] == [
-            ("rooms", "host", "person does not export card")
-        ]
-        shown = await typed(node, tmp_path, "space", "deploy", "person", "person.py", "--check")
-        broken = (
-            "rooms: host has nothing of person.card with this code: person does not export card",
-            "rooms: person.hear may not take what is sent: person has no message hear",
-        )
-        assert all(line in shown.out for line in broken), shown.out
-        node.answers["DeploySpace"] = [{"space": {"name": "person", "code_hash": b"1"}, "changed": True}]
-        deployed = await typed(node, tmp_path, "space", "deploy", "person", "person.py")
-        assert deployed.code == Exit.DONE
-        assert all(line in deployed.out for line in broken), deployed.out
-        assert [each["message"] for each in told.json["messages_broken"]] == ["person.hear"]
+    node.answers["DeploySpace"] = [{"space": {"name": "person", "code_hash": b"1"}}]
+    node.answers["ListSpaces"] = [{"spaces": [{"name": "rooms", "code_hash": b"2"}]}]
+    node.answers["GetBundle"] = [{"bundle": from_source(head + export + room, entry="document:Room").encode()}]
+    node.answers["GetSpace"] = [UnknownSpace("no such space")]
+    told = await typed(node, tmp_path, "space", "deploy", "person", "person.py", "--check", "--json")
+    assert (told.code, told.json["differs"]) == (Exit.NO, True), told.err
+    assert [(each["space"], each["link"], each["why"]) for each in told.json["links_broken"]] == [
+        ("rooms", "host", "person does not export card")
+    ]
+    shown = await typed(node, tmp_path, "space", "deploy", "person", "person.py", "--check")
+    broken = (
+        "rooms: host has nothing of person.card with this code: person does not export card",
+        "rooms: person.hear may not take what is sent: person has no message hear",
+    )
+    assert all(line in shown.out for line in broken), shown.out
+    node.answers["DeploySpace"] = [{"space": {"name": "person", "code_hash": b"1"}, "changed": True}]
+    deployed = await typed(node, tmp_path, "space", "deploy", "person", "person.py")
+    assert deployed.code == Exit.DONE
+    assert all(line in deployed.out for line in broken), deployed.out
+    assert [each["message"] for each in told.json["messages_broken"]] == ["person.hear"]
 
 
 @pytest.mark.parametrize("name", ["game.py", "game"])
-async def test_a_refusal_names_classes_as_they_can_be_typed(tmp_path: Path, name: str) -> None:
+async def test_a_refusal_names_classes_as_they_can_be_typed(node: ScriptedNode, tmp_path: Path, name: str) -> None:
     file = tmp_path / "tests" / name / ("" if name.endswith(".py") else "__init__.py")
     file.parent.mkdir(parents=True)
     classes = "".join(f"class {each}(Document):\n    gate = anyone\n" for each in ("Table", "Chair"))
     file.write_text(f"from cluster import Document, anyone\n{classes}")
     with pytest.raises(InvalidBundle) as refused:
         BundleLoader().load(from_path(tmp_path / "tests" / name).encode())
-    async with scripted("n1") as (node,):
-        node.answers["DeploySpace"] = [refused.value]
-        told = await typed(node, tmp_path, "space", "deploy", "game", f"tests/{name}")
-        assert f"deploy tests/{name}:Table or tests/{name}:Chair" in told.err, told.err
-        node.answers["DeploySpace"] = [{"space": {"name": "game", "code_hash": b"1"}, "changed": True}]
-        assert (await typed(node, tmp_path, "space", "deploy", "game", f"tests/{name}:Table")).code == Exit.DONE
+    node.answers["DeploySpace"] = [refused.value]
+    told = await typed(node, tmp_path, "space", "deploy", "game", f"tests/{name}")
+    assert f"deploy tests/{name}:Table or tests/{name}:Chair" in told.err, told.err
+    node.answers["DeploySpace"] = [{"space": {"name": "game", "code_hash": b"1"}, "changed": True}]
+    assert (await typed(node, tmp_path, "space", "deploy", "game", f"tests/{name}:Table")).code == Exit.DONE
 
 
-async def test_owners_check_their_code_without_seeing_that_of_other_spaces(tmp_path: Path) -> None:
+async def test_owners_check_their_code_without_seeing_that_of_other_spaces(node: ScriptedNode, tmp_path: Path) -> None:
     (tmp_path / "note.py").write_text("from cluster import Document, anyone\nclass Note(Document):\n    gate = anyone\n")
-    async with scripted("n1") as (node,):
-        node.answers["DeploySpace"] = [{"space": {"name": "note", "code_hash": b"1"}}]
-        node.answers["ListSpaces"] = [PermissionDenied("owen@staff lacks the role observer for ListSpaces")]
-        node.answers["GetSpace"] = [UnknownSpace("no such space")]
-        told = await typed(node, tmp_path, "space", "deploy", "note", "note.py", "--check", "--json")
-        assert (told.code, told.json["links_broken"]) == (Exit.DONE, None), told.err
-        shown = await typed(node, tmp_path, "space", "deploy", "note", "note.py", "--check")
-        assert "links and messages were not checked" in shown.out
+    node.answers["DeploySpace"] = [{"space": {"name": "note", "code_hash": b"1"}}]
+    node.answers["ListSpaces"] = [PermissionDenied("owen@staff lacks the role observer for ListSpaces")]
+    node.answers["GetSpace"] = [UnknownSpace("no such space")]
+    told = await typed(node, tmp_path, "space", "deploy", "note", "note.py", "--check", "--json")
+    assert (told.code, told.json["links_broken"]) == (Exit.DONE, None), told.err
+    shown = await typed(node, tmp_path, "space", "deploy", "note", "note.py", "--check")
+    assert "links and messages were not checked" in shown.out
 
 
-async def test_a_deployment_names_views_whose_caller_chooses_the_viewer(tmp_path: Path) -> None:
+async def test_a_deployment_names_views_whose_caller_chooses_the_viewer(node: ScriptedNode, tmp_path: Path) -> None:
     view = "    @read.view\n    def hand(self, me: Principal) -> str:\n        return str(me)\n"
     head = "from cluster import Document, Principal, anyone, read\nclass Cards(Document):\n    gate = anyone\n"
     (tmp_path / "cards.py").write_text(head + view)
     warning = "cards.py:5: whoever asks for the view `hand` chooses `me`"
-    async with scripted("n1") as (node,):
-        node.answers["DeploySpace"] = [{"space": {"name": "cards", "code_hash": b"1"}, "changed": True}]
-        node.answers["ListSpaces"] = [PermissionDenied("owen@staff lacks the role observer for ListSpaces")]
-        node.answers["GetSpace"] = [UnknownSpace("no such space")]
-        deployed = await typed(node, tmp_path, "space", "deploy", "cards", "cards.py")
-        assert deployed.code == Exit.DONE
-        assert warning in deployed.out, deployed.out
-        checked = await typed(node, tmp_path, "space", "deploy", "cards", "cards.py", "--check", "--json")
-        assert checked.code == Exit.DONE, "it is no difference"
-        assert [(each["view"], each["parameter"]) for each in checked.json["viewers_chosen"]] == [("hand", "me")]
-        assert warning in (await typed(node, tmp_path, "space", "deploy", "cards", "cards.py", "--check")).out
+    node.answers["DeploySpace"] = [{"space": {"name": "cards", "code_hash": b"1"}, "changed": True}]
+    node.answers["ListSpaces"] = [PermissionDenied("owen@staff lacks the role observer for ListSpaces")]
+    node.answers["GetSpace"] = [UnknownSpace("no such space")]
+    deployed = await typed(node, tmp_path, "space", "deploy", "cards", "cards.py")
+    assert deployed.code == Exit.DONE
+    assert warning in deployed.out, deployed.out
+    checked = await typed(node, tmp_path, "space", "deploy", "cards", "cards.py", "--check", "--json")
+    assert checked.code == Exit.DONE, "it is no difference"
+    assert [(each["view"], each["parameter"]) for each in checked.json["viewers_chosen"]] == [("hand", "me")]
+    assert warning in (await typed(node, tmp_path, "space", "deploy", "cards", "cards.py", "--check")).out
 
 
 @pytest.mark.parametrize("replaced", [False, True])
-async def test_a_deployment_whose_answer_is_lost_is_repeated_unless_newer_code_came(tmp_path: Path, replaced: bool) -> None:
+async def test_a_deployment_whose_answer_is_lost_is_repeated_unless_newer_code_came(
+    node: ScriptedNode, tmp_path: Path, replaced: bool
+) -> None:
     (tmp_path / "person.py").write_text("from cluster import Document, anyone\nclass Person(Document):\n    gate = anyone\n")
     ours = code_hash(from_path(tmp_path / "person.py").encode())
     newest = {"name": "person", "code_hash": b"newer" if replaced else ours, "deployments": 2}
-    async with scripted("n1") as (node,):
-        answer = {"space": newest, "changed": False}
-        node.answers["DeploySpace"] = [answer, OutcomeUnknown(), answer]  # the first one is a check
-        node.answers["GetSpace"] = [{"space": newest, "timeline": [{"code_hash": ours}, {"code_hash": newest["code_hash"]}]}]
-        deployed = await typed(node, tmp_path, "space", "deploy", "person", "person.py", "--json")
-        assert deployed.code == (Exit.UNKNOWN if replaced else Exit.DONE), deployed.err
-        assert len(node.asked("DeploySpace")) == (2 if replaced else 3)
+    answer = {"space": newest, "changed": False}
+    node.answers["DeploySpace"] = [answer, OutcomeUnknown(), answer]  # the first one is a check
+    node.answers["GetSpace"] = [{"space": newest, "timeline": [{"code_hash": ours}, {"code_hash": newest["code_hash"]}]}]
+    deployed = await typed(node, tmp_path, "space", "deploy", "person", "person.py", "--json")
+    assert deployed.code == (Exit.UNKNOWN if replaced else Exit.DONE), deployed.err
+    assert len(node.asked("DeploySpace")) == (2 if replaced else 3)

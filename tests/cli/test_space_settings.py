@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from cluster.errors import UnknownSpace
-from tests.cli.scripted import scripted, typed
+from tests.cli.scripted import ScriptedNode, typed
 
 FOUND = {
     "settings": [
@@ -16,33 +16,31 @@ FOUND = {
 }
 
 
-async def test_settings_are_sent_as_they_were_typed_and_shown(tmp_path: Path) -> None:
-    async with scripted("n1") as (node,):
-        node.answers["GetSpaceSettings"] = [FOUND]
-        node.answers["ConfigureSpace"] = [{"changed": True}]
-        shown = await typed(node, tmp_path, "space", "settings", "chat")
-        assert (shown.code, "5,000" in shown.out, "open to all" in shown.out) == (0, True, True)
-        assert node.asked("ConfigureSpace") == [], "nothing is to be changed"
-        change = ("--set", "steps_max=5000", "--reset", "history_days", "--reason", "open to all", "--json")
-        done = (await typed(node, tmp_path, "space", "settings", "chat", *change)).json
-        assert (done["changed"], done["settings"]) == (True, {"steps_max": 5000, "history_days": None})
-        asked = {"steps_max": '"5000"', "history_days": "null"}
-        assert node.asked("ConfigureSpace") == [{"space": "chat", "settings": asked, "reason": "open to all"}]
-        for wrong in (("--set", "steps_max"), ("--set", "steps_max=5000", "--reset", "steps_max")):
-            assert (await typed(node, tmp_path, "space", "settings", "chat", *wrong)).code == 2
-        assert len(node.asked("ConfigureSpace")) == 1
+async def test_settings_are_sent_as_they_were_typed_and_shown(node: ScriptedNode, tmp_path: Path) -> None:
+    node.answers["GetSpaceSettings"] = [FOUND]
+    node.answers["ConfigureSpace"] = [{"changed": True}]
+    shown = await typed(node, tmp_path, "space", "settings", "chat")
+    assert (shown.code, "5,000" in shown.out, "open to all" in shown.out) == (0, True, True)
+    assert node.asked("ConfigureSpace") == [], "nothing is to be changed"
+    change = ("--set", "steps_max=5000", "--reset", "history_days", "--reason", "open to all", "--json")
+    done = (await typed(node, tmp_path, "space", "settings", "chat", *change)).json
+    assert (done["changed"], done["settings"]) == (True, {"steps_max": 5000, "history_days": None})
+    asked = {"steps_max": '"5000"', "history_days": "null"}
+    assert node.asked("ConfigureSpace") == [{"space": "chat", "settings": asked, "reason": "open to all"}]
+    for wrong in (("--set", "steps_max"), ("--set", "steps_max=5000", "--reset", "steps_max")):
+        assert (await typed(node, tmp_path, "space", "settings", "chat", *wrong)).code == 2
+    assert len(node.asked("ConfigureSpace")) == 1
 
 
-async def test_operators_forbid_python_also_before_the_space_is_there(tmp_path: Path) -> None:
+async def test_operators_forbid_python_also_before_the_space_is_there(node: ScriptedNode, tmp_path: Path) -> None:
     only = {"name": "code", "value": '"wasm"', "usual": "any", "legal": "any | wasm", "about": "what new code is written in"}
     forbid = ("space", "settings", "chat", "--set", "code=wasm")
-    async with scripted("n1") as (node,):
-        node.answers["ConfigureSpace"] = [{"changed": True}]
-        node.answers["GetSpaceSettings"] = [UnknownSpace("no space 'chat' is deployed")]
-        done = await typed(node, tmp_path, *forbid)
-        assert (done.code, "from its first deployment on" in done.out) == (0, True)
-        assert (await typed(node, tmp_path, *forbid, "--json")).json["changed"] is True
-        assert (await typed(node, tmp_path, "space", "settings", "chat")).code == 4
-        node.answers["GetSpaceSettings"] = [{"settings": [only]}]
-        shown = await typed(node, tmp_path, *forbid)
-        assert (shown.code, "wasm" in shown.out) == (0, True)
+    node.answers["ConfigureSpace"] = [{"changed": True}]
+    node.answers["GetSpaceSettings"] = [UnknownSpace("no space 'chat' is deployed")]
+    done = await typed(node, tmp_path, *forbid)
+    assert (done.code, "from its first deployment on" in done.out) == (0, True)
+    assert (await typed(node, tmp_path, *forbid, "--json")).json["changed"] is True
+    assert (await typed(node, tmp_path, "space", "settings", "chat")).code == 4
+    node.answers["GetSpaceSettings"] = [{"settings": [only]}]
+    shown = await typed(node, tmp_path, *forbid)
+    assert (shown.code, "wasm" in shown.out) == (0, True)

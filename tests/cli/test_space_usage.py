@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.cli.scripted import scripted, typed
+from tests.cli.scripted import ScriptedNode, scripted, typed
 
 BALANCE = {
     "paid": 1_000,
@@ -43,14 +43,13 @@ async def test_usage_is_that_of_all_nodes(tmp_path: Path) -> None:
         assert "for May" in shown
 
 
-async def test_a_payment_is_sent_as_it_was_typed(tmp_path: Path) -> None:
-    async with scripted("n1") as (node,):
-        node.answers["FundSpace"] = [{"balance": BALANCE | {"left": 950, "daily": 70}}]
-        done = await typed(node, tmp_path, "space", "fund", "chat", "1000", "--reason", "for May")
-        assert (done.code, "950 steps left, at least 70 each day" in done.out) == (0, True)
-        asked = {"space": "chat", "steps": 1_000, "daily": None, "unlimited": False, "reason": "for May"}
-        assert node.asked("FundSpace") == [asked]
-        for wrong in (("-5",), ("--reason", "for June")):
-            refused = await typed(node, tmp_path, "space", "fund", "chat", *wrong)
-            assert refused.code == 2
-        assert node.asked("FundSpace") == [asked], "without a number the space would have nothing, and could not write"
+async def test_a_payment_is_sent_as_it_was_typed(node: ScriptedNode, tmp_path: Path) -> None:
+    node.answers["FundSpace"] = [{"balance": BALANCE | {"left": 950, "daily": 70}}]
+    done = await typed(node, tmp_path, "space", "fund", "chat", "1000", "--reason", "for May")
+    assert (done.code, "950 steps left, at least 70 each day" in done.out) == (0, True)
+    asked = {"space": "chat", "steps": 1_000, "daily": None, "unlimited": False, "reason": "for May"}
+    assert node.asked("FundSpace") == [asked]
+    for wrong in (("-5",), ("--reason", "for June")):
+        refused = await typed(node, tmp_path, "space", "fund", "chat", *wrong)
+        assert refused.code == 2
+    assert node.asked("FundSpace") == [asked], "without a number the space would have nothing, and could not write"

@@ -11,6 +11,7 @@ import sys
 from asyncio.subprocess import PIPE
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
+from typing import Any
 
 import pytest
 
@@ -40,6 +41,18 @@ def hello_bytes(
     target: str, *, node: str = "n9", generation: int = 1, dial: int = 1, cluster: str = CLUSTER, lane: int = 1
 ) -> bytes:
     return encode_opening(Hello(1, 1, cluster, node, target, generation, lane, dial))
+
+
+def framed(frame: bytes) -> bytes:
+    return frame_header(frame) + frame
+
+
+async def greeted(peer: Peer, **hello: Any) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    """A connection of n9 to a peer that has begun to answer its hello."""
+    reader, writer = await asyncio.open_connection(HOST, peer.port)
+    writer.write(hello_bytes(peer.name, **hello))
+    await reader.readexactly(HEADER.size)
+    return reader, writer
 
 
 async def raw(peer: Peer, chunks: Iterable[bytes]) -> bytes:
@@ -328,7 +341,7 @@ async def test_a_frame_cut_into_single_bytes_is_delivered_whole() -> None:
             writer.write(bytes([byte]))
             await writer.drain()
         await reader.readexactly(HEADER.size)
-        for byte in frame_header(frame) + frame:
+        for byte in framed(frame):
             writer.write(bytes([byte]))
             await writer.drain()
         await n1.events.until(lambda: bool(n1.events.frames))
@@ -338,10 +351,8 @@ async def test_a_frame_cut_into_single_bytes_is_delivered_whole() -> None:
 
 async def test_a_frame_whose_rest_never_came_is_not_delivered() -> None:
     async with Peer("n1") as n1:
-        reader, writer = await asyncio.open_connection(HOST, n1.port)
-        writer.write(hello_bytes("n1"))
-        await reader.readexactly(HEADER.size)
-        writer.write(frame_header(b"whole") + b"whole" + frame_header(b"broken off") + b"broken")
+        reader, writer = await greeted(n1)
+        writer.write(framed(b"whole") + frame_header(b"broken off") + b"broken")
         await n1.events.until(lambda: bool(n1.events.frames))
         writer.close()
         assert await reader.read() != b""
@@ -353,13 +364,13 @@ async def test_a_frame_whose_rest_never_came_is_not_delivered() -> None:
     [
         (b"GET / HTTP/1.1\r\nHost: somebody\r\n\r\n", Refusal.FRAME_TOO_LARGE),
         (bytes(100), Refusal.MALFORMED),
-        (frame_header(b"not a hello") + b"not a hello", Refusal.MALFORMED),
+        (framed(b"not a hello"), Refusal.MALFORMED),
         (HEADER.pack(5, 1) + b"wrong", Refusal.CHECKSUM_MISMATCH),
         (hello_bytes("n1", cluster="cluster-two"), Refusal.WRONG_CLUSTER),
         (hello_bytes("n7"), Refusal.WRONG_NODE),
         (encode_opening(Hello(7, 9, CLUSTER, "n9", "n1", 1, 1, 1)), Refusal.VERSION_MISMATCH),
         (hello_bytes("n1") + HEADER.pack(FRAME_BYTES_MAX + 1, 0), Refusal.FRAME_TOO_LARGE),
-        (hello_bytes("n1") + frame_header(b"early") + b"early", Refusal.MALFORMED),
+        (hello_bytes("n1") + framed(b"early"), Refusal.MALFORMED),
     ],
 )
 async def test_what_does_not_belong_is_closed_with_a_reason_and_harms_nobody(
@@ -377,10 +388,8 @@ async def test_what_does_not_belong_is_closed_with_a_reason_and_harms_nobody(
 
 async def test_a_corrupt_frame_after_the_handshake_ends_only_its_connection() -> None:
     async with Peer("n1") as n1:
-        reader, writer = await asyncio.open_connection(HOST, n1.port)
-        writer.write(hello_bytes("n1"))
-        await reader.readexactly(HEADER.size)
-        writer.write(frame_header(b"good") + b"good" + frame_header(b"bad") + b"bax" + frame_header(b"late") + b"late")
+        reader, writer = await greeted(n1)
+        writer.write(framed(b"good") + frame_header(b"bad") + b"bax" + framed(b"late"))
         await reader.read()
         writer.close()
         assert n1.events.payloads(Lane.RAFT) == [b"good"]
@@ -389,9 +398,7 @@ async def test_a_corrupt_frame_after_the_handshake_ends_only_its_connection() ->
 
 async def test_an_oversize_frame_after_the_handshake_ends_its_connection_before_it_is_read() -> None:
     async with Peer("n1") as n1:
-        reader, writer = await asyncio.open_connection(HOST, n1.port)
-        writer.write(hello_bytes("n1"))
-        await reader.readexactly(HEADER.size)
+        reader, writer = await greeted(n1)
         writer.write(HEADER.pack(FRAME_BYTES_MAX + 1, 0))
         async with asyncio.timeout(5):
             await reader.read()
@@ -425,14 +432,10 @@ async def test_whoever_answers_a_dial_without_being_the_peer_is_not_connected(an
 
 async def test_a_newer_process_silences_the_former_one_on_every_lane() -> None:
     async with Peer("n1") as n1:
-        former_reader, former = await asyncio.open_connection(HOST, n1.port)
-        former.write(hello_bytes("n1", generation=1, lane=Lane.BULK))
-        await former_reader.readexactly(HEADER.size)
-        reader, writer = await asyncio.open_connection(HOST, n1.port)
-        writer.write(hello_bytes("n1", generation=2, lane=Lane.RAFT))
-        await reader.readexactly(HEADER.size)
-        former.write(frame_header(b"of the former") + b"of the former")
-        writer.write(frame_header(b"of the newer") + b"of the newer")
+        former_reader, former = await greeted(n1, generation=1, lane=Lane.BULK)
+        _, writer = await greeted(n1, generation=2, lane=Lane.RAFT)
+        former.write(framed(b"of the former"))
+        writer.write(framed(b"of the newer"))
         await n1.events.until(lambda: bool(n1.events.frames))
         with pytest.raises((ConnectionError, asyncio.IncompleteReadError)):
             await asyncio.wait_for(former_reader.readexactly(1000), 5)
@@ -453,26 +456,20 @@ async def test_a_node_of_another_cluster_is_refused_on_both_sides_and_keeps_runn
 async def test_an_older_dial_can_not_take_a_lane_back() -> None:
     """Order across reconnects: a connection that was abandoned but arrives late must not be heard after its successor."""
     async with Peer("n1") as n1:
-        reader, writer = await asyncio.open_connection(HOST, n1.port)
-        writer.write(hello_bytes("n1", dial=5))
-        await reader.readexactly(HEADER.size)
+        _, writer = await greeted(n1, dial=5)
         await raw(n1, [hello_bytes("n1", dial=4)])
         assert n1.transport.counters.refusals == {Refusal.SUPERSEDED: 1}
-        writer.write(frame_header(b"of dial 5") + b"of dial 5")
+        writer.write(framed(b"of dial 5"))
         await n1.events.until(lambda: n1.events.payloads(Lane.RAFT) == [b"of dial 5"])
         writer.close()
 
 
 async def test_a_later_dial_silences_the_earlier_connection() -> None:
     async with Peer("n1") as n1:
-        reader, writer = await asyncio.open_connection(HOST, n1.port)
-        writer.write(hello_bytes("n1", dial=5))
-        await reader.readexactly(HEADER.size)
-        later_reader, later = await asyncio.open_connection(HOST, n1.port)
-        later.write(hello_bytes("n1", dial=6))
-        await later_reader.readexactly(HEADER.size)
-        writer.write(frame_header(b"stale") + b"stale")
-        later.write(frame_header(b"current") + b"current")
+        reader, writer = await greeted(n1, dial=5)
+        _, later = await greeted(n1, dial=6)
+        writer.write(framed(b"stale"))
+        later.write(framed(b"current"))
         await n1.events.until(lambda: bool(n1.events.frames))
         with pytest.raises((ConnectionError, asyncio.IncompleteReadError)):
             await asyncio.wait_for(reader.readexactly(1000), 5)
@@ -597,9 +594,7 @@ async def test_peers_of_the_first_release_are_heard_until_a_newer_version_is_req
         await join(n1, n2)
         n1.transport.connect(NodeId("n9"), HOST, server.sockets[0].getsockname()[1])
         await n1.events.until(lambda: (NodeId("n9"), 1) in n1.events.connected)
-        reader, writer = await asyncio.open_connection(HOST, n1.port)
-        writer.write(hello_bytes("n1"))
-        await reader.readexactly(HEADER.size)
+        reader, writer = await greeted(n1)
         assert n1.transport.versions == {n2.name: PROTOCOL_VERSION_MAX, NodeId("n9"): 1}
         assert {hello.version_min for hello in hellos if isinstance(hello, Hello)} == {1}
         assert n1.transport.refusals == {}
