@@ -16,7 +16,6 @@ from cluster.cli.output import (
     Exit,
     Unreachable,
     WrongUsage,
-    add_row,
     command,
     err,
     if_json,
@@ -38,6 +37,7 @@ from cluster.errors import ClusterError, InvalidName
 from cluster.ids import DocumentId, Position
 from cluster.overview.calls import REFUSALS, Place, ask_all
 from cluster.overview.history import begins, exported_history, holder_of, holders_of, read_end, read_history, what_of
+from cluster.overview.rows import row_of
 from cluster.overview.words import counted, moment
 from cluster.own_folders import private
 from cluster.replay.file import command_row, read_export
@@ -73,7 +73,7 @@ def inspect(cluster: Cluster, document: Address) -> Exit:
     shown = table("node", ">position", "record", "chain", ">state bytes", ">sessions", "code", "")
     for row in rows:
         notes = ", ".join(name for name in ("deleted", "frozen", "unsaved") if row[name])
-        add_row(shown, *_replica_cells(row), notes)
+        shown.add(*_replica_cells(row), notes)
     out.print(shown)
     for node, text in errors.items():
         out.print(Text(f"{node} could not be asked: {text}", style="yellow"))
@@ -104,26 +104,8 @@ async def _inspected(addresses: list[Place], target: DocumentId) -> tuple[list[d
             raise refusal
         why = "; ".join(f"{node}: {error.message}" for node, error in failed.items())
         raise Unreachable(f"no node with a replica of {target} answered ({why})", "moot status")
-    rows = [_replica_row(answer) for node, answer in answers.items() if node not in failed]
+    rows = [row_of(answer) for node, answer in answers.items() if node not in failed]
     return rows, {node: error.message for node, error in failed.items()}
-
-
-def _replica_row(answer: Any) -> dict[str, Any]:
-    return {
-        "node_id": answer.node_id,
-        "exists": answer.exists,
-        "position": f"{answer.position.epoch}.{answer.position.index}",
-        "record_hash": answer.record_hash.hex(),
-        "chain": answer.chain.hex(),
-        "unsaved": answer.dirty,
-        "applied_raft_index": answer.applied_raft_index,
-        "code_hash": answer.code_hash.hex(),
-        "state_bytes": answer.state_bytes,
-        "sessions": answer.sessions,
-        "deleted": answer.deleted,
-        "frozen": answer.frozen,
-        "shard": answer.shard_id,
-    }
 
 
 @command
@@ -168,8 +150,7 @@ def log(
     shown = table(">position", "=time (UTC)", "=who", "what", "ended", "answer")
     for each in commands:
         row = command_row(each)
-        add_row(
-            shown,
+        shown.add(
             f"{each.position.epoch}.{each.position.index}",
             moment(row["time_ms"], seconds=True),
             row["sender"],
@@ -270,7 +251,7 @@ def replay(cluster: Cluster, source: Source) -> Exit:
     if differences:
         shown = table(">position", "what", "logged", "replayed")
         for row in differences[:SHOWN_MAX]:
-            add_row(shown, row["position"], row["what"], *shortened_apart(row["logged"], row["replayed"], 50))
+            shown.add(row["position"], row["what"], *shortened_apart(row["logged"], row["replayed"], 50))
         out.print(shown)
     if len(verdict.failures) > SHOWN_MAX:
         say(f"the last {SHOWN_MAX} of {len(verdict.failures)} failures; all: --json", "dim")

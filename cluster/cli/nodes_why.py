@@ -10,13 +10,13 @@ from typing import Any
 
 from rich.text import Text
 
-from cluster.cli.output import Exit, Refused, Unreachable, add_row, if_json, out, state, styled, table
+from cluster.cli.output import Exit, Refused, Unreachable, if_json, out, state, styled, table
 from cluster.cli.reach import run
 from cluster.errors import ClusterError, UnknownNode
 from cluster.overview.calls import Place, ask_all
 from cluster.overview.gateways import gateways
-from cluster.overview.words import counted, duration, word
-from cluster.v1 import admin_pb2
+from cluster.overview.rows import row_of
+from cluster.overview.words import counted, duration
 
 _PATHS = {"datagram": "datagrams", "stream": "streams", "data": "data path"}
 _SAYINGS = {
@@ -55,31 +55,7 @@ async def _opinions(node: str, addresses: Sequence[Place]) -> tuple[list[dict[st
 
 
 def _row(answer: Any) -> dict[str, Any]:
-    return {
-        "observer": answer.observer,
-        "state": word(answer.state, admin_pb2.NodeState, "NODE_STATE_"),
-        "published": word(answer.published, admin_pb2.NodeState, "NODE_STATE_"),
-        "boot_generation": answer.boot_generation,
-        "incarnation": answer.incarnation,
-        "in_state_ms": answer.in_state_ms,
-        "accusers": list(answer.accusers),
-        "paths": {each.path: each.works for each in answer.paths},
-        "rtt_us": answer.rtt_us if answer.HasField("rtt_us") else None,
-        "local_health": answer.local_health,
-        "stalls": answer.stalls,
-        "refutations": answer.refutations,
-        "episodes": [
-            {
-                "ago_ms": each.ago_ms,
-                "what": each.what,
-                "teller": each.teller,
-                "accusers": [{"node_id": accuser.node_id, "paths": list(accuser.paths)} for accuser in each.accusers],
-                "boot_generation": each.boot_generation,
-                "incarnation": each.incarnation,
-            }
-            for each in answer.episodes
-        ],
-    }
+    return row_of(answer) | {"paths": {each.path: each.works for each in answer.paths}}
 
 
 def _show(node: str, opinions: list[dict[str, Any]]) -> None:
@@ -88,7 +64,7 @@ def _show(node: str, opinions: list[dict[str, Any]]) -> None:
         itself = each["observer"] == node
         rtt = "" if each["rtt_us"] is None else f"{each['rtt_us'] / 1000:.1f} ms"
         since = "" if itself else duration(each["in_state_ms"])
-        add_row(held, styled(each["observer"], "bold"), state(each["state"]), since, rtt, _ways(each, itself), _health(each))
+        held.add(styled(each["observer"], "bold"), state(each["state"]), since, rtt, _ways(each, itself), _health(each))
     out.print(held)
     told = table(">ago", "seen from", "", "accused by", "as told by")
     episodes = sorted(
@@ -100,7 +76,7 @@ def _show(node: str, opinions: list[dict[str, Any]]) -> None:
             for accuser in episode["accusers"]
         )
         saying = _SAYINGS.get(episode["what"], episode["what"])
-        add_row(told, duration(episode["ago_ms"]), observer, saying, accusers, episode["teller"])
+        told.add(duration(episode["ago_ms"]), observer, saying, accusers, episode["teller"])
     if episodes:
         out.print("")
         out.print(told)

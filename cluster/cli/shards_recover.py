@@ -16,12 +16,13 @@ from typing import Annotated, Any, Final
 import typer
 
 from cluster.cli.archive_place import ArchivePlace, KeyFile, MachineCredentials
-from cluster.cli.output import CommandFailed, Refused, WrongUsage, add_row, changing, if_json, out, progress, say, styled, table
+from cluster.cli.output import CommandFailed, Refused, WrongUsage, changing, if_json, out, progress, say, styled, table
 from cluster.cli.reach import Cluster, run
 from cluster.errors import ArchiveDamaged, ClusterError, InvalidRequest, NothingSurvives, StaleConfiguration
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.overview.calls import Place, ask_all, ask_one
 from cluster.overview.gateways import gateways
+from cluster.overview.rows import rows_of
 from cluster.overview.words import moment, numbers
 from cluster.placement.recovery import RecoveryPlan, ShardRecovery, Survey, SurvivingReplica, plan_recovery
 from cluster.restore.catalog import Archive, Catalog, read_catalog
@@ -360,9 +361,7 @@ def _show(plan: RecoveryPlan, newer: Mapping[ShardId, list[Stretch]], *, offer: 
     shown = table(">shard", "voters were", "goes on from", ">its log ends at", ">known committed", "rebuilt")
     for each in plan.shards:
         voters = " ".join(f"{voter}(lost)" if voter in plan.lost else voter for voter in each.voters)
-        add_row(
-            shown, each.shard, voters, styled(each.source, "bold"), each.last_index, each.commit_index, " ".join(each.rebuilt)
-        )
+        shown.add(each.shard, voters, styled(each.source, "bold"), each.last_index, each.commit_index, " ".join(each.rebuilt))
     out.print(shown)
     for each in plan.shards:
         if each.caution:
@@ -384,20 +383,7 @@ def _list(addresses: list[Place]) -> None:
         places = await gateways(addresses)
         return await ask_one(next(iter(places.values())), "ListRecoveries")
 
-    rows = [
-        {
-            "at_ms": each.at_ms,
-            "by": each.by,
-            "reason": each.reason,
-            "lost": list(each.lost),
-            "shards": [
-                {"shard": row.shard_id, "source": row.source, "last_index": row.last_index, "commit_index": row.commit_index}
-                for row in each.shards
-            ],
-            "dead": list(each.dead),
-        }
-        for each in run(ask()).recoveries
-    ]
+    rows = rows_of(run(ask()).recoveries)
     if_json({"recoveries": rows})
     if not rows:
         say("no shard was ever recovered without its majority")
@@ -406,5 +392,5 @@ def _list(addresses: list[Place]) -> None:
     for row in rows:
         shards = ", ".join(f"{each['shard']} ({each['source']}, {each['last_index']})" for each in row["shards"])
         lost, dead = " ".join(row["lost"]), " ".join(map(str, row["dead"]))
-        add_row(shown, moment(row["at_ms"]), row["by"], row["reason"], lost, shards, dead)
+        shown.add(moment(row["at_ms"]), row["by"], row["reason"], lost, shards, dead)
     out.print(shown)

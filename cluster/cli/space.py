@@ -8,27 +8,15 @@ from typing import Annotated, Any
 import typer
 from rich.text import Text
 
-from cluster.cli.output import Exit, WrongUsage, add_row, command, if_json, out, print_json, say, styled, table, wants_json
+from cluster.cli.output import Exit, WrongUsage, command, if_json, out, say, styled, table
 from cluster.cli.reach import Cluster, run
 from cluster.errors import ClusterError, InvalidName
 from cluster.ids import check_space
+from cluster.overview.rows import row_of, rows_of
 from cluster.overview.words import counted, moment
 from cluster.stubs.names import is_integer
 
 SpaceName = Annotated[str, typer.Argument(help="The space's name, the first half of a document's address.", metavar="NAME")]
-
-
-def space_row(space: Any) -> dict[str, Any]:
-    """A space as --json shows it."""
-    return {
-        "space": space.name,
-        "code_hash": space.code_hash.hex(),
-        "version": space.version,
-        "deployments": space.deployments,
-        "deployed_by": space.deployed_by,
-        "deployed_at_ms": space.deployed_at_ms,
-        "bundle_bytes": space.bundle_bytes,
-    }
 
 
 def checked_space(name: str) -> str:
@@ -48,15 +36,14 @@ def list_(cluster: Cluster) -> None:
 
     Example: moot space list
     """
-    rows = [space_row(space) for space in cluster.ask("ListSpaces").spaces]
+    rows = rows_of(cluster.ask("ListSpaces").spaces)
     if_json({"spaces": rows})
     if not rows:
         say("no space is deployed", hint="moot space deploy NAME FILE")
         return
     shown = table("space", "code", ">version", "deployed by", "=at (UTC)", ">bytes")
     for row in rows:
-        add_row(
-            shown,
+        shown.add(
             styled(row["space"], "bold"),
             row["code_hash"][:12],
             row["version"],
@@ -83,10 +70,8 @@ def show(cluster: Cluster, name: SpaceName) -> None:
     schema = json.loads(answer.schema or b"{}")
     # After a rollback the same code was deployed twice: its documents count for the later deployment.
     versions = [_version_row(each, counts) for each in reversed(answer.timeline)][::-1]
-    row = {**space_row(answer.space), "schema": schema, "versions": versions, "failed_upgrades": failed}
-    if wants_json():
-        print_json(row)
-        return
+    row = {**row_of(answer.space), "schema": schema, "versions": versions, "failed_upgrades": failed}
+    if_json(row)
     what = f"version {row['version']}, code {row['code_hash'][:12]}, {counted(row['bundle_bytes'], 'byte')}"
     say(styled(name, "bold") + f"  {what}")
     _print_versions(name, versions, failed)
@@ -94,7 +79,7 @@ def show(cluster: Cluster, name: SpaceName) -> None:
         out.print(Text(schema["description"], style="dim"))
     shown = table("channel", "parameters", "answer")
     for channel, description in {"(create)": schema.get("construct", {}), **schema.get("channels", {})}.items():
-        add_row(shown, styled(channel, "bold"), _parameters(description), _type(description.get("result", {})))
+        shown.add(styled(channel, "bold"), _parameters(description), _type(description.get("result", {})))
     out.print()
     out.print(shown)
     fields = {**schema.get("fields", {}), **schema.get("views", {})}
@@ -102,13 +87,13 @@ def show(cluster: Cluster, name: SpaceName) -> None:
         seen = table("viewers see", "type", "who")
         for field, description in fields.items():
             who = description.get("visible") or ("per viewer" if description.get("perViewer") else "everybody admitted")
-            add_row(seen, styled(field, "bold"), _type(description), "everybody admitted" if who == "public" else who)
+            seen.add(styled(field, "bold"), _type(description), "everybody admitted" if who == "public" else who)
         out.print()
         out.print(seen)
     if schema.get("$defs"):
         records = table("record", "fields")
         for record, description in schema["$defs"].items():
-            add_row(records, styled(record, "bold"), _members(description))
+            records.add(styled(record, "bold"), _members(description))
         out.print()
         out.print(records)
     for aggregate, measures in schema.get("aggregates", {}).items():
@@ -134,10 +119,7 @@ async def _shown(cluster: Cluster, name: str) -> tuple[Any, dict[str, int], list
             continue
         for code in each.documents:
             counts[code.code_hash.hex()] = counts.get(code.code_hash.hex(), 0) + code.documents
-        failed += [
-            {"document": f"{one.document.space}/{one.document.key}", "code_hash": one.code_hash.hex()}
-            for one in each.failed_upgrades
-        ]
+        failed += rows_of(each.failed_upgrades)
     return answer, counts, sorted(failed, key=lambda row: str(row["document"]))
 
 
@@ -154,30 +136,16 @@ def plan_text(plan: Any) -> str:
 
 def _version_row(deployment: Any, counts: dict[str, int]) -> dict[str, Any]:
     """A deployment as --json shows it. Takes its documents out of `counts`."""
-    code = deployment.code_hash.hex()
-    return {
-        "version": deployment.version,
-        "code_hash": code,
-        "plan": plan_text(deployment.plan),
-        "withdrawn": deployment.withdrawn,
-        "deployed_by": deployment.deployed_by,
-        "deployed_at_ms": deployment.deployed_at_ms,
-        "documents_in_memory": counts.pop(code, 0),
-    }
+    documents = counts.pop(deployment.code_hash.hex(), 0)
+    return row_of(deployment) | {"plan": plan_text(deployment.plan), "documents_in_memory": documents}
 
 
 def _print_versions(name: str, versions: list[dict[str, Any]], failed: list[dict[str, Any]]) -> None:
     shown = table(">version", "code", "for", "=at (UTC)", ">documents in memory", "")
     for row in versions:
         note = "withdrawn" if row["withdrawn"] else ""
-        add_row(
-            shown,
-            row["version"],
-            row["code_hash"][:12],
-            row["plan"],
-            moment(row["deployed_at_ms"]),
-            row["documents_in_memory"],
-            note,
+        shown.add(
+            row["version"], row["code_hash"][:12], row["plan"], moment(row["deployed_at_ms"]), row["documents_in_memory"], note
         )
     out.print(shown)
     for one in failed:
@@ -264,16 +232,5 @@ def _errors(cluster: Cluster, name: str, error_id: str, limit: int) -> list[dict
     found: dict[str, dict[str, Any]] = {}
     for listed in cluster.answers("ListSpaceErrors", space=name, error_id=error_id, limit=limit):
         for each in listed.errors:
-            found.setdefault(
-                each.error_id,
-                {
-                    "error_id": each.error_id,
-                    "document": f"{each.document.space}/{each.document.key}",
-                    "position": f"{each.position.epoch}.{each.position.index}",
-                    "channel": each.channel,
-                    "sender": each.sender,
-                    "time_ms": each.time_ms,
-                    "traceback": each.traceback,
-                },
-            )
+            found.setdefault(each.error_id, row_of(each))
     return sorted(found.values(), key=lambda row: -int(row["time_ms"]))[:limit]

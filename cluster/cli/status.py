@@ -12,27 +12,13 @@ from rich.console import RenderableType
 from rich.live import Live
 
 from cluster.cli.local import LocalCluster
-from cluster.cli.output import (
-    Exit,
-    add_row,
-    command,
-    if_json,
-    out,
-    print_json,
-    print_line,
-    say,
-    state,
-    styled,
-    table,
-    wants_json,
-)
+from cluster.cli.output import Exit, command, if_json, out, print_json, print_line, say, state, styled, table, wants_json
 from cluster.cli.overview import not_shown, overview
 from cluster.cli.reach import Cluster, document_of, run
 from cluster.overview.calls import Place
 from cluster.overview.releases import mixture
+from cluster.overview.rows import value_of
 from cluster.overview.status import overview_data
-from cluster.overview.words import word
-from cluster.v1 import admin_pb2
 
 REFRESH_S: Final = 1.0
 
@@ -149,15 +135,14 @@ def _nodes_table(rows: list[dict[str, Any]]) -> RenderableType:
     labels = sorted({label for row in rows for label in row["labels"]})
     shown = table("node", "state", "standing", "gateway", ">leads", ">replicas", "release", *labels)
     for row in rows:
-        add_row(
-            shown,
+        shown.add(
             styled(row["node_id"], "bold"),
             state(row["state"]),
             state(row["standing"]),
             row["gateway_address"],
             row["shards_led"],
             row["replicas"],
-            row["version"] or "",
+            row["version"],
             *[row["labels"].get(label, "") for label in labels],
         )
     return shown
@@ -172,16 +157,11 @@ def shard_row(shard: Any) -> dict[str, Any]:
         "leader": shard.leader or None,
         "term": shard.term,
         "replicas": [replica.node_id for replica in shard.replicas],
-        "roles": {replica.node_id: word(replica.role, admin_pb2.ReplicaRole, "REPLICA_ROLE_") for replica in shard.replicas},
+        "roles": {replica.node_id: value_of(replica, "role") for replica in shard.replicas},
         "commit_index": shard.commit_index,
         "applied_index": shard.applied_index,
-        "split": split_row(shard),
+        "split": value_of(shard, "split"),
     }
-
-
-def split_row(shard: Any) -> dict[str, Any] | None:
-    """The planned split of a shard as --json shows it; None when there is none."""
-    return {"at": shard.split.at, "child": shard.split.child_shard_id} if shard.HasField("split") else None
 
 
 def replicas_cell(row: dict[str, Any]) -> str:
@@ -210,14 +190,6 @@ def where(
     if_json(row)
     shown = table("document", "hash", ">shard", "leader", "at", "replicas")
     leader = styled(row["leader"], "bold") if row["leader"] else styled("none", "red")
-    add_row(
-        shown,
-        row["document"],
-        f"{row['hash']:08x}",
-        row["shard"],
-        leader,
-        row["leader_gateway_address"] or "",
-        replicas_cell(row),
-    )
+    shown.add(row["document"], f"{row['hash']:08x}", row["shard"], leader, row["leader_gateway_address"], replicas_cell(row))
     out.print(shown)
     return Exit.DONE if row["leader"] else Exit.NO
