@@ -10,7 +10,6 @@ import asyncio
 from collections.abc import Callable
 from typing import Any, Final
 
-import grpc
 from google.protobuf.descriptor import EnumDescriptor, MethodDescriptor
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
@@ -19,10 +18,11 @@ from cluster.access import Access
 from cluster.errors import ClusterError
 from cluster.gateway import audit
 from cluster.gateway.backend import Backend
-from cluster.gateway.calls import Context, Identity, caller_of, decoded, end, serialize
+from cluster.gateway.calls import Identity, caller_of, decoded, serialize, single
 from cluster.gateway.identity import Caller, host_of
 from cluster.gateway.roles import check_role
 from cluster.gateway.token_identity import TokenIdentity
+from cluster.http2.call import Call, Method
 from cluster.ids import check_key, check_space
 from cluster.v1 import admin_pb2
 
@@ -34,15 +34,12 @@ PIECE: Final = 1_000
 """Rows of an answer that are converted in one step of the event loop."""
 
 
-def admin_handler(backend: Backend, identity: Identity, access: Callable[[], Access]) -> grpc.GenericRpcHandler[Any, Any]:
-    """What a gRPC server registers for AdminService. access: see `Gateway`."""
-    methods = {method.name: _method(method, backend, identity, access) for method in _DESCRIPTOR.methods}
-    return grpc.method_handlers_generic_handler(SERVICE, methods)
+def methods(backend: Backend, identity: Identity, access: Callable[[], Access]) -> dict[str, Method]:
+    """By their names. access: see `Gateway`."""
+    return {method.name: _method(method, backend, identity, access) for method in _DESCRIPTOR.methods}
 
 
-def _method(
-    method: MethodDescriptor, backend: Backend, identity: Identity, access: Callable[[], Access]
-) -> grpc.RpcMethodHandler[Any, Any]:
+def _method(method: MethodDescriptor, backend: Backend, identity: Identity, access: Callable[[], Access]) -> Method:
     request_type: type[Message] = GetMessageClass(method.input_type)
     response_type: type[Message] = GetMessageClass(method.output_type)
     by_token = isinstance(identity, TokenIdentity)  # a node that just started may not know yet that its cluster is secure
@@ -66,23 +63,22 @@ def _method(
         finally:
             audit.admin_call(principal, address, method.name, request, outcome)
 
-    async def handle(data: bytes, context: Context) -> Message:
-        try:
-            caller = caller_of(identity, context)
-            request = to_dict(decoded(request_type, data))
-            node = _named_node(context)
-            if by_token or access().secure:
-                return await answer_in_secure_cluster(caller, request, node, host_of(context.peer()))
-            return await answer(caller.principal, request, node)
-        except Exception as error:
-            await end(context, error, method.name)
+    async def respond(data: bytes, call: Call) -> None:
+        caller = caller_of(identity, call)
+        request = to_dict(decoded(request_type, data))
+        node = _named_node(call)
+        if by_token or access().secure:
+            response = await answer_in_secure_cluster(caller, request, node, host_of(call.peer()))
+        else:
+            response = await answer(caller.principal, request, node)
+        call.answer(serialize(response))
 
-    return grpc.unary_unary_rpc_method_handler(handle, response_serializer=serialize)
+    return single(method.name, respond)
 
 
-def _named_node(context: Context) -> str:
+def _named_node(call: Call) -> str:
     """The node that is to answer, if the caller names one; empty for this one."""
-    return next((str(value) for name, value in context.invocation_metadata() or () if name == NODE_METADATA), "")
+    return next((str(value) for name, value in call.metadata if name == NODE_METADATA), "")
 
 
 def _check_names(request: dict[str, Any]) -> None:

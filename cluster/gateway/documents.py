@@ -4,42 +4,30 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeVar
 
-import grpc
 from google.protobuf.message import DecodeError, Message
 
 from cluster.errors import ClusterError, InvalidRequest
 from cluster.gateway import codec
 from cluster.gateway.backend import Backend
-from cluster.gateway.calls import (
-    Context,
-    Identity,
-    caller_of,
-    conversation_method,
-    end,
-    open_method,
-    remaining_ms,
-    stream_method,
-    unary_method,
-)
+from cluster.gateway.calls import Identity, caller_of, conversation, decoded, end, partner_of, single, while_proven
 from cluster.gateway.following import follow
 from cluster.gateway.grpc_errors import FailedCall
-from cluster.gateway.identity import Caller
 from cluster.gateway.limits import Limits
 from cluster.gateway.session import Clock, Surroundings
 from cluster.gateway.session_grpc import GrpcSession
 from cluster.gateway.shared_stream import SharedStream, SharedUser
-from cluster.gateway.stream_proof import StreamProof
 from cluster.gateway.unary import UnaryCalls
 from cluster.gateway.worker_leases import Worker
-from cluster.http2.call import Call, Direct
+from cluster.http2.call import Call, Method
 from cluster.session.operations import Failure, Kind, Operation, Reply
 from cluster.v1 import documents_pb2 as wire
 
 SERVICE: Final = wire.DESCRIPTOR.services_by_name["DocumentService"].full_name
+StreamT = TypeVar("StreamT", GrpcSession, SharedStream, Worker)
 
 
 class DocumentService:
@@ -68,26 +56,19 @@ class DocumentService:
         self._shared: set[SharedStream] = set()
         self.workers: set[Worker] = set()
 
-    def handler(self) -> grpc.GenericRpcHandler[Any, Any]:
-        """What a gRPC server registers."""
-        identity = self._identity
+    def methods(self) -> dict[str, Method]:
+        """By their names."""
         unary = {
-            name: unary_method(name, method.request, identity, partial(self._call, method)) for name, method in UNARY.items()
+            name: single(name, partial(self._call, method), partial(self._start, name, method))
+            for name, method in UNARY.items()
         }
-        return grpc.method_handlers_generic_handler(
-            SERVICE,
-            {
-                **unary,
-                "Watch": stream_method("Watch", wire.WatchRequest, identity, self.watch),
-                "Work": conversation_method("Work", wire.WorkRequest, identity, self.work),
-                "Session": conversation_method("Session", wire.SessionRequest, identity, self.session),
-                "Sessions": open_method("Sessions", wire.SessionsRequest, self.share),
-            },
-        )
-
-    def direct_handlers(self) -> dict[str, Direct]:
-        """For the server that can answer unary calls without a task, by path."""
-        return {f"/{SERVICE}/{name}": partial(self._start, name, method) for name, method in UNARY.items()}
+        return {
+            **unary,
+            "Watch": single("Watch", self._watch),
+            "Work": conversation("Work", wire.WorkRequest, self._work),
+            "Session": conversation("Session", wire.SessionRequest, self._session),
+            "Sessions": conversation("Sessions", wire.SessionsRequest, self._share),
+        }
 
     def leave(self, reason: str) -> None:
         """Send the clients of all sessions and workers to other gateways."""
@@ -98,18 +79,21 @@ class DocumentService:
         for worker in self.workers:
             worker.leave()
 
-    async def _call(self, method: UnaryMethod, request: Any, caller: Caller, allowed_ms: float | None) -> Message:
+    async def _call(self, method: UnaryMethod, data: bytes, call: Call) -> None:
         """Run one operation. Raises ClusterError."""
+        caller = caller_of(self._identity, call)
+        request = decoded(method.request, data)
         operation = method.operation(request, caller.principal, self._limits)
         caller.check(operation.space)
-        return method.response(request, await self._run(operation, allowed_ms))
+        reply = await self._run(operation, call.remaining_ms)
+        call.answer(method.response(request, reply).SerializeToString())
 
     def _start(self, name: str, method: UnaryMethod, data: bytes, call: Call) -> bool:
         """The same without a task, for the usual call, which is answered at the first attempt. See `Direct`."""
         try:
             caller = caller_of(self._identity, call)
         except ClusterError as error:
-            call.go_on(end(call, error, name))
+            end(call, error, name)
             return True
         try:
             request: Any = method.request.FromString(data)
@@ -119,7 +103,7 @@ class DocumentService:
             return False  # the usual handler says what is wrong
 
         began = asyncio.get_running_loop().time()
-        parent = self._unary.traced(call.invocation_metadata())
+        parent = self._unary.traced(call.metadata)
 
         def answered(reply: Reply) -> None:
             if reply.failure is None:
@@ -129,53 +113,44 @@ class DocumentService:
 
         async def go_on(first: Reply) -> None:
             try:
-                reply = await self._run(operation, remaining_ms(call), first, began, parent)
+                reply = await self._run(operation, call.remaining_ms, first, began, parent)
                 call.answer(method.response(request, reply).SerializeToString())
             except Exception as error:
-                await end(call, error, name)
+                end(call, error, name)
 
-        return self._unary.start(operation, remaining_ms(call), answered, parent)
+        return self._unary.start(operation, call.remaining_ms, answered, parent)
 
-    async def work(self, caller: Caller, context: Context, proof: StreamProof | None) -> None:
+    async def _work(self, call: Call) -> None:
         """Hand out asks until the worker ends the stream. Raises ClusterError."""
-        worker = Worker(self._backend, caller, context, proof)
-        self.workers.add(worker)
-        try:
-            await worker.run()
-        finally:
-            self.workers.discard(worker)
+        caller = await partner_of(self._identity, call)
+        async with while_proven(self._identity, call) as proof:
+            await _serve(Worker(self._backend, caller, call, proof), self.workers)
 
-    async def watch(self, request: wire.WatchRequest, caller: Caller) -> AsyncGenerator[wire.WatchResponse]:
+    async def _watch(self, data: bytes, call: Call) -> None:
         """Watch one document. The credit follows HTTP/2's flow control: that of a delta is granted again when it was
         written.
         """
+        caller = caller_of(self._identity, call)
+        request = decoded(wire.WatchRequest, data)
         resume = request.resume_after if request.HasField("resume_after") else None
         operation = codec.watch_operation(request.document, resume, 0, caller.principal, self._limits, request.arguments)
         caller.check(operation.space)
-        async with contextlib.aclosing(follow(self._backend, operation)) as deltas:
+        async with while_proven(self._identity, call), contextlib.aclosing(follow(self._backend, operation)) as deltas:
             async for delta in deltas:
-                yield codec.watch_response(delta)
+                await call.write(codec.watch_response(delta))
                 del delta  # or a whole view would stay until the next change
 
-    async def session(self, caller: Caller, context: Context, proof: StreamProof | None) -> None:
+    async def _session(self, call: Call) -> None:
         """Serve a session until its end. Raises ClusterError."""
-        session = GrpcSession(self._backend, self._limits, caller, context, self._clock_ms, self._surroundings, proof)
-        self.sessions.add(session)
-        try:
-            await session.run()
-        finally:
-            self.sessions.discard(session)
+        caller = await partner_of(self._identity, call)
+        async with while_proven(self._identity, call) as proof:
+            session = GrpcSession(self._backend, self._limits, caller, call, self._clock_ms, self._surroundings, proof)
+            await _serve(session, self.sessions)
 
-    async def share(self, context: Context) -> None:
-        """Serve the sessions of many users over one stream. Raises ClusterError."""
-        stream = SharedStream(
-            self._backend, self._limits, self._identity, context, self._clock_ms, self._surroundings, self.users
-        )
-        self._shared.add(stream)
-        try:
-            await stream.run()
-        finally:
-            self._shared.discard(stream)
+    async def _share(self, call: Call) -> None:
+        """Serve the sessions of many users over one stream. Its messages say who calls. Raises ClusterError."""
+        stream = SharedStream(self._backend, self._limits, self._identity, call, self._clock_ms, self._surroundings, self.users)
+        await _serve(stream, self._shared)
 
     async def _run(
         self,
@@ -189,6 +164,14 @@ class DocumentService:
         if isinstance(result, Failure):
             raise FailedCall(result)
         return result
+
+
+async def _serve(stream: StreamT, open_ones: set[StreamT]) -> None:
+    open_ones.add(stream)
+    try:
+        await stream.run()
+    finally:
+        open_ones.discard(stream)
 
 
 class UnaryMethod(NamedTuple):

@@ -13,18 +13,15 @@ import logging
 import re
 import secrets
 from collections.abc import Mapping
-from typing import Any, Final, NoReturn
+from typing import Final
 from urllib.parse import quote, unquote
 
-import grpc
 from google.protobuf.message import Message
 from google.rpc import error_details_pb2, status_pb2  # type: ignore[import-untyped]
-from grpc_status import rpc_status
 
 from cluster import errors
 from cluster.errors import ClusterError
-from cluster.http2.call import Call
-from cluster.http2.messages import MESSAGE_SAFE, CallFailed
+from cluster.http2.messages import MESSAGE_SAFE, CallFailed, Outcome
 from cluster.http2.status import Metadata, StatusCode
 from cluster.logs import log_event, named
 from cluster.session.failures import failure_of
@@ -52,90 +49,89 @@ DEADLINE: Final = "deadline"
 QUOTAS: Final = frozenset(("frame_bytes_max", "watches_max", "watches_per_stream_max"))
 """Limits of a connection, not of a field of the request."""
 
-CODES: Final[dict[type[ClusterError], grpc.StatusCode]] = {
-    errors.ClusterError: grpc.StatusCode.INTERNAL,
-    errors.RetryableError: grpc.StatusCode.UNAVAILABLE,
-    errors.NotLeader: grpc.StatusCode.UNAVAILABLE,
-    errors.StaleRoute: grpc.StatusCode.UNAVAILABLE,
-    errors.Unavailable: grpc.StatusCode.UNAVAILABLE,
-    errors.LeaderOutOfReach: grpc.StatusCode.UNAVAILABLE,
-    errors.Overloaded: grpc.StatusCode.RESOURCE_EXHAUSTED,
-    errors.StorageFull: grpc.StatusCode.RESOURCE_EXHAUSTED,
-    errors.Transferring: grpc.StatusCode.UNAVAILABLE,
-    errors.ChangePending: grpc.StatusCode.UNAVAILABLE,
-    errors.LearnerBehind: grpc.StatusCode.UNAVAILABLE,
-    errors.StaleConfiguration: grpc.StatusCode.ABORTED,
-    errors.StaleRegistry: grpc.StatusCode.ABORTED,
-    errors.SequenceGap: grpc.StatusCode.ABORTED,
-    errors.TokenExpired: grpc.StatusCode.UNAUTHENTICATED,
-    errors.CodeMissing: grpc.StatusCode.UNAVAILABLE,
-    errors.RejectedError: grpc.StatusCode.INVALID_ARGUMENT,
-    errors.InvalidName: grpc.StatusCode.INVALID_ARGUMENT,
-    errors.InvalidRequest: grpc.StatusCode.INVALID_ARGUMENT,
-    errors.InvalidPayload: grpc.StatusCode.INVALID_ARGUMENT,
-    errors.InvalidArguments: grpc.StatusCode.INVALID_ARGUMENT,
-    errors.InvalidPatch: grpc.StatusCode.INVALID_ARGUMENT,
-    errors.TooLarge: grpc.StatusCode.INVALID_ARGUMENT,
-    errors.UnknownSpace: grpc.StatusCode.NOT_FOUND,
-    errors.UnknownChannel: grpc.StatusCode.NOT_FOUND,
-    errors.UnknownRoute: grpc.StatusCode.NOT_FOUND,
-    errors.UnknownShard: grpc.StatusCode.NOT_FOUND,
-    errors.UnknownNode: grpc.StatusCode.NOT_FOUND,
-    errors.UnknownDocument: grpc.StatusCode.NOT_FOUND,
-    errors.UnknownBlob: grpc.StatusCode.NOT_FOUND,
-    errors.UploadLost: grpc.StatusCode.ABORTED,
-    errors.FileGone: grpc.StatusCode.NOT_FOUND,
-    errors.DocumentDeleted: grpc.StatusCode.NOT_FOUND,
-    errors.DocumentExists: grpc.StatusCode.ALREADY_EXISTS,
-    errors.DocumentFrozen: grpc.StatusCode.FAILED_PRECONDITION,
-    errors.BalanceExhausted: grpc.StatusCode.FAILED_PRECONDITION,
-    errors.AskClosed: grpc.StatusCode.FAILED_PRECONDITION,
-    errors.NotArmed: grpc.StatusCode.FAILED_PRECONDITION,
-    errors.ConnectionUnchanged: grpc.StatusCode.FAILED_PRECONDITION,
-    errors.PermissionDenied: grpc.StatusCode.PERMISSION_DENIED,
-    errors.Unauthenticated: grpc.StatusCode.UNAUTHENTICATED,
-    errors.KeyReused: grpc.StatusCode.FAILED_PRECONDITION,
-    errors.PositionRewound: grpc.StatusCode.FAILED_PRECONDITION,
-    errors.PositionMoved: grpc.StatusCode.ABORTED,
-    errors.HistoryTrimmed: grpc.StatusCode.OUT_OF_RANGE,
-    errors.NoReplica: grpc.StatusCode.FAILED_PRECONDITION,
-    errors.InvalidMove: grpc.StatusCode.FAILED_PRECONDITION,
-    errors.InvalidSplit: grpc.StatusCode.FAILED_PRECONDITION,
-    errors.NodeDown: grpc.StatusCode.FAILED_PRECONDITION,
-    errors.NodeAlive: grpc.StatusCode.FAILED_PRECONDITION,
-    errors.QuorumStands: grpc.StatusCode.FAILED_PRECONDITION,
-    errors.LossIncomplete: grpc.StatusCode.FAILED_PRECONDITION,
-    errors.NothingSurvives: grpc.StatusCode.FAILED_PRECONDITION,
-    errors.NodeHolds: grpc.StatusCode.FAILED_PRECONDITION,
-    errors.UnderMaintenance: grpc.StatusCode.FAILED_PRECONDITION,
-    errors.InvalidBundle: grpc.StatusCode.INVALID_ARGUMENT,
-    errors.InvalidSetting: grpc.StatusCode.INVALID_ARGUMENT,
-    errors.AnsweredError: grpc.StatusCode.FAILED_PRECONDITION,
-    errors.HandlerRefused: grpc.StatusCode.FAILED_PRECONDITION,
-    errors.HandlerFailed: grpc.StatusCode.INTERNAL,
-    errors.BudgetExceeded: grpc.StatusCode.FAILED_PRECONDITION,
-    errors.Poisoned: grpc.StatusCode.FAILED_PRECONDITION,
-    errors.OutcomeUnknown: grpc.StatusCode.UNKNOWN,
-    errors.OperatorError: grpc.StatusCode.INTERNAL,
-    errors.StorageError: grpc.StatusCode.INTERNAL,
-    errors.StorageDamaged: grpc.StatusCode.DATA_LOSS,
-    errors.FormatTooNew: grpc.StatusCode.FAILED_PRECONDITION,
-    errors.DirectoryInUse: grpc.StatusCode.FAILED_PRECONDITION,
-    errors.SyncFailed: grpc.StatusCode.INTERNAL,
-    errors.LogLost: grpc.StatusCode.DATA_LOSS,
-    errors.IdentityFenced: grpc.StatusCode.FAILED_PRECONDITION,
-    errors.NodeRemoved: grpc.StatusCode.FAILED_PRECONDITION,
-    errors.InvitationInvalid: grpc.StatusCode.FAILED_PRECONDITION,
-    errors.ClockSkewed: grpc.StatusCode.FAILED_PRECONDITION,
-    errors.ReleaseMismatch: grpc.StatusCode.FAILED_PRECONDITION,
-    errors.ApplyHalted: grpc.StatusCode.INTERNAL,
-    errors.ArchiveDamaged: grpc.StatusCode.DATA_LOSS,
-    errors.WrongCluster: grpc.StatusCode.FAILED_PRECONDITION,
-    errors.ConfigurationInvalid: grpc.StatusCode.INVALID_ARGUMENT,
+CODES: Final[dict[type[ClusterError], StatusCode]] = {
+    errors.ClusterError: StatusCode.INTERNAL,
+    errors.RetryableError: StatusCode.UNAVAILABLE,
+    errors.NotLeader: StatusCode.UNAVAILABLE,
+    errors.StaleRoute: StatusCode.UNAVAILABLE,
+    errors.Unavailable: StatusCode.UNAVAILABLE,
+    errors.LeaderOutOfReach: StatusCode.UNAVAILABLE,
+    errors.Overloaded: StatusCode.RESOURCE_EXHAUSTED,
+    errors.StorageFull: StatusCode.RESOURCE_EXHAUSTED,
+    errors.Transferring: StatusCode.UNAVAILABLE,
+    errors.ChangePending: StatusCode.UNAVAILABLE,
+    errors.LearnerBehind: StatusCode.UNAVAILABLE,
+    errors.StaleConfiguration: StatusCode.ABORTED,
+    errors.StaleRegistry: StatusCode.ABORTED,
+    errors.SequenceGap: StatusCode.ABORTED,
+    errors.TokenExpired: StatusCode.UNAUTHENTICATED,
+    errors.CodeMissing: StatusCode.UNAVAILABLE,
+    errors.RejectedError: StatusCode.INVALID_ARGUMENT,
+    errors.InvalidName: StatusCode.INVALID_ARGUMENT,
+    errors.InvalidRequest: StatusCode.INVALID_ARGUMENT,
+    errors.InvalidPayload: StatusCode.INVALID_ARGUMENT,
+    errors.InvalidArguments: StatusCode.INVALID_ARGUMENT,
+    errors.InvalidPatch: StatusCode.INVALID_ARGUMENT,
+    errors.TooLarge: StatusCode.INVALID_ARGUMENT,
+    errors.UnknownSpace: StatusCode.NOT_FOUND,
+    errors.UnknownChannel: StatusCode.NOT_FOUND,
+    errors.UnknownRoute: StatusCode.NOT_FOUND,
+    errors.UnknownShard: StatusCode.NOT_FOUND,
+    errors.UnknownNode: StatusCode.NOT_FOUND,
+    errors.UnknownDocument: StatusCode.NOT_FOUND,
+    errors.UnknownBlob: StatusCode.NOT_FOUND,
+    errors.UploadLost: StatusCode.ABORTED,
+    errors.FileGone: StatusCode.NOT_FOUND,
+    errors.DocumentDeleted: StatusCode.NOT_FOUND,
+    errors.DocumentExists: StatusCode.ALREADY_EXISTS,
+    errors.DocumentFrozen: StatusCode.FAILED_PRECONDITION,
+    errors.BalanceExhausted: StatusCode.FAILED_PRECONDITION,
+    errors.AskClosed: StatusCode.FAILED_PRECONDITION,
+    errors.NotArmed: StatusCode.FAILED_PRECONDITION,
+    errors.ConnectionUnchanged: StatusCode.FAILED_PRECONDITION,
+    errors.PermissionDenied: StatusCode.PERMISSION_DENIED,
+    errors.Unauthenticated: StatusCode.UNAUTHENTICATED,
+    errors.KeyReused: StatusCode.FAILED_PRECONDITION,
+    errors.PositionRewound: StatusCode.FAILED_PRECONDITION,
+    errors.PositionMoved: StatusCode.ABORTED,
+    errors.HistoryTrimmed: StatusCode.OUT_OF_RANGE,
+    errors.NoReplica: StatusCode.FAILED_PRECONDITION,
+    errors.InvalidMove: StatusCode.FAILED_PRECONDITION,
+    errors.InvalidSplit: StatusCode.FAILED_PRECONDITION,
+    errors.NodeDown: StatusCode.FAILED_PRECONDITION,
+    errors.NodeAlive: StatusCode.FAILED_PRECONDITION,
+    errors.QuorumStands: StatusCode.FAILED_PRECONDITION,
+    errors.LossIncomplete: StatusCode.FAILED_PRECONDITION,
+    errors.NothingSurvives: StatusCode.FAILED_PRECONDITION,
+    errors.NodeHolds: StatusCode.FAILED_PRECONDITION,
+    errors.UnderMaintenance: StatusCode.FAILED_PRECONDITION,
+    errors.InvalidBundle: StatusCode.INVALID_ARGUMENT,
+    errors.InvalidSetting: StatusCode.INVALID_ARGUMENT,
+    errors.AnsweredError: StatusCode.FAILED_PRECONDITION,
+    errors.HandlerRefused: StatusCode.FAILED_PRECONDITION,
+    errors.HandlerFailed: StatusCode.INTERNAL,
+    errors.BudgetExceeded: StatusCode.FAILED_PRECONDITION,
+    errors.Poisoned: StatusCode.FAILED_PRECONDITION,
+    errors.OutcomeUnknown: StatusCode.UNKNOWN,
+    errors.OperatorError: StatusCode.INTERNAL,
+    errors.StorageError: StatusCode.INTERNAL,
+    errors.StorageDamaged: StatusCode.DATA_LOSS,
+    errors.FormatTooNew: StatusCode.FAILED_PRECONDITION,
+    errors.DirectoryInUse: StatusCode.FAILED_PRECONDITION,
+    errors.SyncFailed: StatusCode.INTERNAL,
+    errors.LogLost: StatusCode.DATA_LOSS,
+    errors.IdentityFenced: StatusCode.FAILED_PRECONDITION,
+    errors.NodeRemoved: StatusCode.FAILED_PRECONDITION,
+    errors.InvitationInvalid: StatusCode.FAILED_PRECONDITION,
+    errors.ClockSkewed: StatusCode.FAILED_PRECONDITION,
+    errors.ReleaseMismatch: StatusCode.FAILED_PRECONDITION,
+    errors.ApplyHalted: StatusCode.INTERNAL,
+    errors.ArchiveDamaged: StatusCode.DATA_LOSS,
+    errors.WrongCluster: StatusCode.FAILED_PRECONDITION,
+    errors.ConfigurationInvalid: StatusCode.INVALID_ARGUMENT,
 }
 
 _CODE_BY_REASON: Final = {error.reason: code for error, code in CODES.items()}
-_NUMBERS: Final[dict[grpc.StatusCode, int]] = {status: status.value[0] for status in grpc.StatusCode}
 _APPLIED: Final[dict[str, wire.Applied.ValueType]] = {
     "no": wire.APPLIED_NO,
     "yes": wire.APPLIED_YES,
@@ -164,23 +160,23 @@ def internal_failure(error: BaseException, what: str, metadata: Fields = ()) -> 
     return Failure("INTERNAL", f"internal error {error_id}", False, "unknown", 0, {"error_id": error_id})
 
 
-def code_of(failure: Failure) -> grpc.StatusCode:
+def code_of(failure: Failure) -> StatusCode:
     """The gRPC status code. For an unknown reason, of a newer release, it follows from `retryable` and `applied`."""
     if DEADLINE in failure.details:
-        return grpc.StatusCode.DEADLINE_EXCEEDED
+        return StatusCode.DEADLINE_EXCEEDED
     if failure.reason == errors.TooLarge.reason and failure.details.get("limit") in QUOTAS:
-        return grpc.StatusCode.RESOURCE_EXHAUSTED
+        return StatusCode.RESOURCE_EXHAUSTED
     code = _CODE_BY_REASON.get(failure.reason)
     if code is not None:
         return code
     if failure.retryable:
-        return grpc.StatusCode.UNAVAILABLE
-    return grpc.StatusCode.INTERNAL if failure.applied == "no" else grpc.StatusCode.UNKNOWN
+        return StatusCode.UNAVAILABLE
+    return StatusCode.INTERNAL if failure.applied == "no" else StatusCode.UNKNOWN
 
 
 def fill_error(error: wire.Error, failure: Failure) -> None:
     """Fill the Error message of a reply or delta."""
-    error.code = _NUMBERS[code_of(failure)]
+    error.code = code_of(failure)
     error.reason = failure.reason
     error.message = failure.message
     error.retryable = failure.retryable
@@ -190,14 +186,8 @@ def fill_error(error: wire.Error, failure: Failure) -> None:
         error.details.update(failure.details)
 
 
-async def abort(context: Call, failure: Failure) -> NoReturn:
-    """End the RPC with the failure's status. Raises grpc's abort exception, as its abort does."""
-    status = status_of(failure)
-    await context.abort(status.code, status.details, status.trailing_metadata)
-
-
-def status_of(failure: Failure) -> Any:
-    """The `grpc.Status` of a failed call."""
+def status_of(failure: Failure) -> Outcome:
+    """How a failed call ends."""
     metadata = _fitting(failure.details)
     metadata["retryable"] = "true" if failure.retryable else "false"
     metadata["applied"] = failure.applied
@@ -210,21 +200,21 @@ def status_of(failure: Failure) -> Any:
         details.append(retry)
     code = code_of(failure)
     field = failure.details.get("field") or failure.details.get("argument")
-    if field and code is grpc.StatusCode.INVALID_ARGUMENT:
+    if field and code is StatusCode.INVALID_ARGUMENT:
         wrong = error_details_pb2.BadRequest()
         wrong.field_violations.add(field=_cut(field, FIELD_BYTES_MAX), description=_cut(message, FIELD_BYTES_MAX))
         details.append(wrong)
-    status = status_pb2.Status(code=_NUMBERS[code], message=message)
+    status = status_pb2.Status(code=code, message=message)
     for detail in details:
         status.details.add().Pack(detail)
-    return rpc_status.to_status(status)
+    return Outcome(code, message, (("grpc-status-details-bin", status.SerializeToString()),))
 
 
 class Doubted(CallFailed):
     """A call whose caller has not proven to have an account. error: what it is told."""
 
     def __init__(self, error: ClusterError) -> None:
-        super().__init__(StatusCode(code_of(failure_of(error)).value[0]), error.message)
+        super().__init__(code_of(failure_of(error)), error.message)
         self.error = error
 
 
@@ -243,8 +233,7 @@ def explained(failed: CallFailed) -> Metadata:
         error = errors.TooLarge(failed.details, limit="frame_bytes_max")
     else:
         return ()
-    metadata: Metadata = status_of(failure_of(error)).trailing_metadata
-    return metadata
+    return status_of(failure_of(error)).trailers
 
 
 def _sendable(text: str) -> str:

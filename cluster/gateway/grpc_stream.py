@@ -12,21 +12,21 @@ from collections.abc import Iterable
 from google.protobuf.message import Message
 
 from cluster.errors import ClusterError, Overloaded
-from cluster.gateway.calls import Context
 from cluster.gateway.limits import Limits
 from cluster.gateway.session import OVERLOADED_RETRY_MS
+from cluster.http2.call import Call
 
 
 class GrpcStream:
     """One stream. peer: the same for all that shares its connection."""
 
-    def __init__(self, limits: Limits, context: Context) -> None:
+    def __init__(self, limits: Limits, call: Call) -> None:
         self._limits = limits
-        self._context = context
+        self._call = call
         self._loop = asyncio.get_running_loop()
         self._ended: asyncio.Future[None] = self._loop.create_future()
         self._alarm: asyncio.TimerHandle
-        self.peer: str = context.peer()
+        self.peer: str = call.peer()
 
     def _end(self, error: ClusterError) -> None:
         """End the stream with this error, soon."""
@@ -42,7 +42,7 @@ class GrpcStream:
     async def _write_frame(self, frame: Message) -> None:
         self._alarm = self._loop.call_later(self._limits.write_timeout_ms / 1000, self._look, frame, 0)
         try:
-            await self._context.write(frame)
+            await self._call.write(frame)
         finally:
             self._alarm.cancel()
 
@@ -51,7 +51,7 @@ class GrpcStream:
         first look.
         """
         unsent = unsent or frame.ByteSize()
-        left = self._context.unsent_bytes
+        left = self._call.unsent_bytes
         if left < unsent:
             self._alarm = self._loop.call_later(self._limits.write_timeout_ms / 1000, self._look, frame, left)
         else:

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Any, Final
+from typing import Final
 
-import grpc
 from grpc_health.v1 import health_pb2
 
 from cluster.gateway.backend import Backend
+from cluster.gateway.calls import serialize
 from cluster.gateway.open_to_all import OpenToAll
+from cluster.http2.call import Call, Method, Single
+from cluster.http2.status import StatusCode
 
 SERVICE: Final = health_pb2.DESCRIPTOR.services_by_name["Health"].full_name
 WATCH_INTERVAL_MS: Final = 250
@@ -29,23 +31,9 @@ class Health:
         """Report NOT_SERVING from now on."""
         self._stopping = True
 
-    def handler(self) -> grpc.GenericRpcHandler[Any, Any]:
-        """What a gRPC server registers."""
-        return grpc.method_handlers_generic_handler(
-            SERVICE,
-            {
-                "Check": grpc.unary_unary_rpc_method_handler(
-                    self._check,
-                    request_deserializer=health_pb2.HealthCheckRequest.FromString,
-                    response_serializer=health_pb2.HealthCheckResponse.SerializeToString,
-                ),
-                "Watch": grpc.unary_stream_rpc_method_handler(
-                    self._watch,
-                    request_deserializer=health_pb2.HealthCheckRequest.FromString,
-                    response_serializer=health_pb2.HealthCheckResponse.SerializeToString,
-                ),
-            },
-        )
+    def methods(self) -> dict[str, Method]:
+        """By their names."""
+        return {"Check": Single(self._check), "Watch": Single(self._watch, serialize)}
 
     def _status(self, service: str) -> health_pb2.HealthCheckResponse.ServingStatus:
         if service not in self._known:
@@ -54,18 +42,20 @@ class Health:
             return health_pb2.HealthCheckResponse.SERVING
         return health_pb2.HealthCheckResponse.NOT_SERVING
 
-    async def _check(self, request: health_pb2.HealthCheckRequest, context: Any) -> health_pb2.HealthCheckResponse:
-        status = self._status(request.service)
+    async def _check(self, data: bytes, call: Call) -> None:
+        status = self._status(health_pb2.HealthCheckRequest.FromString(data).service)
         if status == health_pb2.HealthCheckResponse.SERVICE_UNKNOWN:
-            await context.abort(grpc.StatusCode.NOT_FOUND, "unknown service")
-        return health_pb2.HealthCheckResponse(status=status)
+            call.finish(StatusCode.NOT_FOUND, "unknown service")
+        else:
+            call.answer(serialize(health_pb2.HealthCheckResponse(status=status)))
 
-    async def _watch(self, request: health_pb2.HealthCheckRequest, context: Any) -> None:
+    async def _watch(self, data: bytes, call: Call) -> None:
+        request = health_pb2.HealthCheckRequest.FromString(data)
         reported = None
-        async with self._places.place(context):
+        async with self._places.place(call):
             while True:
                 status = self._status(request.service)
                 if status != reported:
-                    await context.write(health_pb2.HealthCheckResponse(status=status))
+                    await call.write(health_pb2.HealthCheckResponse(status=status))
                     reported = status
                 await asyncio.sleep(WATCH_INTERVAL_MS / 1000)

@@ -5,9 +5,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator
-from typing import Any, Final
+from typing import Final
 
-import grpc
+from cluster.http2.call import Call
+from cluster.http2.status import StatusCode
 
 PLACES: Final = 256
 
@@ -20,7 +21,7 @@ class OpenToAll:
         self._taken: dict[asyncio.Timeout, None] = {}
 
     @contextlib.asynccontextmanager
-    async def place(self, context: Any) -> AsyncIterator[None]:
+    async def place(self, call: Call) -> AsyncIterator[None]:
         """Serve a stream in this block. Ends it with UNAVAILABLE when its place is needed."""
         limit = asyncio.timeout(None)
         try:
@@ -34,6 +35,6 @@ class OpenToAll:
         except TimeoutError:
             if not limit.expired():
                 raise
-            await context.abort(grpc.StatusCode.UNAVAILABLE, "others want to ask without a token, too; ask again")
+            call.finish(StatusCode.UNAVAILABLE, "others want to ask without a token, too; ask again")
         finally:
             self._taken.pop(limit, None)

@@ -2,36 +2,37 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterable, AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Iterable
 from typing import Any, Final
 
-import grpc
 from google.protobuf import descriptor_pb2, descriptor_pool, text_format
 from grpc_reflection.v1alpha import reflection_pb2
 from grpc_reflection.v1alpha._async import ReflectionServicer
 
+from cluster.gateway.calls import serialize
 from cluster.gateway.open_to_all import OpenToAll
+from cluster.http2.call import Call, Conversation, Method
 
 _ALPHA: Final = reflection_pb2.DESCRIPTOR.services_by_name["ServerReflection"].full_name
 SERVICES: Final = (_ALPHA.replace("v1alpha", "v1"), _ALPHA)
 
 
-def reflection_handlers(services: Iterable[str], places: OpenToAll) -> list[grpc.GenericRpcHandler[Any, Any]]:
-    """What a gRPC server registers. services: those that are listed, beside these."""
+def methods(services: Iterable[str], places: OpenToAll) -> dict[str, Method]:
+    """Of each of `SERVICES`, by their names. services: those that are listed, beside these."""
     servicer = ReflectionServicer((*services, *SERVICES))
 
-    async def info(requests: AsyncIterable[Any], context: Any) -> AsyncIterator[Any]:
+    async def info(call: Call) -> None:
         _describe_v1()  # not before somebody asks, because it would take a third of the time in which a node starts
-        async with places.place(context):
-            async for answer in servicer.ServerReflectionInfo(requests, context):
-                yield answer
+        async with places.place(call):
+            async for answer in servicer.ServerReflectionInfo(_requests(call), None):
+                await call.write(answer)
 
-    handler = grpc.stream_stream_rpc_method_handler(
-        info,
-        request_deserializer=reflection_pb2.ServerReflectionRequest.FromString,
-        response_serializer=reflection_pb2.ServerReflectionResponse.SerializeToString,
-    )
-    return [grpc.method_handlers_generic_handler(service, {"ServerReflectionInfo": handler}) for service in SERVICES]
+    return {"ServerReflectionInfo": Conversation(info, serialize, reflection_pb2.ServerReflectionRequest.FromString)}
+
+
+async def _requests(call: Call) -> AsyncIterator[Any]:
+    while (request := await call.read()) is not None:
+        yield request
 
 
 def _describe_v1() -> None:

@@ -13,15 +13,12 @@ import math
 from http import HTTPStatus
 from typing import Any, Final
 
-import grpc
-
 from cluster.errors import ClusterError, Overloaded, Unauthenticated
-from cluster.gateway.calls import Context, end, hear_first_message
+from cluster.gateway.calls import end, hear_first_message
 from cluster.gateway.http_errors import Answer, error_answer
 from cluster.gateway.http_health import LIVE
-from cluster.http2.call import Method
+from cluster.http2.call import Call, Conversation, Method
 from cluster.http2.server import Http2Server
-from cluster.http2.status import Metadata
 from cluster.session.failures import failure_of
 
 CONNECTIONS_MAX: Final = 32
@@ -44,11 +41,11 @@ class RefusingServer(Http2Server):
         self._error = error
         self._what = what
         self._answer = answer
-        self._refusal = Method(grpc.stream_stream_rpc_method_handler(self._refuse_call), None)
+        self._refusal = Conversation(self._refuse_call)
         self._since: dict[object, float] = {}
         """When each connection was first seen by a tick."""
 
-    def method(self, path: str, metadata: Metadata) -> Method:
+    def method(self, path: str) -> Method:
         """The same for all paths."""
         return self._refusal
 
@@ -73,9 +70,9 @@ class RefusingServer(Http2Server):
                 connection.abort()
         super()._tick()
 
-    async def _refuse_call(self, _requests: object, context: Context) -> None:
-        await hear_first_message(context)
-        await end(context, self._error, self._what)
+    async def _refuse_call(self, call: Call) -> None:
+        await hear_first_message(call)
+        end(call, self._error, self._what)
 
     async def _refuse_request(self, scope: Any, _receive: Any, send: Any) -> None:
         status, headers, body = _ALIVE if scope["path"] == LIVE else self._answer

@@ -21,7 +21,7 @@ from google.protobuf.internal import api_implementation
 
 from cluster.access import NO_ACCESS, Access
 from cluster.errors import ConfigurationInvalid, Unavailable
-from cluster.gateway import admin, documents, health
+from cluster.gateway import admin, documents, health, reflection
 from cluster.gateway.backend import Backend
 from cluster.gateway.calls import Identity, doubt_of
 from cluster.gateway.discretion import discreet
@@ -31,7 +31,6 @@ from cluster.gateway.http_port import SharedPort
 from cluster.gateway.identity import InsecureHeader
 from cluster.gateway.limits import Limits
 from cluster.gateway.open_to_all import OpenToAll
-from cluster.gateway.reflection import reflection_handlers
 from cluster.gateway.refusing import crowded, without_tls
 from cluster.gateway.session import STOPPING, Clock, Surroundings
 from cluster.gateway.unary import UnaryCalls
@@ -128,12 +127,12 @@ class Gateway:
         )
         places = OpenToAll()
         self._health = health.Health(self._backend, services, places)
-        handlers = [
-            self._documents.handler(),
-            admin.admin_handler(self._backend, self._identity, self._access),
-            self._health.handler(),
-            *reflection_handlers((*services, health.SERVICE), places),
-        ]
+        methods = {
+            documents.SERVICE: self._documents.methods(),
+            admin.SERVICE: admin.methods(self._backend, self._identity, self._access),
+            health.SERVICE: self._health.methods(),
+            **dict.fromkeys(reflection.SERVICES, reflection.methods((*services, health.SERVICE), places)),
+        }
         try:
             unfinished = Unfinished()
             self._http = http = SharedPort(
@@ -150,6 +149,7 @@ class Gateway:
                 unfinished=unfinished,
             )
             server = Http2Server(
+                {f"/{service}/{name}": method for service, named in methods.items() for name, method in named.items()},
                 message_bytes_max=self._limits.frame_bytes_max,
                 calls_max=self._limits.calls_max,
                 connections_max=self._limits.connections_max,
@@ -163,9 +163,6 @@ class Gateway:
                 unfinished=unfinished,
                 overflow=crowded(self._limits.connections_max),
             )
-            server.add_generic_rpc_handlers(handlers)
-            for path, direct in self._documents.direct_handlers().items():
-                server.add_direct_handler(path, direct)
             port = await server.listen(self._host.strip("[]"), self._port, self._tls, without_tls() if self._tls else None)
             for host in self._also:
                 await self._listen_too(server, host, port)

@@ -6,9 +6,8 @@ import asyncio
 import contextlib
 from collections.abc import Callable
 
-from cluster.errors import ClusterError, InvalidRequest
+from cluster.errors import InvalidRequest
 from cluster.gateway.backend import Backend
-from cluster.gateway.calls import Context
 from cluster.gateway.codec import encode_events
 from cluster.gateway.grpc_stream import GrpcStream, nobody_reads
 from cluster.gateway.identity import Caller
@@ -16,6 +15,7 @@ from cluster.gateway.limits import Limits
 from cluster.gateway.rations import Rations
 from cluster.gateway.session import MOVING_S, Clock, Session, Surroundings, goaway
 from cluster.gateway.stream_proof import StreamProof
+from cluster.http2.call import Call
 from cluster.http2.lined_call import LinedCall
 from cluster.session.spreading import BALANCING
 from cluster.v1 import documents_pb2 as wire
@@ -29,18 +29,18 @@ class GrpcSession(GrpcStream):
         backend: Backend,
         limits: Limits,
         caller: Caller,
-        context: Context,
+        call: Call,
         clock_ms: Clock,
         surroundings: Callable[[], Surroundings],
         proof: StreamProof | None = None,
     ) -> None:
-        super().__init__(limits, context)
+        super().__init__(limits, call)
         self._proof = proof
         self._surroundings = surroundings
         self._arrived = asyncio.Event()
         self._drained = asyncio.Event()
         self._session = Session(backend, limits, caller, clock_ms)
-        self._backlog = context.backlog if isinstance(context, LinedCall) else None
+        self._backlog = call.backlog if isinstance(call, LinedCall) else None
         """If the caller has no account."""
         self._rations = None if self._backlog is None else Rations(self._session, self._backlog)
         self._reading_done = False
@@ -64,7 +64,7 @@ class GrpcSession(GrpcStream):
         """Write the first frame, before any request can end the stream."""
         try:
             async with asyncio.timeout(self._limits.write_timeout_ms / 1000):
-                await self._context.write(opened)
+                await self._call.write(opened)
         except TimeoutError:
             raise nobody_reads() from None
 
@@ -104,16 +104,14 @@ class GrpcSession(GrpcStream):
     async def _first_frame(self) -> wire.SessionRequest:
         try:
             async with asyncio.timeout(self._limits.open_timeout_ms / 1000):
-                first = await self._context.read()
+                first: wire.SessionRequest | None = await self._call.read()
         except TimeoutError:
             raise InvalidRequest("the session was not opened in time") from None
-        if isinstance(first, ClusterError):
-            raise first
-        return first if isinstance(first, wire.SessionRequest) else wire.SessionRequest()
+        return wire.SessionRequest() if first is None else first
 
     async def _read(self, first: wire.SessionRequest) -> None:
-        frame: object = first
-        while isinstance(frame, wire.SessionRequest):
+        frame: wire.SessionRequest | None = first
+        while frame is not None:
             while self._session.crowded:
                 self._drained.clear()
                 await self._drained.wait()
@@ -125,9 +123,7 @@ class GrpcSession(GrpcStream):
                 self._session.take(frame)
             else:
                 await self._ration(self._rations, frame)
-            frame = await self._context.read()
-        if isinstance(frame, ClusterError):
-            raise frame
+            frame = await self._call.read()
         self._reading_done = True
         self._arrived.set()
 

@@ -25,7 +25,7 @@ from google.protobuf.message import Message
 from cluster.errors import ClusterError, InvalidRequest, Overloaded, PermissionDenied, Unauthenticated, Unavailable
 from cluster.gateway import audit
 from cluster.gateway.backend import Backend
-from cluster.gateway.calls import Context, Identity, has_account
+from cluster.gateway.calls import Identity, has_account
 from cluster.gateway.codec import encode_events
 from cluster.gateway.grpc_errors import fill_error, internal_failure
 from cluster.gateway.grpc_stream import GrpcStream
@@ -34,6 +34,7 @@ from cluster.gateway.limits import Limits
 from cluster.gateway.session import MOVING_S, OVERLOADED_RETRY_MS, Clock, Session, Surroundings, goaway
 from cluster.gateway.stream_proof import StreamProof, proven
 from cluster.gateway.token_identity import TOKEN_METADATA
+from cluster.http2.call import Call
 from cluster.session.failures import failure_of
 from cluster.session.operations import Failure
 from cluster.session.spreading import BALANCING
@@ -231,12 +232,12 @@ class SharedStream(GrpcStream):
         backend: Backend,
         limits: Limits,
         identity: Identity,
-        context: Context,
+        call: Call,
         clock_ms: Clock,
         surroundings: Callable[[], Surroundings],
         everybody: set[SharedUser],
     ) -> None:
-        super().__init__(limits, context)
+        super().__init__(limits, call)
         self.backend = backend
         self.limits_of_users = replace(limits, frame_bytes_max=limits.frame_bytes_max - WRAPPING_BYTES)
         self.identity = identity
@@ -284,14 +285,14 @@ class SharedStream(GrpcStream):
     def prove(self) -> None:
         """A user has an account. Until then the server holds little of what comes."""
         if not self._is_proven:
-            self._context.prove()
+            self._call.prove()
         self._is_proven = True
 
     # -- requests ----------------------------------------------------------------------------------------------------
 
     async def _read(self) -> None:
         loop = self._loop
-        while isinstance(frame := await self._context.read(), wire.SessionsRequest):
+        while (frame := await self._call.read()) is not None:
             until_s = loop.time() + TURN_S
             for part in frame.users:
                 while self._is_crowded:
@@ -301,8 +302,6 @@ class SharedStream(GrpcStream):
                 if loop.time() > until_s:
                     await asyncio.sleep(0)
                     until_s = loop.time() + TURN_S
-        if isinstance(frame, ClusterError):
-            raise frame
 
     @property
     def _is_crowded(self) -> bool:

@@ -17,11 +17,11 @@ from typing import Any, Final
 
 import msgspec
 
-from cluster.errors import ClusterError, InvalidRequest, TooLarge, Unavailable
+from cluster.errors import InvalidRequest, TooLarge, Unavailable
 from cluster.gateway.backend import Backend, Stream
-from cluster.gateway.calls import Context
 from cluster.gateway.identity import Caller
 from cluster.gateway.stream_proof import StreamProof
+from cluster.http2.call import Call
 from cluster.ids import check_key, check_space
 from cluster.session.operations import Delta, Kind, Operation, Reply
 from cluster.v1 import documents_pb2 as wire
@@ -65,12 +65,12 @@ _decode = msgspec.json.Decoder(_HandedOut).decode
 class Worker:
     """One stream. `run` serves it from the first frame to the end."""
 
-    def __init__(self, backend: Backend, caller: Caller, context: Context, proof: StreamProof | None = None) -> None:
+    def __init__(self, backend: Backend, caller: Caller, call: Call, proof: StreamProof | None = None) -> None:
         self._proof = proof
         self._backend = backend
         self._caller = caller
-        self._context = context
-        self.peer: str = context.peer()
+        self._call = call
+        self.peer: str = call.peer()
         self._stream: Stream | None = None
         self._space = ""
         self._take = 1
@@ -94,13 +94,11 @@ class Worker:
 
     async def run(self) -> None:
         """Serve the stream until the worker ends it. Raises ClusterError to end it with that error's status."""
-        first = await self._context.read()
-        if isinstance(first, ClusterError):
-            raise first
-        if not isinstance(first, wire.WorkRequest) or not first.HasField("open"):
+        first = await self._call.read()
+        if first is None or not first.HasField("open"):
             raise InvalidRequest("the first frame of a worker must carry `open`")
         self._open(first.open)
-        await self._context.write(wire.WorkResponse(postpones=True))
+        await self._call.write(wire.WorkResponse(postpones=True))
         self._stream = self._backend.open(self._deliver, self._caller.principal)
         tasks = [asyncio.ensure_future(self._read()), asyncio.ensure_future(self._write())]
         try:
@@ -133,12 +131,7 @@ class Worker:
             raise InvalidRequest(f"a lease lasts {LEASE_MS_MIN} to {LEASE_MS_MAX} ms")
 
     async def _read(self) -> None:
-        while True:
-            frame = await self._context.read()
-            if isinstance(frame, ClusterError):
-                raise frame
-            if not isinstance(frame, wire.WorkRequest):
-                return
+        while (frame := await self._call.read()) is not None:
             if frame.HasField("open") or len(frame.finished) > FINISHED_MAX:
                 raise InvalidRequest(f"a worker opens once, and finishes at most {FINISHED_MAX} asks in a frame")
             if frame.token and self._proof is not None:
@@ -160,7 +153,7 @@ class Worker:
             await self._arrived.wait()
             self._arrived.clear()
             while self._outgoing:
-                await self._context.write(wire.WorkResponse(asks=self._take_asks()))
+                await self._call.write(wire.WorkResponse(asks=self._take_asks()))
         raise Unavailable("this gateway is about to stop")
 
     def _take_asks(self) -> list[wire.LeasedAsk]:

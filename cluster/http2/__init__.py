@@ -11,7 +11,7 @@ brings is handled at once, and everything that is answered in one turn of the lo
     client_connection.py  the client's end
     messages.py    the gRPC wire protocol: messages with their prefix, headers, time-outs, trailers
     status.py      status codes of gRPC
-    call.py        one gRPC call, as handlers see it: `grpc.aio.ServicerContext`
+    call.py        one gRPC call, as handlers see it, and the two kinds of methods
     asgi.py        one plain HTTP request over HTTP/2, answered by a callback or by an ASGI application
     link.py        carries a connection over a socket of asyncio
     client.py      a channel: calls to a server
@@ -27,5 +27,5 @@ brings is handled at once, and everything that is answered in one turn of the lo
     lined_call.py  and so are their calls
     paced.py       their sockets are given little at a time
     spare_files.py keeps some of the files that a process may open from connections
-    server.py      listens, and takes the handlers that `grpc.aio.server` takes
+    server.py      listens, and knows the methods by their paths
 """

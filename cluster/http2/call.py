@@ -1,4 +1,4 @@
-"""One gRPC call, as its handler sees it: the part of `grpc.aio.ServicerContext` that the gateway's handlers use.
+"""One gRPC call, as its handler sees it, and the two kinds of methods that a server has.
 
 A usual unary call needs no task: its method may have a direct handler, which answers by a callback. Everything else runs in a
 task of its own, which ends with its stream.
@@ -7,14 +7,10 @@ task of its own, which ends with its stream.
 from __future__ import annotations
 
 import asyncio
-import inspect
 import logging
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
-from typing import TYPE_CHECKING, Any, Final, NoReturn
-
-import grpc
-from grpc import aio
+from collections.abc import Callable, Coroutine
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from cluster.http2.endpoint import Stream
 from cluster.http2.headers import RequestHead
@@ -48,14 +44,26 @@ Direct = Callable[[bytes, "Call"], bool]
 """Takes the request of a unary call and answers it later with `Call.answer`. False: it did nothing, the usual handler runs."""
 
 
-class Method:
-    """Where calls of one path go. direct: see `Direct`."""
+class Single(NamedTuple):
+    """A method whose caller sends one message. respond: gets that, and calls `Call.answer`, or `Call.write` for each of many
+    answers. encode: makes bytes of what is written.
+    """
 
-    __slots__ = ("direct", "handler")
+    respond: Callable[[bytes, Call], Coroutine[Any, Any, None]]
+    encode: Callable[[Any], bytes] = bytes
+    direct: Direct | None = None
 
-    def __init__(self, handler: grpc.RpcMethodHandler[Any, Any], direct: Direct | None) -> None:
-        self.handler = handler
-        self.direct = direct
+
+class Conversation(NamedTuple):
+    """A method with messages in both directions. converse: calls `Call.read` and `Call.write`."""
+
+    converse: Callable[[Call], Coroutine[Any, Any, None]]
+    encode: Callable[[Any], bytes] = bytes
+    decode: Callable[[bytes], Any] = bytes
+
+
+Method = Single | Conversation
+"""Where calls of one path go. When the handler returns, a call that it has not ended ends with OK."""
 
 
 class Route:
@@ -121,31 +129,33 @@ class Call:
         """Who calls, as gRPC spells it."""
         return self._protocol.peer
 
-    def invocation_metadata(self) -> Metadata:
+    @property
+    def metadata(self) -> Metadata:
         """The headers of the call."""
         return self._route.metadata
 
-    def time_remaining(self) -> float | None:
-        """Seconds until the caller's deadline, None when it set none."""
-        return None if self._deadline is None else max(0.0, self._deadline - self._protocol.loop.time())
+    @property
+    def remaining_ms(self) -> float | None:
+        """Until the caller's deadline, None when it set none."""
+        return None if self._deadline is None else max(0.0, self._deadline - self._protocol.loop.time()) * 1000
 
     async def read(self) -> Any:
-        """The next message of the caller, or `grpc.aio.EOF`."""
+        """The next message of a conversation, or None when the caller sends no more. Raises what `decode` raises."""
+        method = self._route.method
+        assert isinstance(method, Conversation)
         while not self._messages:
             if self._stream.ended:
-                return aio.EOF  # type: ignore[attr-defined]
+                return None
             self._waiter = self._protocol.loop.create_future()
             await self._waiter
         message = self._messages.popleft()
         if not self._messages:
             self._protocol.let_come(self._stream, self._reader)
-        decode = self._route.method.handler.request_deserializer
-        return decode(message) if decode else message
+        return method.decode(message)
 
     async def write(self, message: Any) -> None:
         """Send a message. Returns when the peer's windows and the socket have taken it."""
-        encode = self._route.method.handler.response_serializer
-        self._send(encode(message) if encode else message)
+        self._send(self._route.method.encode(message))
         if self._stream.unsent_bytes:
             self._room = self._protocol.loop.create_future()
             await self._room
@@ -154,11 +164,6 @@ class Call:
     def unsent_bytes(self) -> int:
         """How much of what was written the peer's windows and the socket have not taken yet."""
         return self._stream.unsent_bytes
-
-    async def abort(self, code: grpc.StatusCode, details: str = "", trailing_metadata: Iterable[Any] = ()) -> NoReturn:
-        """End the call with a status. Raises `grpc.aio.AbortError`."""
-        self.finish(code.value[0], details, trailing_metadata)
-        raise aio.AbortError(details)
 
     def prove(self) -> None:
         """A message has shown that the caller has an account."""
@@ -174,7 +179,7 @@ class Call:
         self._protocol.wants_to_write()
 
     def go_on(self, rest: Coroutine[Any, Any, None]) -> None:
-        """Do in a task what a direct handler could not finish at once."""
+        """Run a handler in a task, or what a direct handler could not finish at once."""
         if self._stream.closed:
             rest.close()
             return
@@ -183,8 +188,8 @@ class Call:
         if self._deadline is not None:
             self._timer = loop.call_at(self._deadline, self._out_of_time)
 
-    def finish(self, code: int, details: str = "", metadata: Iterable[tuple[str, str | bytes]] = ()) -> None:
-        """End the call."""
+    def finish(self, code: StatusCode, details: str = "", metadata: Metadata = ()) -> None:
+        """End the call. Does nothing if it has ended."""
         connection = self._protocol.connection
         end = trailers(code, details, metadata) if code or metadata else TRAILERS_OK
         connection.finish(self._stream, end if self._began else RESPONSE_HEAD + end)
@@ -194,8 +199,8 @@ class Call:
 
     def begin(self, ended: bool) -> None:
         """The headers are here."""
-        if self._route.method.handler.request_streaming:
-            self.go_on(self._converse())
+        if isinstance(self._route.method, Conversation):
+            self.go_on(self._route.method.converse(self))
         elif ended:
             self.finish(StatusCode.INTERNAL, "the call has no message")
 
@@ -277,53 +282,20 @@ class Call:
         if self._is_stranger:
             self._protocol.incomplete.pop(self, None)
         method = self._route.method
-        if method.handler.request_streaming:
+        if isinstance(method, Conversation):
             self._messages = deque((message,))
-        elif method.handler.response_streaming:
-            self.go_on(self._respond(message))
         elif method.direct is None or not method.direct(message, self):
-            self.go_on(self._reply(message))
-
-    async def _reply(self, message: bytes) -> None:
-        handler = self._route.method.handler
-        decode, encode = handler.request_deserializer, handler.response_serializer
-        behaviour: Any = handler.unary_unary
-        answer = await behaviour(decode(message) if decode else message, self)
-        self.answer(encode(answer) if encode else answer)
-
-    async def _respond(self, message: bytes) -> None:
-        handler = self._route.method.handler
-        decode = handler.request_deserializer
-        await self._stream_out(handler.unary_stream, decode(message) if decode else message)
-
-    async def _converse(self) -> None:
-        await self._stream_out(self._route.method.handler.stream_stream, self._requests())
-
-    async def _stream_out(self, behaviour: Any, request: Any) -> None:
-        """Handlers either write to the call or are generators of responses."""
-        if inspect.isasyncgenfunction(behaviour):
-            async for response in behaviour(request, self):
-                await self.write(response)
-        else:
-            await behaviour(request, self)
-        self.finish(StatusCode.OK)
-
-    async def _requests(self) -> AsyncIterator[Any]:
-        while (message := await self.read()) is not aio.EOF:  # type: ignore[attr-defined]
-            yield message
+            self.go_on(method.respond(message, self))
 
     async def _run(self, rest: Coroutine[Any, Any, None]) -> None:
         """Nothing that a handler raises reaches the caller but its class: handlers answer for their errors themselves."""
         try:
             await rest
-        except aio.AbortError:
-            pass
-        except CallFailed as failed:
-            self._fail(failed)
+            self.finish(StatusCode.OK)
         except asyncio.CancelledError:  # by `cancel`, or because what the handler waited for was given up
             # Nobody waits for this task. If it kept the error, that would keep everything here until the next garbage
             # collection.
-            self.finish(StatusCode.CANCELLED, "the call was given up")  # does nothing if it has ended
+            self.finish(StatusCode.CANCELLED, "the call was given up")
         except Exception as error:
             logger.exception(
                 "a handler of %(method)s failed", log_event("call_failed", method=self._stream.head.path.decode("latin-1"))

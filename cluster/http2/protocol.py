@@ -9,7 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from cluster.http2 import asgi, spare_files
-from cluster.http2.call import Call, Method, Route, refuse
+from cluster.http2.call import Call, Conversation, Route, Single, refuse
 from cluster.http2.connection import Connection
 from cluster.http2.endpoint import DataReceived, Event, RequestReceived, Stream, StreamDrained
 from cluster.http2.frames import PREFACE
@@ -311,7 +311,7 @@ class Http2Protocol(Link):
             stream.owner = call
             if not route.has_account:
                 self.incomplete[call] = self.loop.time()
-            if ended or route.method.handler.request_streaming:
+            if ended or isinstance(route.method, Conversation):
                 call.begin(ended)
 
     def _new_line(self) -> Line:
@@ -349,7 +349,7 @@ class Http2Protocol(Link):
             return asgi.PLAIN if self.server.doubt(self.peer, shown) is None else asgi.PLAIN_OF_STRANGER
         try:
             metadata = metadata_of(head.headers)
-            method = self.server.method(head.path.decode("latin-1"), metadata)
+            method = self.server.method(head.path.decode("latin-1"))
             if head.method != b"POST" or method is None:
                 raise CallFailed(StatusCode.UNIMPLEMENTED, "there is no such method")
             encoding = named.get(b"grpc-encoding", b"identity")
@@ -359,8 +359,8 @@ class Http2Protocol(Link):
             has_account = self.server.doubt(self.peer, metadata) is None
             limit_s = None if given is None else timeout_s(given)
             is_lined = not has_account and b"authorization" in named and head.path != self.server.introducing
-            if is_lined:
-                method = Method(method.handler, None)
+            if is_lined and isinstance(method, Single):
+                method = method._replace(direct=None)
             return Route(method, metadata, limit_s, ENCODINGS[encoding], has_account=has_account, is_lined=is_lined)
         except CallFailed as failed:
             return failed

@@ -1,17 +1,15 @@
-"""Listens for HTTP/2 and, on the same port, HTTP/1.1. Takes the handlers that `grpc.aio.server` takes."""
+"""Listens for HTTP/2 and, on the same port, HTTP/1.1."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
 import ssl
-from collections.abc import Awaitable, Callable, Iterable
-from typing import Any, Final
-
-import grpc
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Final
 
 from cluster.http2.asgi import App, DirectApp, never, not_served
-from cluster.http2.call import Direct, Method
+from cluster.http2.call import Method
 from cluster.http2.limits import BACKLOG, Http2Limits
 from cluster.http2.listening import stop_listening
 from cluster.http2.messages import CallFailed
@@ -27,17 +25,10 @@ Http1 = Callable[[], Awaitable[asyncio.Protocol]]
 """Makes the protocol of a connection that speaks HTTP/1.1."""
 
 
-class _CallDetails:
-    """What a generic handler looks at to find a method."""
-
-    def __init__(self, method: str, invocation_metadata: Metadata) -> None:
-        self.method = method
-        self.invocation_metadata = invocation_metadata
-
-
 class Http2Server:
-    """Build it, add handlers, `listen`, and `stop` it for good.
+    """Build it, `listen`, and `stop` it for good.
 
+    methods: of gRPC, by their paths.
     limits: of each connection. message_bytes_max: one received message. calls_max, connections_max: of the whole server.
     unfinished: how much callers may leave so.
     http1: see `Http1`. Without it a connection that speaks HTTP/1.1 is closed.
@@ -53,6 +44,7 @@ class Http2Server:
 
     def __init__(
         self,
+        methods: Mapping[str, Method] | None = None,
         *,
         limits: Http2Limits | None = None,
         message_bytes_max: int = 4 * 1024 * 1024,
@@ -85,9 +77,7 @@ class Http2Server:
         """Those of which nothing has been heard, the oldest first."""
         self.calls = 0
         self.loop: asyncio.AbstractEventLoop
-        self._handlers: list[grpc.GenericRpcHandler[Any, Any]] = []
-        self._direct: dict[str, Direct] = {}
-        self._methods: dict[str, Method] = {}
+        self._methods = methods or {}
         self._listening: asyncio.Server | TlsListener | None = None
         self._further: list[asyncio.Server] = []
         self._overflow = overflow
@@ -98,24 +88,9 @@ class Http2Server:
         self._all_gone: asyncio.Event | None = None
         """Set when the last connection has ended after `stop`."""
 
-    def add_generic_rpc_handlers(self, handlers: Iterable[grpc.GenericRpcHandler[Any, Any]]) -> None:
-        """As `grpc.aio.Server` has it."""
-        self._handlers += handlers
-
-    def add_direct_handler(self, path: str, direct: Direct) -> None:
-        """Answer usual calls of a unary method without a task: see `Direct`."""
-        self._direct[path] = direct
-
-    def method(self, path: str, metadata: Metadata) -> Method | None:
+    def method(self, path: str) -> Method | None:
         """Where calls of a path go."""
-        known = self._methods.get(path)
-        if known is None:
-            for generic in self._handlers:
-                handler = generic.service(_CallDetails(path, metadata))  # type: ignore[arg-type]
-                if handler is not None:
-                    known = self._methods[path] = Method(handler, self._direct.get(path))
-                    break
-        return known
+        return self._methods.get(path)
 
     async def listen(
         self, host: str, port: int, tls: ssl.SSLContext | None = None, plain_text: Http2Server | None = None

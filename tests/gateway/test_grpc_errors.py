@@ -41,7 +41,7 @@ def test_an_error_is_the_same_in_a_reply_as_in_its_failure(cls: type[ClusterErro
     failure = failure_of(cls("what happened", retry_after_ms=7, shard="3"))
     message = wire.Error()
     fill_error(message, failure)
-    assert message.code == CODES[cls].value[0]
+    assert message.code == CODES[cls]
     assert (message.reason, message.message, message.retryable) == (cls.reason, "what happened", cls.retryable)
     assert message.retry_after_ms == 7
     assert dict(message.details) == {"shard": "3"}
@@ -50,24 +50,24 @@ def test_an_error_is_the_same_in_a_reply_as_in_its_failure(cls: type[ClusterErro
 
 @pytest.mark.parametrize("cls", [cls for cls in tree() if issubclass(cls, errors.RejectedError)])
 def test_a_rejected_request_is_never_reported_as_a_fault_of_the_server(cls: type[ClusterError]) -> None:
-    assert CODES[cls] not in (grpc.StatusCode.INTERNAL, grpc.StatusCode.UNKNOWN, grpc.StatusCode.UNAVAILABLE)
+    assert CODES[cls] not in (StatusCode.INTERNAL, StatusCode.UNKNOWN, StatusCode.UNAVAILABLE)
 
 
 def test_only_errors_that_promise_it_are_unavailable() -> None:
     """Generic clients retry UNAVAILABLE without asking; such an error must allow it."""
-    assert all(cls.retryable for cls, code in CODES.items() if code is grpc.StatusCode.UNAVAILABLE)
+    assert all(cls.retryable for cls, code in CODES.items() if code is StatusCode.UNAVAILABLE)
 
 
 @pytest.mark.parametrize(
     ("retryable", "applied", "code"),
     [
-        (True, "no", grpc.StatusCode.UNAVAILABLE),
-        (False, "no", grpc.StatusCode.INTERNAL),
-        (False, "unknown", grpc.StatusCode.UNKNOWN),
+        (True, "no", StatusCode.UNAVAILABLE),
+        (False, "no", StatusCode.INTERNAL),
+        (False, "unknown", StatusCode.UNKNOWN),
     ],
 )
 def test_a_reason_of_a_newer_release_falls_back_to_what_the_caller_may_do(
-    retryable: bool, applied: str, code: grpc.StatusCode
+    retryable: bool, applied: str, code: StatusCode
 ) -> None:
     assert code_of(Failure("FROM_THE_FUTURE", "", retryable, applied)) is code
 
@@ -121,7 +121,7 @@ def test_the_arguments_of_a_refusal_are_whole_or_left_out() -> None:
     for length, kept in ((500, True), (2000, False)):
         arguments = json.dumps(["x" * length])
         status = status_of(failure_of(errors.HandlerRefused("full", **refused, arguments=arguments)))
-        ((_, value),) = status.trailing_metadata
+        ((_, value),) = status.trailers
         info = error_details_pb2.ErrorInfo()
         assert status_pb2.Status.FromString(value).details[0].Unpack(info)
         sent = {name: text for name, text in info.metadata.items() if name in ("name", "names", "arguments")}
@@ -149,7 +149,9 @@ async def test_a_long_refusal_in_any_language_reaches_the_caller_as_what_it_is(t
 def details_of(failure: Failure) -> list[str]:
     status = status_of(failure)
     call: Any = SimpleNamespace(
-        trailing_metadata=lambda: status.trailing_metadata, code=lambda: status.code, details=lambda: status.details
+        trailing_metadata=lambda: status.trailers,
+        code=lambda: grpc.StatusCode[status.code.name],
+        details=lambda: status.details,
     )
     return [detail.TypeName().rpartition(".")[2] for detail in rpc_status.from_call(call).details]
 

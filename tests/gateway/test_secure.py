@@ -189,9 +189,6 @@ class Deaf:
     def peer(self) -> str:
         return "ipv4:127.0.0.1:1"
 
-    def invocation_metadata(self) -> Any:
-        return self.metadata
-
     async def read(self) -> wire.SessionRequest:
         if not self.frames:
             await asyncio.Event().wait()

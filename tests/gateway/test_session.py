@@ -470,7 +470,7 @@ async def test_a_client_that_does_not_even_take_the_request_to_leave_is_ended_af
         call = await caller.session()
         client: Any
         (client,) = caller.gateway.clients
-        client._context = SimpleNamespace(write=lambda frame: asyncio.Event().wait(), unsent_bytes=1 << 20)
+        client._call = SimpleNamespace(write=lambda frame: asyncio.Event().wait(), unsent_bytes=1 << 20)
         client.send_on("127.0.0.1:7499")
         _, info = await asyncio.wait_for(ending_of(call), 30)
         assert info.metadata["limit"] == "write_timeout_ms"

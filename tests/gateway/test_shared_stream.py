@@ -234,8 +234,8 @@ async def test_a_stream_is_not_read_while_too_much_waits_for_all_and_ends_if_nob
         await call.write(frame(first, *map(opens, range(2, 100))))
         await hear(call, 2)
         (stream,) = caller.gateway._documents._shared
-        stuck = SimpleNamespace(write=lambda frame: asyncio.Event().wait(), read=stream._context.read, unsent_bytes=1 << 30)
-        monkeypatch.setattr(stream, "_context", stuck)
+        stuck = SimpleNamespace(write=lambda frame: asyncio.Event().wait(), read=stream._call.read, unsent_bytes=1 << 30)
+        monkeypatch.setattr(stream, "_call", stuck)
         before = caller.backend.submitted
         await call.write(frame(*(sends(number, operation(9, "a", read=READ)) for number in range(1, 100))))
         code, info = await ending_of(call)

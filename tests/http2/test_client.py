@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from typing import Any
 
+import grpc
 import pytest
 import uvloop
 from grpc import aio
@@ -23,7 +24,7 @@ from cluster.http2.messages import RESPONSE_HEAD, TRAILERS_OK, framed
 from cluster.http2.server import Http2Server
 from cluster.http2.status import RpcError, StatusCode
 from tests.gateway.serving import eventually
-from tests.http2.test_grpc import Service
+from tests.http2.test_grpc import ABORTED, Service
 
 HOST = "127.0.0.1"
 BEGIN = frames.settings({})
@@ -45,16 +46,34 @@ def stream(to: Http2Channel, method: str = "Talk") -> Any:
     return to.stream_stream(f"/test.Service/{method}", request_serializer=bytes, response_deserializer=bytes)
 
 
+def for_grpcio(service: Service) -> grpc.GenericRpcHandler[Any, Any]:
+    async def echo(request: bytes, context: Any) -> bytes:
+        service.metadata = dict(context.invocation_metadata())
+        return request
+
+    async def fail(request: bytes, context: Any) -> None:
+        await context.abort(grpc.StatusCode.NOT_FOUND, *ABORTED)
+
+    async def talk(requests: Any, context: Any) -> AsyncIterator[bytes]:
+        async for request in requests:
+            yield request.upper()
+
+    single: dict[str, Any] = {"Echo": echo, "Fail": fail, "Hang": service.hang}
+    methods = {name: grpc.unary_unary_rpc_method_handler(each) for name, each in single.items()}
+    return grpc.method_handlers_generic_handler(
+        "test.Service", {**methods, "Talk": grpc.stream_stream_rpc_method_handler(talk)}
+    )
+
+
 @asynccontextmanager
 async def served(by: str = "http2", **options: Any) -> AsyncIterator[tuple[Service, Http2Channel, Any]]:
     service = Service()
     if by == "http2":
-        server: Any = Http2Server(**options)
-        server.add_generic_rpc_handlers([service.handler()])
+        server: Any = Http2Server(service.methods(), **options)
         port = await server.listen(HOST, 0)
     else:
         server = aio.server(options=[("grpc.max_receive_message_length", -1)])
-        server.add_generic_rpc_handlers((service.handler(),))
+        server.add_generic_rpc_handlers((for_grpcio(service),))
         port = server.add_insecure_port(f"{HOST}:0")
         await server.start()
     try:

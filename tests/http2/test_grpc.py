@@ -21,12 +21,16 @@ import pytest
 from grpc import aio
 
 from cluster.http2 import frames
+from cluster.http2.call import Call, Conversation, Method, Single
 from cluster.http2.limits import Http2Limits
 from cluster.http2.protocol import Http2Protocol
 from cluster.http2.server import Http2Server
+from cluster.http2.status import StatusCode
 from tests.http2.test_hostile_frames import block
 
 EOF: Any = aio.EOF  # type: ignore[attr-defined]
+ABORTED = ("100 % änders\n", (("reason-bin", b"\0\xff"), ("plain", "text")))
+"""The text and the trailers of a call that fails."""
 
 
 class Service:
@@ -38,52 +42,48 @@ class Service:
         self.cancelled = asyncio.Event()
         self.metadata: dict[str, Any] = {}
 
-    async def echo(self, request: bytes, context: Any) -> bytes:
-        self.metadata = dict(context.invocation_metadata())
-        return request
+    async def echo(self, request: bytes, call: Call) -> None:
+        self.metadata = dict(call.metadata)
+        call.answer(request)
 
-    async def fail(self, request: bytes, context: Any) -> bytes:
-        if request == b"abort":
-            await context.abort(grpc.StatusCode.NOT_FOUND, "100 % änders\n", (("reason-bin", b"\0\xff"), ("plain", "text")))
+    async def fail(self, request: bytes, call: Call) -> None:
         if request == b"give up":
             raise asyncio.CancelledError
-        raise ValueError("a secret")
+        if request != b"abort":
+            raise ValueError("a secret")
+        call.finish(StatusCode.NOT_FOUND, *ABORTED)
 
-    async def hang(self, request: bytes, context: Any) -> bytes:
+    async def hang(self, request: bytes, call: Call) -> None:
         self.hanging.release()
         try:
             await asyncio.Event().wait()
         finally:
             self.cancelled.set()
-        return b""
 
-    async def count(self, request: bytes, context: Any) -> None:
+    async def count(self, request: bytes, call: Call) -> None:
         for number in range(int(request)):
-            await context.write(b"%d" % number * 1000)
+            await call.write(b"%d" % number * 1000)
 
-    async def talk(self, requests: Any, context: Any) -> AsyncIterator[bytes]:
-        async for request in requests:
-            yield request.upper()
+    async def talk(self, call: Call) -> None:
+        while (request := await call.read()) is not None:
+            await call.write(request.upper())
 
-    def handler(self) -> grpc.GenericRpcHandler[Any, Any]:
-        return grpc.method_handlers_generic_handler(
-            "test.Service",
-            {
-                "Echo": grpc.unary_unary_rpc_method_handler(self.echo),
-                "Fail": grpc.unary_unary_rpc_method_handler(self.fail),
-                "Hang": grpc.unary_unary_rpc_method_handler(self.hang),
-                "Count": grpc.unary_stream_rpc_method_handler(self.count),
-                "Talk": grpc.stream_stream_rpc_method_handler(self.talk),
-            },
-        )
+    def methods(self) -> dict[str, Method]:
+        return {
+            "/test.Service/Echo": Single(self.echo),
+            "/test.Service/Fail": Single(self.fail),
+            "/test.Service/Hang": Single(self.hang),
+            "/test.Service/Count": Single(self.count),
+            "/test.Service/Talk": Conversation(self.talk),
+        }
 
 
 @asynccontextmanager
 async def serving(
     channel_options: Any = (), tls: ssl.SSLContext | None = None, **options: Any
 ) -> AsyncIterator[tuple[Service, aio.Channel, Http2Server, int]]:
-    service, server = Service(), Http2Server(**options)
-    server.add_generic_rpc_handlers([service.handler()])
+    service = Service()
+    server = Http2Server(service.methods(), **options)
     port = await server.listen("127.0.0.1", 0, tls)
     try:
         async with aio.insecure_channel(f"127.0.0.1:{port}", options=channel_options, compression=None) as channel:
