@@ -6,6 +6,7 @@ The gateway knows nothing of shards or disks. All it uses of the node is the pro
 |---|---|
 | `server.py` | the gRPC server; begin here |
 | `backend.py` | the interface to the node |
+| `entrance.py` | what gRPC, WebSockets and HTTP at one port share |
 | `calls.py` | what all gRPC handlers share: decoding, the caller, errors |
 | `documents.py` | DocumentService |
 | `unary.py` | runs single operations, and retries them within the caller's deadline |
@@ -33,6 +34,7 @@ The gateway knows nothing of shards or disks. All it uses of the node is the pro
 | `discretion.py` | does not tell strangers whether a document exists |
 | `grpc_errors.py` | errors as gRPC statuses |
 | `http_port.py` | HTTP on the port of gRPC |
+| `http_service.py` | puts together what serves HTTP and WebSockets |
 | `http_ranges.py` | sends parts of files |
 | `http_files.py` | large files, on their way in and out |
 | `http_server.py`, `http_connection.py` | the HTTP server, and one connection of HTTP/1.1 |

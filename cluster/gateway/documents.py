@@ -12,15 +12,13 @@ from google.protobuf.message import DecodeError, Message
 
 from cluster.errors import ClusterError, InvalidRequest
 from cluster.gateway import codec
-from cluster.gateway.backend import Backend
-from cluster.gateway.calls import Identity, caller_of, conversation, decoded, end, partner_of, single, while_proven
+from cluster.gateway.calls import caller_of, conversation, decoded, end, partner_of, single, while_proven
+from cluster.gateway.entrance import Entrance
 from cluster.gateway.following import follow
 from cluster.gateway.grpc_errors import FailedCall
 from cluster.gateway.limits import Limits
-from cluster.gateway.session import Clock, Surroundings
 from cluster.gateway.session_grpc import GrpcSession
 from cluster.gateway.shared_stream import SharedStream, SharedUser
-from cluster.gateway.unary import UnaryCalls
 from cluster.gateway.worker_leases import Worker
 from cluster.http2.call import Call, Method
 from cluster.session.operations import Failure, Kind, Operation, Reply
@@ -35,21 +33,11 @@ class DocumentService:
     stops.
     """
 
-    def __init__(
-        self,
-        backend: Backend,
-        limits: Limits,
-        identity: Identity,
-        unary: UnaryCalls,
-        clock_ms: Clock,
-        surroundings: Callable[[], Surroundings],
-    ) -> None:
-        self._backend = backend
-        self._limits = limits
-        self._identity = identity
-        self._unary = unary
-        self._clock_ms = clock_ms
-        self._surroundings = surroundings
+    def __init__(self, entrance: Entrance) -> None:
+        self._entrance = entrance
+        self._limits = entrance.limits
+        self._identity = entrance.identity
+        self._unary = entrance.unary
         self.sessions: set[GrpcSession] = set()
         self.users: set[SharedUser] = set()
         """Those whose sessions share streams."""
@@ -124,7 +112,7 @@ class DocumentService:
         """Hand out asks until the worker ends the stream. Raises ClusterError."""
         caller = await partner_of(self._identity, call)
         async with while_proven(self._identity, call) as proof:
-            await _serve(Worker(self._backend, caller, call, proof), self.workers)
+            await _serve(Worker(self._entrance.backend, caller, call, proof), self.workers)
 
     async def _watch(self, data: bytes, call: Call) -> None:
         """Watch one document. The credit follows HTTP/2's flow control: that of a delta is granted again when it was
@@ -135,7 +123,7 @@ class DocumentService:
         resume = request.resume_after if request.HasField("resume_after") else None
         operation = codec.watch_operation(request.document, resume, 0, caller.principal, self._limits, request.arguments)
         caller.check(operation.space)
-        async with while_proven(self._identity, call), contextlib.aclosing(follow(self._backend, operation)) as deltas:
+        async with while_proven(self._identity, call), contextlib.aclosing(follow(self._entrance.backend, operation)) as deltas:
             async for delta in deltas:
                 await call.write(codec.watch_response(delta))
                 del delta  # or a whole view would stay until the next change
@@ -144,13 +132,11 @@ class DocumentService:
         """Serve a session until its end. Raises ClusterError."""
         caller = await partner_of(self._identity, call)
         async with while_proven(self._identity, call) as proof:
-            session = GrpcSession(self._backend, self._limits, caller, call, self._clock_ms, self._surroundings, proof)
-            await _serve(session, self.sessions)
+            await _serve(GrpcSession(self._entrance, caller, call, proof), self.sessions)
 
     async def _share(self, call: Call) -> None:
         """Serve the sessions of many users over one stream. Its messages say who calls. Raises ClusterError."""
-        stream = SharedStream(self._backend, self._limits, self._identity, call, self._clock_ms, self._surroundings, self.users)
-        await _serve(stream, self._shared)
+        await _serve(SharedStream(self._entrance, call, self.users), self._shared)
 
     async def _run(
         self,

@@ -26,6 +26,11 @@ class GrpcStream:
         self._loop = asyncio.get_running_loop()
         self._ended: asyncio.Future[None] = self._loop.create_future()
         self._alarm: asyncio.TimerHandle
+        self._arrived = asyncio.Event()
+        """There is something to write."""
+        self._drained = asyncio.Event()
+        """Something was written, so there may be room to read on."""
+        self._leaving = False
         self.peer: str = call.peer()
 
     def _end(self, error: ClusterError) -> None:

@@ -10,15 +10,10 @@ from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING, Any, Final
 
 from cluster.access import Access
-from cluster.gateway.backend import Backend
-from cluster.gateway.calls import Identity
-from cluster.gateway.limits import Limits
+from cluster.gateway.entrance import Entrance
 from cluster.gateway.logins import allowed
-from cluster.gateway.session import Clock, Surroundings
 from cluster.gateway.token_identity import TokenIdentity
-from cluster.gateway.unary import UnaryCalls
 from cluster.http2.asgi import Exchange
-from cluster.http2.unfinished import Unfinished
 
 if TYPE_CHECKING:
     from cluster.gateway.guard import App
@@ -30,36 +25,21 @@ NODES_NAMED_MAX: Final = 64
 
 
 class SharedPort:
-    """What the server of gRPC hands HTTP to. calls: of the gateway that it belongs to. names, origins: see `guard.Site`.
-    access, metrics: see `Gateway`. unfinished: of the server.
-    """
+    """What the server of gRPC hands HTTP to. names, origins: see `guard.Site`. access, metrics: see `Gateway`."""
 
     def __init__(
         self,
-        backend: Backend,
-        limits: Limits,
-        identity: Identity,
-        calls: UnaryCalls,
-        clock_ms: Clock,
-        surroundings: Callable[[], Surroundings],
-        names: Collection[str] | None = None,
-        origins: Collection[str] = (),
-        *,
+        entrance: Entrance,
+        names: Collection[str] | None,
+        origins: Collection[str],
         access: Callable[[], Access],
-        metrics: Callable[[], App] | None = None,
-        unfinished: Unfinished,
+        metrics: Callable[[], App] | None,
     ) -> None:
-        self._backend = backend
-        self._limits = limits
-        self._identity = identity
-        self._calls = calls
-        self._clock_ms = clock_ms
-        self._surroundings = surroundings
+        self._entrance = entrance
         self._names = names
         self._origins = origins
         self._access = access
         self._metrics = metrics
-        self._unfinished = unfinished
         self._port = 0
         self._protocols: HttpProtocols | None = None
 
@@ -90,37 +70,24 @@ class SharedPort:
             self._protocols.stop(reason)
 
     def _allows(self, path: str) -> bytes:
-        scheme, surroundings = "ws" if self._names is None else "wss", self._surroundings()
+        scheme, surroundings = "ws" if self._names is None else "wss", self._entrance.surroundings()
         nodes = [f"{scheme}://{address}" for address in surroundings.nodes[:NODES_NAMED_MAX]]
         return allowed(path, surroundings.logins, nodes)
 
     async def _loaded(self) -> HttpProtocols:
         if self._protocols is None:
-            protocols = await asyncio.to_thread(self._load, self._surroundings().has_page)
+            protocols = await asyncio.to_thread(self._load, self._entrance.surroundings().has_page)
             self._protocols = self._protocols or protocols
         return self._protocols
 
     def _load(self, has_page: Callable[[str], bool]) -> HttpProtocols:
-        from cluster.gateway.client_files import ClientFiles
-        from cluster.gateway.guard import Guard, Site
-        from cluster.gateway.http import RULES, HttpEdge
-        from cluster.gateway.http_direct import DirectAnswers
+        from cluster.gateway.guard import Site
         from cluster.gateway.http_metrics import MetricsPath
         from cluster.gateway.http_server import HttpProtocols
-        from cluster.gateway.http_watch import Watches
-        from cluster.gateway.login_path import LoginPath
-        from cluster.gateway.websocket_sessions import WebSocketSessions
+        from cluster.gateway.http_service import HttpService
 
-        site = Site(self._port, self._names, self._origins)
-        watches = Watches(self._backend, self._limits, self._unfinished)
-        edge = HttpEdge(self._calls, self._identity, watches, has_page, self._unfinished)
-        guard = Guard(edge, site, RULES, self._allows, has_account=edge.has_account, unfinished=self._unfinished)
-        files = ClientFiles(guard, site, lambda: self._surroundings().sites)
-        app: App = LoginPath(files, site, self._identity, self._surroundings)
-        if self._metrics is not None and isinstance(self._identity, TokenIdentity):
-            app = MetricsPath(app, self._metrics, self._identity, self._access)
-        live = WebSocketSessions(
-            self._backend, self._limits, self._identity, self._clock_ms, self._surroundings, site, self._unfinished
-        )
-        direct = DirectAnswers(guard, edge, self._calls)
-        return HttpProtocols(app, direct.start, live, watches, lambda: self._backend.ready)
+        at = self._entrance
+        service = HttpService(at, Site(self._port, self._names, self._origins), has_page, self._allows, is_further=False)
+        if self._metrics is not None and isinstance(at.identity, TokenIdentity):
+            service.app = MetricsPath(service.app, self._metrics, at.identity, self._access)
+        return HttpProtocols(service, lambda: at.backend.ready)

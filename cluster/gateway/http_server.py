@@ -8,9 +8,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import random
 import socket
-import time
+from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator
 from functools import partial
@@ -24,29 +23,22 @@ from uvicorn.server import ServerState
 from cluster.errors import ClusterError, Unavailable
 from cluster.gateway.backend import Backend
 from cluster.gateway.calls import Identity, doubt_of
-from cluster.gateway.client_files import ClientFiles
-from cluster.gateway.discretion import discreet
-from cluster.gateway.fairness import FairBackend
-from cluster.gateway.guard import App, Guard, Message, Rules, Scope, Site
-from cluster.gateway.http import RULES, HttpEdge
+from cluster.gateway.entrance import Entrance
+from cluster.gateway.guard import App, Guard, Message, Rules, Site
 from cluster.gateway.http_connection import JOINED_BYTES_MAX, DirectConnection
 from cluster.gateway.http_date import Dated
-from cluster.gateway.http_direct import DirectAnswers
 from cluster.gateway.http_errors import Headers, error_answer
 from cluster.gateway.http_health import HealthPaths
-from cluster.gateway.http_watch import Watches
+from cluster.gateway.http_service import HttpService
 from cluster.gateway.identity import InsecureHeader
 from cluster.gateway.limits import Limits
-from cluster.gateway.login_path import LoginPath
 from cluster.gateway.logins import allowed
 from cluster.gateway.session import STOPPING, Clock, Surroundings
 from cluster.gateway.token_identity import TokenIdentity
-from cluster.gateway.unary import UnaryCalls
 from cluster.gateway.websocket_sessions import WebSocketConnection, WebSocketSessions
 from cluster.http2 import spare_files
 from cluster.http2.asgi import DirectApp, never
 from cluster.http2.protocol import peer_name
-from cluster.http2.unfinished import Unfinished
 from cluster.http2.untaken import HELD, Backlog
 from cluster.session.failures import failure_of
 
@@ -291,19 +283,17 @@ def settings_of(
 
 
 class HttpProtocols:
-    """Serves an application, and WebSockets, on connections that somebody else has accepted. direct: is asked before the
-    application. ready: see `HealthPaths`. Health checks are answered however many connections there are.
+    """Serves connections that somebody else has accepted. ready: see `HealthPaths`. Health checks are answered however many
+    connections there are.
     """
 
-    def __init__(
-        self, app: App, direct: DirectApp, live: WebSocketSessions, watches: Watches, ready: Callable[[], bool]
-    ) -> None:
-        self.app: App = Dated(HealthPaths(app, ready))
-        self.direct = direct
+    def __init__(self, service: HttpService, ready: Callable[[], bool]) -> None:
+        self._service = service
+        self.app: App = Dated(HealthPaths(service.app, ready))
+        self.direct = service.direct
+        self.live = service.live
         self._crowded = HealthPaths(service_unavailable, ready)  # type: ignore[arg-type]
-        self.live = live
-        self._watches = watches
-        self._config = settings_of(self.app, live=live, direct=direct)
+        self._config = settings_of(self.app, live=self.live, direct=self.direct)
         self._config.load()
         self._state = ServerState()
 
@@ -315,40 +305,15 @@ class HttpProtocols:
 
     def stop(self, reason: str) -> None:
         """Answer what is under way, then close. Send WebSockets and followers of documents to other gateways."""
-        self._watches.leave()
-        self.live.leave(reason)
+        self._service.leave(reason)
         for connection in list(self._state.connections):
             connection.shutdown()
 
 
-class HttpServer:
-    """Serves an application behind a guard. It can be started once. live: makes the WebSockets, if there are any. has_account,
-    unfinished, allows: see `Guard`. direct: is asked before the application, see `Connection`. origins: see `Site`.
-    """
+class _OwnPort(ABC):
+    """A server with a socket of its own. It can be started once."""
 
-    def __init__(
-        self,
-        app: App,
-        rules: Rules,
-        port: int = 0,
-        *,
-        connections_max: int = CONNECTIONS_MAX,
-        live: Callable[[Site], WebSocketSessions] | None = None,
-        has_account: Callable[[Scope], bool] = lambda scope: True,
-        unfinished: Unfinished | None = None,
-        direct: Callable[[Guard], DirectApp] = lambda guard: never,
-        allows: Callable[[str], bytes] = lambda path: b"",
-        origins: Collection[str] = (),
-    ) -> None:
-        self._app = app
-        self._origins = origins
-        self._allows = allows
-        self._direct = direct
-        self._live = live
-        self._connections_max = connections_max
-        self._rules = rules
-        self._has_account = has_account
-        self._unfinished = unfinished
+    def __init__(self, port: int) -> None:
         self._port = port
         self._server: _Server | None = None
         self._serving: asyncio.Task[None] | None = None
@@ -361,15 +326,7 @@ class HttpServer:
         except OSError as error:
             raise Unavailable(f"cannot listen on {HOST}:{self._port} for HTTP: {error.strerror}") from error
         port: int = listening.getsockname()[1]
-        site = Site(port, listed=self._origins)
-        guard = Guard(self._app, site, self._rules, self._allows, has_account=self._has_account, unfinished=self._unfinished)
-        app: App = guard
-        sessions = None
-        if self._live is not None:
-            sessions = self._live(site)
-            surroundings = sessions.surroundings
-            app = LoginPath(ClientFiles(app, site, lambda: surroundings().sites), site, sessions.identity, surroundings)
-        self._server = _Server(settings_of(Dated(app), self._connections_max, sessions, self._direct(guard)))
+        self._server = _Server(self._settings(port))
         self._serving = asyncio.create_task(self._server.serve(sockets=[listening]))
         return port
 
@@ -381,9 +338,26 @@ class HttpServer:
         await self._serving
         self._server = None
 
+    @abstractmethod
+    def _settings(self, port: int) -> uvicorn.Config:
+        """What is served. port: the bound one, to which requests must be addressed."""
 
-class HttpGateway:
-    """Serves documents over HTTP. It can be started once. Its limits on operations are counted apart from those of gRPC.
+
+class HttpServer(_OwnPort):
+    """Serves an application behind a guard."""
+
+    def __init__(self, app: App, rules: Rules, port: int = 0, *, connections_max: int = CONNECTIONS_MAX) -> None:
+        super().__init__(port)
+        self._app = app
+        self._rules = rules
+        self._connections_max = connections_max
+
+    def _settings(self, port: int) -> uvicorn.Config:
+        return settings_of(Dated(Guard(self._app, Site(port), self._rules)), self._connections_max)
+
+
+class HttpGateway(_OwnPort):
+    """Serves documents over HTTP. Its limits on operations are counted apart from those of gRPC.
 
     clock_ms, surroundings, origins: as `Gateway` has them. Other nodes do not know this port, so its pages wait for their node.
     """
@@ -395,65 +369,31 @@ class HttpGateway:
         *,
         limits: Limits | None = None,
         identity: Identity | None = None,
-        clock_ms: Clock = lambda: time.time_ns() // 1_000_000,
+        clock_ms: Clock | None = None,
         surroundings: Callable[[], Surroundings] = Surroundings,
         origins: Collection[str] = (),
     ) -> None:
-        self._clock_ms = clock_ms
+        super().__init__(port)
+        self._entrance = Entrance(backend, identity or InsecureHeader(HOST), limits, clock_ms, surroundings)
         self._origins = origins
-        self._surroundings = surroundings
-        self._sessions: WebSocketSessions | None = None
-        self._limits = limits or Limits()
-        self._identity = identity or InsecureHeader(HOST)
-        self._backend = FairBackend(discreet(backend, self._identity), self._limits)
-        self._unfinished = Unfinished()
-        self._watches = Watches(self._backend, self._limits, self._unfinished)
-        self._port = port
-        self._calls: UnaryCalls | None = None
-        self._server: HttpServer | None = None
+        self._service: HttpService | None = None
 
     @property
     def streams(self) -> Counter[str]:
         """How many streams each principal has open."""
-        return self._backend.streams
+        return self._entrance.backend.streams
 
-    async def start(self) -> int:
-        """Listen. Returns the bound port. Raises Unavailable when the port cannot be bound."""
-        self._calls = calls = UnaryCalls(self._backend, self._limits, random.Random())
-        connections_max = min(CONNECTIONS_MAX, self._limits.connections_max)
-        edge = HttpEdge(calls, self._identity, self._watches, self._surroundings().has_page, self._unfinished)
-        self._server = HttpServer(
-            edge,
-            RULES,
-            self._port,
-            connections_max=connections_max,
-            live=self._live,
-            has_account=edge.has_account,
-            unfinished=self._unfinished,
-            direct=lambda guard: DirectAnswers(guard, edge, calls).start,
-            allows=lambda path: allowed(path, self._surroundings().logins),
-            origins=self._origins,
-        )
-        return await self._server.start()
+    def _settings(self, port: int) -> uvicorn.Config:
+        at, site = self._entrance, Site(port, listed=self._origins)
+        self._service = service = HttpService(at, site, at.surroundings().has_page, self._allows, is_further=True)
+        return settings_of(Dated(service.app), min(CONNECTIONS_MAX, at.limits.connections_max), service.live, service.direct)
 
-    def _live(self, site: Site) -> WebSocketSessions:
-        self._sessions = WebSocketSessions(
-            self._backend,
-            self._limits,
-            self._identity,
-            self._clock_ms,
-            self._surroundings,
-            site,
-            self._unfinished,
-            is_further=True,
-        )
-        return self._sessions
+    def _allows(self, path: str) -> bytes:
+        return allowed(path, self._entrance.surroundings().logins)
 
     async def stop(self) -> None:
         """Answer requests in progress for GRACE_S at most. The outcome of the others is unknown."""
-        if self._server is not None and self._calls is not None:
-            if self._sessions is not None:
-                self._sessions.leave(STOPPING)
-            self._watches.leave()
-            await self._server.stop()
-            self._calls.close()
+        if self._service is not None:
+            self._service.leave(STOPPING)
+        await super().stop()
+        self._entrance.unary.close()

@@ -11,7 +11,6 @@ import logging
 import math
 import random
 import ssl
-import time
 from collections import Counter
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
@@ -24,8 +23,7 @@ from cluster.errors import ConfigurationInvalid, Unavailable
 from cluster.gateway import admin, documents, health, reflection
 from cluster.gateway.backend import Backend
 from cluster.gateway.calls import Identity, doubt_of
-from cluster.gateway.discretion import discreet
-from cluster.gateway.fairness import FairBackend
+from cluster.gateway.entrance import Entrance
 from cluster.gateway.grpc_errors import explained
 from cluster.gateway.http_port import SharedPort
 from cluster.gateway.identity import InsecureHeader
@@ -33,9 +31,7 @@ from cluster.gateway.limits import Limits
 from cluster.gateway.open_to_all import OpenToAll
 from cluster.gateway.refusing import crowded, without_tls
 from cluster.gateway.session import STOPPING, Clock, Surroundings
-from cluster.gateway.unary import UnaryCalls
 from cluster.http2.server import Http2Server
-from cluster.http2.unfinished import Unfinished
 from cluster.logs import log_event
 from cluster.session.spreading import RULES, SpreadRules, clients_to_move
 
@@ -56,10 +52,6 @@ class Client(Protocol):
     def send_on(self, gateway: str) -> None:
         """Ask the client to go on at another gateway."""
         ...
-
-
-def _unix_time_ms() -> int:
-    return time.time_ns() // 1_000_000
 
 
 class Gateway:
@@ -97,84 +89,58 @@ class Gateway:
         if api_implementation.Type() == "python":
             # The pure-Python parser recurses without a bound on nested messages (CVE-2025-4565). The compiled one has a bound.
             raise ConfigurationInvalid("the compiled protobuf runtime is needed to read untrusted bytes")
-        self._limits = limits or Limits()
         self._host = host
         self._port = port
         self._also = also
-        self._identity = identity or InsecureHeader(host)
-        self._access = access or (lambda: NO_ACCESS)
-        self._backend = FairBackend(discreet(backend, self._identity), self._limits)
-        self._random = randomness or random.Random()
-        self._clock_ms = clock_ms or _unix_time_ms
         self._tls = tls
-        self._names = names
-        self._surroundings = surroundings
-        self._origins = origins
-        self._metrics = metrics
-        self._server: Http2Server | None = None
-        self._http: SharedPort | None = None
-        self._unary: UnaryCalls | None = None
-        self._documents: documents.DocumentService | None = None
-        self._health: health.Health | None = None
-
-    async def start(self) -> int:
-        """Listen. Returns the bound port. Raises Unavailable when the address cannot be bound."""
-        assert self._server is None, "a gateway starts once"
-        services = (documents.SERVICE, admin.SERVICE)
-        self._unary = UnaryCalls(self._backend, self._limits, self._random)
-        self._documents = documents.DocumentService(
-            self._backend, self._limits, self._identity, self._unary, self._clock_ms, self._surroundings
-        )
-        places = OpenToAll()
-        self._health = health.Health(self._backend, services, places)
+        self._random = randomness or random.Random()
+        self._entrance = at = Entrance(backend, identity or InsecureHeader(host), limits, clock_ms, surroundings, self._random)
+        access = access or (lambda: NO_ACCESS)
+        services, places = (documents.SERVICE, admin.SERVICE), OpenToAll()
+        self._documents = documents.DocumentService(at)
+        self._health = health.Health(at.backend, services, places)
+        self._http = SharedPort(at, None if tls is None else names, origins, access, metrics)
         methods = {
             documents.SERVICE: self._documents.methods(),
-            admin.SERVICE: admin.methods(self._backend, self._identity, self._access),
+            admin.SERVICE: admin.methods(at.backend, at.identity, access),
             health.SERVICE: self._health.methods(),
             **dict.fromkeys(reflection.SERVICES, reflection.methods((*services, health.SERVICE), places)),
         }
+        self._server = Http2Server(
+            {f"/{service}/{name}": method for service, named in methods.items() for name, method in named.items()},
+            message_bytes_max=at.limits.frame_bytes_max,
+            calls_max=at.limits.calls_max,
+            connections_max=at.limits.connections_max,
+            http1=self._http.protocol,
+            app=self._http.app,
+            direct=self._http.direct,
+            explain=explained,
+            doubt=partial(doubt_of, at.identity),
+            introducing=f"/{documents.SERVICE}/Sessions",
+            first=f"/{health.SERVICE}/Check",
+            unfinished=at.unfinished,
+            overflow=crowded(at.limits.connections_max),
+        )
+        self._is_serving = False
+
+    async def start(self) -> int:
+        """Listen. Returns the bound port. Raises Unavailable when the address cannot be bound."""
+        assert not self._is_serving, "a gateway starts once"
         try:
-            unfinished = Unfinished()
-            self._http = http = SharedPort(
-                self._backend,
-                self._limits,
-                self._identity,
-                self._unary,
-                self._clock_ms,
-                self._surroundings,
-                None if self._tls is None else self._names,
-                self._origins,
-                access=self._access,
-                metrics=self._metrics,
-                unfinished=unfinished,
+            port = await self._server.listen(
+                self._host.strip("[]"), self._port, self._tls, without_tls() if self._tls else None
             )
-            server = Http2Server(
-                {f"/{service}/{name}": method for service, named in methods.items() for name, method in named.items()},
-                message_bytes_max=self._limits.frame_bytes_max,
-                calls_max=self._limits.calls_max,
-                connections_max=self._limits.connections_max,
-                http1=http.protocol,
-                app=http.app,
-                direct=http.direct,
-                explain=explained,
-                doubt=partial(doubt_of, self._identity),
-                introducing=f"/{documents.SERVICE}/Sessions",
-                first=f"/{health.SERVICE}/Check",
-                unfinished=unfinished,
-                overflow=crowded(self._limits.connections_max),
-            )
-            port = await server.listen(self._host.strip("[]"), self._port, self._tls, without_tls() if self._tls else None)
-            for host in self._also:
-                await self._listen_too(server, host, port)
         except OSError as error:
             raise Unavailable(f"cannot listen on {self._host}:{self._port}: {error.strerror or error}") from error
-        http.serve_as(port)
-        self._server = server
+        for host in self._also:
+            await self._listen_too(host, port)
+        self._http.serve_as(port)
+        self._is_serving = True
         return port
 
-    async def _listen_too(self, server: Http2Server, host: str, port: int) -> None:
+    async def _listen_too(self, host: str, port: int) -> None:
         try:
-            await server.listen_too(host, port)
+            await self._server.listen_too(host, port)
         except OSError as error:
             logger.warning(
                 "clients are told %(host)s:%(port)d, where this node cannot listen: %(why)s",
@@ -184,21 +150,19 @@ class Gateway:
     @property
     def streams(self) -> Counter[str]:
         """How many streams each principal has open."""
-        return self._backend.streams
+        return self._entrance.backend.streams
 
     @property
     def clients(self) -> list[Client]:
         """All whose sessions are open here."""
-        documents = self._documents
-        sessions: list[Client] = [] if documents is None else [*documents.sessions, *documents.users]
-        return [*sessions, *(self._http.pages if self._http is not None else ())]
+        return [*self._documents.sessions, *self._documents.users, *self._http.pages]
 
     def spread(self, others: Sequence[tuple[str, int]], rules: SpreadRules = RULES) -> None:
         """Ask some clients to go on at other gateways if this one serves clearly more. others: see `clients_to_move`.
 
         Workers stay: what they work on would be given to others.
         """
-        working = {worker.peer for worker in self._documents.workers} if self._documents is not None else ()
+        working = {worker.peer for worker in self._documents.workers}
         since_ms = {client: math.inf if client.peer in working else client.since_s * 1000 for client in self.clients}
         now_ms = asyncio.get_running_loop().time() * 1000
         for client, gateway in clients_to_move(since_ms, others, now_ms, self._random, rules):
@@ -208,15 +172,11 @@ class Gateway:
         """Report NOT_SERVING, send clients of sessions to other gateways, and stop. Calls that take longer than `grace_ms`
         are cut.
         """
-        if self._server is None:
+        if not self._is_serving:
             return
-        assert self._health is not None
-        assert self._documents is not None
-        assert self._unary is not None
         self._health.stop()
         self._documents.leave(STOPPING)
-        if self._http is not None:
-            self._http.stop(STOPPING)
+        self._http.stop(STOPPING)
         await self._server.stop(grace_ms / 1000)
-        self._unary.close()
-        self._server = None
+        self._entrance.unary.close()
+        self._is_serving = False

@@ -4,16 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable
 
 from cluster.errors import InvalidRequest
-from cluster.gateway.backend import Backend
 from cluster.gateway.codec import encode_events
+from cluster.gateway.entrance import Entrance
 from cluster.gateway.grpc_stream import GrpcStream, nobody_reads
 from cluster.gateway.identity import Caller
-from cluster.gateway.limits import Limits
 from cluster.gateway.rations import Rations
-from cluster.gateway.session import MOVING_S, Clock, Session, Surroundings, goaway
+from cluster.gateway.session import MOVING_S, Session, goaway
 from cluster.gateway.stream_proof import StreamProof
 from cluster.http2.call import Call
 from cluster.http2.lined_call import LinedCall
@@ -24,22 +22,11 @@ from cluster.v1 import documents_pb2 as wire
 class GrpcSession(GrpcStream):
     """One stream. `run` serves it from the first frame to the end."""
 
-    def __init__(
-        self,
-        backend: Backend,
-        limits: Limits,
-        caller: Caller,
-        call: Call,
-        clock_ms: Clock,
-        surroundings: Callable[[], Surroundings],
-        proof: StreamProof | None = None,
-    ) -> None:
-        super().__init__(limits, call)
+    def __init__(self, entrance: Entrance, caller: Caller, call: Call, proof: StreamProof | None) -> None:
+        super().__init__(entrance.limits, call)
         self._proof = proof
-        self._surroundings = surroundings
-        self._arrived = asyncio.Event()
-        self._drained = asyncio.Event()
-        self._session = Session(backend, limits, caller, clock_ms)
+        self._surroundings = entrance.surroundings
+        self._session = Session(entrance.backend, entrance.limits, caller, entrance.clock_ms)
         self._backlog = call.backlog if isinstance(call, LinedCall) else None
         """If the caller has no account."""
         self._rations = None if self._backlog is None else Rations(self._session, self._backlog)
@@ -48,7 +35,6 @@ class GrpcSession(GrpcStream):
         """Sends the client elsewhere, and is not written yet."""
         self._renewed = False
         """Whether the client has sent a newer token, and was not told yet when that expires."""
-        self._leaving = False
         self.since_s = self._loop.time()
         """When the client came, or was last asked to go elsewhere."""
 

@@ -24,14 +24,13 @@ from google.protobuf.message import Message
 
 from cluster.errors import ClusterError, InvalidRequest, Overloaded, PermissionDenied, Unauthenticated, Unavailable
 from cluster.gateway import audit
-from cluster.gateway.backend import Backend
-from cluster.gateway.calls import Identity, has_account
+from cluster.gateway.calls import has_account
 from cluster.gateway.codec import encode_events
+from cluster.gateway.entrance import Entrance
 from cluster.gateway.grpc_errors import fill_error, internal_failure
 from cluster.gateway.grpc_stream import GrpcStream
 from cluster.gateway.identity import PRINCIPAL_METADATA, host_of
-from cluster.gateway.limits import Limits
-from cluster.gateway.session import MOVING_S, OVERLOADED_RETRY_MS, Clock, Session, Surroundings, goaway
+from cluster.gateway.session import MOVING_S, OVERLOADED_RETRY_MS, Session, goaway
 from cluster.gateway.stream_proof import StreamProof, proven
 from cluster.gateway.token_identity import TOKEN_METADATA
 from cluster.http2.call import Call
@@ -96,15 +95,15 @@ class SharedUser:
 
     def open(self, part: wire.UserRequest) -> None:
         """Find out who this is, and begin. Raises ClusterError."""
-        stream = self._stream
+        stream, at = self._stream, self._stream.entrance
         shown = ((TOKEN_METADATA, part.authorization), (PRINCIPAL_METADATA, part.principal))
-        caller, self._proof = proven(stream.identity, self.peer, [each for each in shown if each[1]], self.end)
-        if not has_account(stream.identity, caller):
+        caller, self._proof = proven(at.identity, self.peer, [each for each in shown if each[1]], self.end)
+        if not has_account(at.identity, caller):
             raise PermissionDenied("only users with an account share a stream: call `Session`")
         stream.prove()
-        session = self._session = Session(stream.backend, stream.limits_of_users, caller, stream.clock_ms)
+        session = self._session = Session(at.backend, stream.limits_of_users, caller, at.clock_ms)
         expires_ms = self._proof.expires_ms if self._proof is not None else 0
-        self._greet(session.open(part.request, stream.surroundings(), self._arrived, self.end, expires_ms))
+        self._greet(session.open(part.request, at.surroundings(), self._arrived, self.end, expires_ms))
         session.take(part.request)
 
     def _greet(self, opened: wire.SessionResponse) -> None:
@@ -132,7 +131,7 @@ class SharedUser:
             return
         if request.token and self._proof is not None:
             self._proof.renew(request.token)
-            self._greet(session.opened(self._stream.surroundings(), self._proof.expires_ms))
+            self._greet(session.opened(self._stream.entrance.surroundings(), self._proof.expires_ms))
         session.take(request)
 
     def fill(self, frame: wire.SessionsResponse, taken: int) -> int:
@@ -227,22 +226,10 @@ class SharedUser:
 class SharedStream(GrpcStream):
     """One stream. everybody: all users of shared streams at this gateway."""
 
-    def __init__(
-        self,
-        backend: Backend,
-        limits: Limits,
-        identity: Identity,
-        call: Call,
-        clock_ms: Clock,
-        surroundings: Callable[[], Surroundings],
-        everybody: set[SharedUser],
-    ) -> None:
-        super().__init__(limits, call)
-        self.backend = backend
-        self.limits_of_users = replace(limits, frame_bytes_max=limits.frame_bytes_max - WRAPPING_BYTES)
-        self.identity = identity
-        self.clock_ms = clock_ms
-        self.surroundings = surroundings
+    def __init__(self, entrance: Entrance, call: Call, everybody: set[SharedUser]) -> None:
+        super().__init__(entrance.limits, call)
+        self.entrance = entrance
+        self.limits_of_users = replace(self._limits, frame_bytes_max=self._limits.frame_bytes_max - WRAPPING_BYTES)
         self._everybody = everybody
         self._users: dict[int, SharedUser] = {}
         self._last = 0
@@ -250,9 +237,6 @@ class SharedStream(GrpcStream):
         self._queue: deque[SharedUser] = deque()
         """Those for whom there is something to write."""
         self._held_bytes = 0
-        self._arrived = asyncio.Event()
-        self._drained = asyncio.Event()
-        self._leaving = False
         self._is_proven = False
         self._empty = self._await_users()
 
@@ -276,7 +260,7 @@ class SharedStream(GrpcStream):
     def leave(self, reason: str) -> None:
         """Tell all users to use another gateway, and end the stream when that is written."""
         self._leaving = True
-        told = goaway(reason, self.surroundings().gateways)
+        told = goaway(reason, self.entrance.surroundings().gateways)
         for user in self._users.values():
             user.goodbye = told
             user.leave()

@@ -76,7 +76,7 @@ async def test_whoever_works_for_documents_is_not_moved() -> None:
         clients = [await stack.enter_async_context(connect(cluster.addresses[0], principal=ALICE)) for _ in range(4)]
         working = [asyncio.ensure_future(anext(aiter(client.asks("shop")))) for client in clients[:3]]
         crowded = cluster.running[0]
-        await eventually(lambda: crowded._documents is not None and len(crowded._documents.workers) == 3)
+        await eventually(lambda: len(crowded._documents.workers) == 3)
         crowded.spread([(cluster.addresses[1], 0)], AT_ONCE)
         await eventually(lambda: clients[3].address == cluster.addresses[1])
         assert len(crowded.clients) == 3

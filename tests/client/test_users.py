@@ -90,7 +90,6 @@ async def test_a_user_watches_reads_and_lists_in_their_own_name() -> None:
 
 def streams(gateway: Gateway) -> tuple[int, int]:
     """How many streams sessions have there: those of one session, and those of many users."""
-    assert gateway._documents is not None
     return len(gateway._documents.sessions), len(gateway._documents._shared)
 
 
@@ -126,7 +125,7 @@ async def test_users_of_older_gateways_have_a_stream_each(monkeypatch: pytest.Mo
 
         def opened(session: Session, *given: Any) -> wire.SessionResponse:
             response = original(session, *given)
-            response.opened.takes_users = session._backend is not old._backend
+            response.opened.takes_users = session._backend is not old._entrance.backend
             return response
 
         monkeypatch.setattr(Session, "opened", opened)

@@ -565,7 +565,7 @@ async def test_a_second_head_that_does_not_end_closes_its_connection(monkeypatch
     reader, writer = await asyncio.open_connection("127.0.0.1", await gateway.start())
     writer.write(b"GET / HTTP/1.1\r\nhost: x\r\n\r\n")
     await reader.readuntil(b"\r\n\r\n")
-    (connection,) = gateway._server._server.server_state.connections  # type: ignore[union-attr]
+    (connection,) = gateway._server.server_state.connections  # type: ignore[union-attr]
     await eventually(lambda: connection.timeout_keep_alive_task is not None)
     writer.write(b"GET / HTTP/1.1\r\nhost: ")
     await eventually(lambda: connection.timeout_keep_alive_task is None)

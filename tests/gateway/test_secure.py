@@ -16,9 +16,9 @@ from msgspec.structs import replace
 
 from cluster.access import Revocation
 from cluster.errors import Unauthenticated, Unavailable
-from cluster.gateway import Gateway, Limits, audit
+from cluster.gateway import Gateway, audit
 from cluster.gateway.calls import while_proven
-from cluster.gateway.session import Surroundings
+from cluster.gateway.entrance import Entrance
 from cluster.gateway.session_grpc import GrpcSession
 from cluster.gateway.stream_proof import StreamProof
 from cluster.gateway.token_identity import TokenIdentity
@@ -227,7 +227,7 @@ async def test_newer_tokens_that_came_together_have_one_answer() -> None:
     newer = wire.SessionRequest(token=token_of("alice@staff", 3_600))
     call: Any = Deaf("alice@staff", wire.SessionRequest(open=wire.Open(session=SESSION)), *[newer] * 100)
     proof = StreamProof(identity(), call.peer(), call.metadata, lambda why: None)
-    session = GrpcSession(EchoBackend(), Limits(), proof.caller, call, lambda: NOW_MS, Surroundings, proof)
+    session = GrpcSession(Entrance(EchoBackend(), identity(), clock_ms=lambda: NOW_MS), proof.caller, call, proof)
     running = asyncio.create_task(session.run())
     await eventually(lambda: len(call.written) > 1)
     first, second = call.written
@@ -359,7 +359,6 @@ def test_the_same_on_the_event_loop_of_nodes() -> None:
             silent = await asyncio.open_connection("127.0.0.1", caller.port, ssl=trusting)
             half = await asyncio.open_connection("127.0.0.1", caller.port)
             half[1].write(b"\x16")
-            await eventually(lambda: caller.gateway._server is not None)
         assert await silent[0].read() == b"", "the stop of a gateway ends all connections"
         for _, writer in (silent, half):
             writer.close()

@@ -101,8 +101,7 @@ async def test_unfinished_messages_of_websockets_take_no_memory_of_others() -> N
     """A stranger may leave half a MiB over a connection. Users, who have shown a token, share what all have."""
     begun = struct.pack(">BBQ4x", 0x81, 0xFF, 1_000_000)  # a text of a million bytes, with a mask of zeros
     async with serving_securely() as caller:
-        assert caller.gateway._http is not None
-        unfinished = caller.gateway._http._unfinished
+        unfinished = caller.gateway._entrance.unfinished
         at = {"tls": TRUSTING, "host": "localhost"}
         async with socket(caller.port, **at) as stranger, socket(caller.port, **at) as user:
             user.send({"open": {"session": SESSION.hex()}, "metadata": {"authorization": f"Bearer {token_of('alice@staff')}"}})

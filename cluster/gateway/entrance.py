@@ -1,0 +1,42 @@
+"""What the ways in at one port share: gRPC, WebSockets and HTTP."""
+
+from __future__ import annotations
+
+import random
+import time
+from collections.abc import Callable
+
+from cluster.gateway.backend import Backend
+from cluster.gateway.calls import Identity
+from cluster.gateway.discretion import discreet
+from cluster.gateway.fairness import FairBackend
+from cluster.gateway.limits import Limits
+from cluster.gateway.session import Clock, Surroundings
+from cluster.gateway.unary import UnaryCalls
+from cluster.http2.unfinished import Unfinished
+
+
+class Entrance:
+    """Of one port. The arguments are those of `Gateway`."""
+
+    def __init__(
+        self,
+        backend: Backend,
+        identity: Identity,
+        limits: Limits | None = None,
+        clock_ms: Clock | None = None,
+        surroundings: Callable[[], Surroundings] = Surroundings,
+        randomness: random.Random | None = None,
+    ) -> None:
+        self.identity = identity
+        self.limits = limits or Limits()
+        self.clock_ms = clock_ms or _unix_time_ms
+        self.surroundings = surroundings
+        self.backend = FairBackend(discreet(backend, identity), self.limits)
+        """The node as callers get it: each operation passes `fairness`, and in a secure cluster `discretion`."""
+        self.unary = UnaryCalls(self.backend, self.limits, randomness or random.Random())
+        self.unfinished = Unfinished()
+
+
+def _unix_time_ms() -> int:
+    return time.time_ns() // 1_000_000
