@@ -22,6 +22,7 @@ from cluster.client import Client, PendingAnswer, connect
 from cluster.client.channel import open_channel
 from cluster.client.credentials import Credentials, Metadata
 from cluster.errors import DocumentExists
+from cluster.http2.client import Http2Channel
 from cluster.session.client_events import Settings
 from cluster.v1 import documents_pb2 as wire
 
@@ -104,13 +105,15 @@ class _Loop:
                 if self.measuring:
                     self.times.append(clock() - began)
 
-    async def unary(self, call: Any, metadata: Metadata, key: str, body: bytes) -> None:
+    async def unary(self, channel: Http2Channel, metadata: Metadata, key: str, body: bytes) -> None:
         request = wire.SendRequest(channel="put", payload=body)
         request.document.space, request.document.key = SPACE, key
         clock = time.perf_counter
         while not self.stop:
             began = clock()
-            await call(request, metadata=metadata, timeout=30)
+            await channel.call(
+                "/cluster.v1.DocumentService/Send", request.SerializeToString(), wire.SendResponse.FromString, metadata, 30
+            )
             if self.measuring:
                 self.times.append(clock() - began)
 
@@ -127,15 +130,10 @@ async def run(job: Job) -> Report:
     async with connect(*job.addresses, **proof, settings=Settings(operation_timeout_ms=60_000), in_order=True) as client:
         await asyncio.gather(*(_create(client, key) for key in keys))
         async with open_channel(job.addresses[0], credentials) as channel:
-            call = channel.unary_unary(
-                "/cluster.v1.DocumentService/Send",
-                request_serializer=wire.SendRequest.SerializeToString,
-                response_deserializer=wire.SendResponse.FromString,
-            )
             if job.mode == "session":
                 tasks = [loop.session(client, key, share, body) for key, share in zip(keys, shares, strict=False)]
             else:
-                tasks = [loop.unary(call, metadata, keys[place % len(keys)], body) for place in range(job.in_flight)]
+                tasks = [loop.unary(channel, metadata, keys[place % len(keys)], body) for place in range(job.in_flight)]
             running = asyncio.gather(*tasks)
             return await _measure(job, loop, running)
 

@@ -101,4 +101,4 @@ async def _serve(way: NamedCluster, listening: socket.socket, key: str, target: 
         pass
     finally:
         for channel in (kept.channels or {}).values():
-            await channel.close(None)
+            await channel.close()

@@ -18,7 +18,6 @@
     user_calls.py   one stream for all users on a connection
     openings.py     lets few streams open at the same time
     own_loop.py     refuses use from another event loop or thread
-    rpc.py          what the client needs of a transport: calls to a gateway
     channel.py      opens channels to gateways
     proxies.py      finds the proxy for an address
     redirects.py    moves the session to another gateway, when its own one says so or all have failed

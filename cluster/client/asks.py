@@ -20,8 +20,9 @@ import msgspec
 from cluster.client.connection import Connection
 from cluster.client.credentials import Metadata
 from cluster.client.failures import error_of_rpc
-from cluster.client.rpc import Channel, StreamCall
 from cluster.errors import AskClosed, RetryableError, Unavailable
+from cluster.http2.client import Http2Channel
+from cluster.http2.client_call import StreamCall
 from cluster.http2.status import RpcError
 from cluster.ids import DocumentId
 from cluster.v1 import documents_pb2 as wire
@@ -167,14 +168,10 @@ class Asks:
                 await self._connection.lines.leave(line)
             await asyncio.sleep(RETRY_S)
 
-    async def _stream(self, channel: Channel, metadata: Metadata) -> AsyncGenerator[Ask, None]:
+    async def _stream(self, channel: Http2Channel, metadata: Metadata) -> AsyncGenerator[Ask, None]:
         """The asks of one stream. Asks that were finished on an earlier stream are not reported on this one."""
         self._finished, self._newer_token, self._postpones = [], "", False
-        call = channel.stream_stream(
-            METHOD,
-            request_serializer=wire.WorkRequest.SerializeToString,
-            response_deserializer=wire.WorkResponse.FromString,
-        )(None, metadata=metadata)
+        call = channel.stream(METHOD, wire.WorkRequest.SerializeToString, wire.WorkResponse.FromString, metadata)
         teller: asyncio.Task[None] | None = None
         try:
             await call.write(self._opening)
@@ -183,7 +180,7 @@ class Asks:
             teller = asyncio.ensure_future(self._tell(call))
             while True:
                 response = await call.read()
-                if not isinstance(response, wire.WorkResponse):
+                if response is None:
                     raise Unavailable("the stream ended")
                 self._postpones = self._postpones or response.postpones
                 for leased in response.asks:

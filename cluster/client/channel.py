@@ -12,7 +12,6 @@ from typing import Final
 
 from cluster.client.credentials import Credentials
 from cluster.client.proxies import proxy_for
-from cluster.client.rpc import Channel
 from cluster.errors import RejectedError, Unavailable
 from cluster.http2.client import Http2Channel
 from cluster.http2.dialling import UNIX, Dialer, split_address
@@ -56,7 +55,7 @@ def check_process(opened_in: int) -> None:
         )
 
 
-def open_channel(address: str, credentials: Credentials, limits: Http2Limits = OF_CLIENTS) -> Channel:
+def open_channel(address: str, credentials: Credentials, limits: Http2Limits = OF_CLIENTS) -> Http2Channel:
     """A channel to one gateway, with a connection of its own. It connects at the first call.
 
     Raises Unavailable for an address that cannot be one.

@@ -530,12 +530,11 @@ class Client:
         channel = self._connection.channel()
         if channel is None:
             raise Unavailable("no gateway is connected")
-        stub = channel.unary_unary(
-            path, request_serializer=type(request).SerializeToString, response_deserializer=response_type.FromString
-        )
         try:
             traced: Metadata = ((HEADER, parent),) if (parent := traces.current()) else ()
-            response: ResponseT = await stub(request, metadata=(*metadata, *traced), timeout=timeout_s)
+            response: ResponseT = await channel.call(
+                path, request.SerializeToString(), response_type.FromString, (*metadata, *traced), timeout_s
+            )
         except RpcError as failed:  # also when the session goes on at another gateway, which ends this connection
             raise error_of_rpc(failed) from None
         return response

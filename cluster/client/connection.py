@@ -22,16 +22,16 @@ from cluster.client.codec import decode_events, decode_limits, encode_frame
 from cluster.client.credentials import Credentials, Metadata
 from cluster.client.failures import NO_REFUSALS, error_of_rpc
 from cluster.client.handshake import HandshakeFailed, why_failed
-from cluster.client.lines import Line, Lines
+from cluster.client.lines import Line, Lines, SessionCall
 from cluster.client.openings import Openings, Turn
 from cluster.client.own_loop import OwnLoop
 from cluster.client.pulses import Pulse, Pulses
 from cluster.client.redirects import Redirects
 from cluster.client.renewal import Renewal
-from cluster.client.rpc import Channel, StreamCall
 from cluster.client.second_gateway import SecondGateway
 from cluster.client.watch import Arrivals, Watch
 from cluster.errors import Applied, ClusterError, LeaderOutOfReach, OutcomeUnknown, Unavailable
+from cluster.http2.client import Http2Channel
 from cluster.http2.status import RpcError
 from cluster.session.client import ClientSession
 from cluster.session.client_events import (
@@ -111,7 +111,7 @@ class Connection:
         """When the timer fires. The handle cannot tell: uvloop returns one without a time for a timer that fires at once."""
         self._line: Line | None = None
         """Of the open stream."""
-        self._call: StreamCall | None = None
+        self._call: SessionCall | None = None
         self._serving: asyncio.Task[None] | None = None
         self._first: asyncio.Future[None] | None = None
         """The first stream, while `start` waits for it."""
@@ -309,7 +309,7 @@ class Connection:
         """Whether this session has ended for good."""
         return self._over is not None
 
-    def channel(self) -> Channel | None:
+    def channel(self) -> Http2Channel | None:
         """The gRPC channel of the open stream, for unary calls; None while there is no stream.
 
         Raises WrongLoop, ForkedProcess, Unauthenticated when no gateway takes this client any more, or Unavailable when it was
@@ -490,7 +490,7 @@ class Connection:
         self._sent_on = False
         return self._gateways.take()
 
-    async def _call_over(self, line: Line, metadata: Metadata) -> StreamCall:
+    async def _call_over(self, line: Line, metadata: Metadata) -> SessionCall:
         """Begin a stream."""
         return line.call(metadata)
 
@@ -505,7 +505,7 @@ class Connection:
         open_timeout_ms: float = self._open_timeout_ms
         if self._is_starting:
             open_timeout_ms /= min(len(self._gateways), FIRST_TRIED_MAX)
-        call: StreamCall | None = None
+        call: SessionCall | None = None
         writer: asyncio.Task[None] | None = None
         try:
             hello = wire.SessionRequest()
@@ -517,7 +517,7 @@ class Connection:
                 await call.write(hello)
                 first = await call.read()
             self._turn.over()
-            if not isinstance(first, wire.SessionResponse) or not first.HasField("opened"):
+            if first is None or not first.HasField("opened"):
                 return Unavailable(f"{address} did not open the session")
             if self._is_strange(address, first.opened.cluster_id):
                 self._gateways.forget(address)
@@ -593,11 +593,8 @@ class Connection:
         self._session.renew_session()
         return Unavailable("this machine's clock is ahead of the cluster's and is corrected for")
 
-    async def _read(self, call: StreamCall, address: str) -> ClusterError:
-        while True:
-            response = await call.read()
-            if not isinstance(response, wire.SessionResponse):
-                break
+    async def _read(self, call: SessionCall, address: str) -> ClusterError:
+        while (response := await call.read()) is not None:
             self._pulse.heard_ms = self._loop.time() * 1000
             self._step(Received(decode_events(response)))
             if response.HasField("opened"):
@@ -609,10 +606,9 @@ class Connection:
                 if self._line is not None and address in told.gateways:
                     self._line.failed = True  # behind a load balancer only a new connection leads to another gateway
                 self._redirects.go_on(told.gateways, address, "this gateway serves more clients than others")
-        code = await call.code()
-        return Unavailable(f"the stream ended: {code.name} {await call.details()}")
+        return Unavailable("the stream ended: OK")
 
-    async def _write(self, call: StreamCall, *, runs: bool) -> None:
+    async def _write(self, call: SessionCall, *, runs: bool) -> None:
         while True:
             await self._wanted.wait()
             self._wanted.clear()

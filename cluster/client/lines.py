@@ -15,13 +15,16 @@ from typing import Final
 
 from cluster.client.channel import open_channel
 from cluster.client.credentials import Credentials, Metadata
-from cluster.client.rpc import Channel, StreamCall
-from cluster.client.user_calls import SharedStream
+from cluster.client.user_calls import SharedStream, UserCall
+from cluster.http2.client import Http2Channel
+from cluster.http2.client_call import StreamCall
 from cluster.v1 import documents_pb2 as wire
 
 SESSION_METHOD: Final = "/cluster.v1.DocumentService/Session"
 STREAMS_MAX: Final = 960
 """Gateways serve 1,024 streams of a connection, and as many users of a stream. The others are for single calls."""
+SessionCall = StreamCall | UserCall
+"""What carries a session: a stream of its own, or a part of one."""
 
 
 class Line:
@@ -33,7 +36,7 @@ class Line:
 
     __slots__ = ("_answered", "_is_asked", "_shared", "_takes_users", "address", "channel", "failed", "serves", "streams")
 
-    def __init__(self, address: str, channel: Channel) -> None:
+    def __init__(self, address: str, channel: Http2Channel) -> None:
         self.address = address
         self.channel = channel
         self.streams = 0
@@ -46,17 +49,14 @@ class Line:
         """Whether users may share a stream, if that is known."""
         self._shared: SharedStream | None = None
 
-    def call(self, metadata: Metadata) -> StreamCall:
+    def call(self, metadata: Metadata) -> SessionCall:
         """A stream for a session."""
         self._is_asked = True
-        method = self.channel.stream_stream(
-            SESSION_METHOD,
-            request_serializer=wire.SessionRequest.SerializeToString,
-            response_deserializer=wire.SessionResponse.FromString,
+        return self.channel.stream(
+            SESSION_METHOD, wire.SessionRequest.SerializeToString, wire.SessionResponse.FromString, metadata
         )
-        return method(None, metadata=metadata)
 
-    async def call_of_user(self, metadata: Metadata) -> StreamCall:
+    async def call_of_user(self, metadata: Metadata) -> SessionCall:
         """The same for the session of a user, which may be a part of a stream. The first stream says whether it can be."""
         if self._is_asked:
             await self._answered.wait()
@@ -110,7 +110,7 @@ class Lines:
         line.left()
         if not line.streams:
             self._lines.remove(line)
-            await line.channel.close(None)
+            await line.channel.close()
 
     @property
     def with_room(self) -> list[str]:

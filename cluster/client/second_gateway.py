@@ -14,8 +14,8 @@ from typing import Final
 
 from cluster.client.lines import Line, Lines
 from cluster.client.openings import Openings
-from cluster.client.rpc import Channel
 from cluster.errors import Unavailable
+from cluster.http2.client import Http2Channel
 from cluster.http2.status import RpcError
 from cluster.session.client_gateways import Gateways
 
@@ -104,9 +104,8 @@ class SecondGateway:
                 await self._lines.leave(line)
 
 
-async def _serves(channel: Channel) -> bool:
-    check = channel.unary_unary(HEALTH_METHOD, request_serializer=bytes, response_deserializer=bytes)
+async def _serves(channel: Http2Channel) -> bool:
     try:
-        return bool(await check(b"", timeout=ANSWER_S) == SERVING)
+        return bool(await channel.call(HEALTH_METHOD, b"", bytes, timeout_s=ANSWER_S) == SERVING)
     except RpcError:
         return False

@@ -13,8 +13,8 @@ from typing import Any, Final
 
 from cluster.client.codec import decode_error
 from cluster.client.credentials import Metadata
-from cluster.client.rpc import Channel, StreamCall
 from cluster.errors import Applied, Unavailable
+from cluster.http2.client import Http2Channel
 from cluster.session.failures import error_of
 from cluster.v1 import documents_pb2 as wire
 
@@ -28,11 +28,9 @@ WAITING_BYTES_MAX: Final = 1024 * 1024
 class SharedStream:
     """The stream. It ends with its last user. refused: called if the gateway ends it before it has answered anything."""
 
-    def __init__(self, channel: Channel, refused: Callable[[], None]) -> None:
+    def __init__(self, channel: Http2Channel, refused: Callable[[], None]) -> None:
         self._refused = refused
-        self.call: StreamCall = channel.stream_stream(
-            SESSIONS_METHOD, request_serializer=bytes, response_deserializer=wire.SessionsResponse.FromString
-        )(None, metadata=())
+        self._call = channel.stream(SESSIONS_METHOD, bytes, wire.SessionsResponse.FromString)
         self._users: dict[int, UserCall] = {}
         self._last = 0
         self._waiting: deque[bytes] = deque()
@@ -61,7 +59,7 @@ class SharedStream:
         self.is_over = True
         for task in self._tasks:
             task.cancel()
-        self.call.cancel()
+        self._call.cancel()
 
     def send(self, part: wire.UserRequest) -> None:
         """Send something with the next frame."""
@@ -88,7 +86,7 @@ class SharedStream:
                     parts.append(self._waiting.popleft())
                     size += len(parts[-1])
                 try:
-                    await self.call.write(b"".join(parts))
+                    await self._call.write(b"".join(parts))
                 except Exception:
                     return  # whoever reads is told why
                 self._waiting_bytes -= size
@@ -99,7 +97,7 @@ class SharedStream:
         heard = False
         end: object
         try:
-            while isinstance(response := await self.call.read(), wire.SessionsResponse):
+            while (response := await self._call.read()) is not None:
                 heard = True
                 for part in response.users:
                     user = self._users.get(part.user)
@@ -150,8 +148,8 @@ class UserCall:
         await self._stream.room()
 
     async def read(self) -> Any:
-        """The next response, or whatever the stream has returned at its end. Raises the error with which the session has
-        ended, or the stream.
+        """The next response, or None when the gateway has ended the stream with OK. Raises the error with which the session
+        has ended, or the stream.
         """
         while not self._came:
             self._waiter = asyncio.get_running_loop().create_future()
@@ -166,14 +164,6 @@ class UserCall:
         self._came.append(came)
         if self._waiter is not None and not self._waiter.done():
             self._waiter.set_result(None)
-
-    async def code(self) -> Any:
-        """The status of the stream after its end."""
-        return await self._stream.call.code()
-
-    async def details(self) -> Any:
-        """The text of that status."""
-        return await self._stream.call.details()
 
     def cancel(self) -> None:
         """End the session of this user, and only that."""

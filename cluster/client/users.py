@@ -16,9 +16,9 @@ from weakref import WeakValueDictionary
 
 from cluster.client.connection import Connection
 from cluster.client.credentials import Credentials, Metadata, Token
-from cluster.client.lines import Line
-from cluster.client.rpc import Channel, StreamCall
+from cluster.client.lines import Line, SessionCall
 from cluster.errors import LeaderOutOfReach, Unavailable
+from cluster.http2.client import Http2Channel
 
 IDLE_S: Final = 30.0
 """A stream ends when its user has done nothing for so long, at the latest after twice this time."""
@@ -36,7 +36,7 @@ class UserConnection(Connection):
         self._next_look: asyncio.TimerHandle | None = None
         """When to find out whether the stream is still used."""
 
-    def channel(self) -> Channel | None:
+    def channel(self) -> Http2Channel | None:
         """See `Connection.channel`. A user needs no stream for single calls: any connection of the client will do."""
         own = super().channel()
         if own is not None:
@@ -58,7 +58,7 @@ class UserConnection(Connection):
         super().go_on_elsewhere(refusal)
         self._wake()
 
-    async def _call_over(self, line: Line, metadata: Metadata) -> StreamCall:
+    async def _call_over(self, line: Line, metadata: Metadata) -> SessionCall:
         return await line.call_of_user(metadata)
 
     def _used(self) -> None:

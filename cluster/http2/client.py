@@ -54,32 +54,26 @@ class Http2Channel:
         """When the server last sent anything, by the clock of the event loop. Below 0 if there is no connection."""
         return -1.0 if self._link is None else self._link.connection.heard_ms / 1000
 
-    def unary_unary(
-        self, method: str, *, request_serializer: Callable[[Any], bytes], response_deserializer: Callable[[bytes], Any]
-    ) -> Callable[..., Awaitable[Any]]:
-        """Calls of a method with one message in each direction: `await call(request, metadata=, timeout=)`.
+    def stream(
+        self, method: str, encode: Callable[[Any], bytes], decode: Callable[[bytes], Any], metadata: Metadata = ()
+    ) -> StreamCall:
+        """A call with messages in both directions. method: its path."""
+        return StreamCall(self, lambda: self._head(method, metadata), encode, decode)
 
-        A call that the server has not looked at is made once more. Raises RpcError.
-        """
-
-        def call(request: Any, *, metadata: Metadata = (), timeout: float | None = None) -> Awaitable[Any]:
-            return self._call(method, metadata, framed(request_serializer(request)), timeout, response_deserializer)
-
-        return call
-
-    def stream_stream(
-        self, method: str, *, request_serializer: Callable[[Any], bytes], response_deserializer: Callable[[bytes], Any]
-    ) -> Callable[..., StreamCall]:
-        """Calls of a method with messages in both directions."""
-
-        def call(_requests: None = None, *, metadata: Metadata = ()) -> StreamCall:
-            return StreamCall(self, lambda: self._head(method, metadata), request_serializer, response_deserializer)
-
-        return call
-
-    async def _call(
-        self, method: str, metadata: Metadata, data: bytes, timeout_s: float | None, decode: Callable[[bytes], Any]
+    async def call(
+        self,
+        method: str,
+        request: bytes,
+        decode: Callable[[bytes], Any],
+        metadata: Metadata = (),
+        timeout_s: float | None = None,
     ) -> Any:
+        """A call with one message in each direction. If the server has not looked at it, it is made once more.
+
+        Raises RpcError.
+        """
+        data = framed(request)
+        del request  # or a large one would be here twice
         head = self._head(method, metadata)
         deadline_s = math.inf
         if timeout_s is not None:
@@ -105,7 +99,7 @@ class Http2Channel:
                 call.cancel()  # if whoever waits was cancelled
                 link.unlimit(call)
 
-    async def close(self, _grace_s: float | None = None) -> None:
+    async def close(self) -> None:
         """End the connection, and the calls under way."""
         self._closed = True
         if self._opening is not None:

@@ -162,14 +162,6 @@ class StreamCall(Call):
             self._link.let_come(stream, self._reader)
         return decoded(message, self._decode)
 
-    async def code(self) -> StatusCode:
-        """The status of a call that has ended."""
-        return StatusCode.UNKNOWN if self.outcome is None else self.outcome.code
-
-    async def details(self) -> str:
-        """The text of that status."""
-        return "" if self.outcome is None else self.outcome.details
-
     async def _begun(self) -> Stream[ResponseHead]:
         if self.outcome is None:
             link = await self._channel.connected()

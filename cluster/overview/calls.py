@@ -13,8 +13,8 @@ from cluster.client import HandshakeFailed
 from cluster.client.channel import open_channel
 from cluster.client.credentials import Credentials
 from cluster.client.handshake import why_failed
-from cluster.client.rpc import Channel
 from cluster.errors import ClusterError, PermissionDenied, Unauthenticated
+from cluster.http2.client import Http2Channel
 from cluster.http2.status import RpcError
 from cluster.v1 import admin_pb2, documents_pb2
 
@@ -33,7 +33,7 @@ class Way:
 
     addresses: Sequence[str]
     proof: Callable[[str], Mapping[str, Any]]
-    channels: dict[str, Channel] | None = field(default=None, kw_only=True, repr=False)
+    channels: dict[str, Http2Channel] | None = field(default=None, kw_only=True, repr=False)
 
     def at(self, address: str) -> Place:
         """A node of this cluster."""
@@ -93,18 +93,15 @@ async def _call(place: Place, module: Any, service: str, method: str, fields: Ma
         channel = open_channel(place.address, credentials)
         if kept is not None:
             kept[place.address] = channel
-    call = channel.unary_unary(
-        f"/{descriptor.containing_service.full_name}/{method}",
-        request_serializer=type(request).SerializeToString,
-        response_deserializer=getattr(module, descriptor.output_type.name).FromString,
-    )
+    path = f"/{descriptor.containing_service.full_name}/{method}"
+    decode = getattr(module, descriptor.output_type.name).FromString
     try:
-        return await call(request, metadata=metadata, timeout=timeout_s)
+        return await channel.call(path, request.SerializeToString(), decode, metadata, timeout_s)
     except RpcError as failed:
         error = await why_failed(failed, place.address, credentials)
     finally:
         if kept is None:
-            await channel.close(None)
+            await channel.close()
     raise error
 
 

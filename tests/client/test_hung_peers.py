@@ -51,7 +51,7 @@ async def test_who_only_watches_notices_that_the_gateway_hangs(monkeypatch: pyte
         serving(limits=Http2Limits(ping_interval_min_ms=0)) as (_, _, _, port),
         open_channel(f"127.0.0.1:{port}", Credentials(principal="ann@acme"), shorter) as channel,
     ):
-        watching = channel.stream_stream("/test.Service/Talk", request_serializer=bytes, response_deserializer=bytes)()
+        watching = channel.stream("/test.Service/Talk", bytes, bytes)
         async with asyncio.timeout(20):
             with pytest.raises(RpcError) as raised:
                 await watching.read()

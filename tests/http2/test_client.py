@@ -38,12 +38,12 @@ def channel(port: int, limits: Http2Limits = OF_CLIENTS) -> Http2Channel:
     )
 
 
-def unary(to: Http2Channel, method: str) -> Any:
-    return to.unary_unary(f"/test.Service/{method}", request_serializer=bytes, response_deserializer=bytes)
+def unary(to: Http2Channel, method: str, request: bytes, **options: Any) -> Awaitable[Any]:
+    return to.call(f"/test.Service/{method}", request, bytes, **options)
 
 
-def stream(to: Http2Channel, method: str = "Talk") -> Any:
-    return to.stream_stream(f"/test.Service/{method}", request_serializer=bytes, response_deserializer=bytes)
+def stream(to: Http2Channel) -> StreamCall:
+    return to.stream("/test.Service/Talk", bytes, bytes)
 
 
 def for_grpcio(service: Service) -> grpc.GenericRpcHandler[Any, Any]:
@@ -111,21 +111,21 @@ BOTH = pytest.mark.parametrize("by", ["http2", "grpcio"])
 async def test_messages_of_any_size_go_both_ways(by: str) -> None:
     async with served(by) as (_, to, _):
         for size in (0, 1, 100_000, 4 * 1024 * 1024):
-            assert await unary(to, "Echo")(bytes(size)) == bytes(size)
+            assert await unary(to, "Echo", bytes(size)) == bytes(size)
 
 
 @BOTH
 async def test_many_calls_share_a_connection(by: str) -> None:
     async with served(by) as (_, to, _):
         words = [b"%d" % number * 100 for number in range(500)]
-        assert await asyncio.gather(*(unary(to, "Echo")(word, timeout=20) for word in words)) == words
+        assert await asyncio.gather(*(unary(to, "Echo", word, timeout_s=20) for word in words)) == words
         assert len(to._links) == 1
 
 
 @BOTH
 async def test_streams_of_messages_in_both_directions(by: str) -> None:
     async with served(by) as (_, to, _):
-        talks = [stream(to)() for _ in range(20)]
+        talks = [stream(to) for _ in range(20)]
         for word in (b"one", b"two" * 500_000):
             for talk in talks:
                 await talk.write(word)
@@ -133,32 +133,31 @@ async def test_streams_of_messages_in_both_directions(by: str) -> None:
         for talk in talks:
             talk.cancel()
         assert (await failure(talks[0].read())).code is StatusCode.CANCELLED
-        assert await talks[0].code() is StatusCode.CANCELLED
 
 
 @BOTH
 async def test_errors_carry_status_text_and_trailers(by: str) -> None:
     async with served(by) as (_, to, _):
-        error = await failure(unary(to, "Fail")(b"abort"))
+        error = await failure(unary(to, "Fail", b"abort"))
         assert (error.code, error.details) == (StatusCode.NOT_FOUND, "100 % änders\n")
         assert dict(error.trailers) == {"reason-bin": b"\0\xff", "plain": "text"}
-        assert (await failure(unary(to, "Nothing")(b""))).code is StatusCode.UNIMPLEMENTED
+        assert (await failure(unary(to, "Nothing", b""))).code is StatusCode.UNIMPLEMENTED
 
 
 @BOTH
 async def test_metadata_arrive_as_they_were_sent(by: str) -> None:
     async with served(by) as (service, to, _):
-        await unary(to, "Echo")(b"", metadata=(("plain", "a value"), ("data-bin", b"\0\1\xfe")))
+        await unary(to, "Echo", b"", metadata=(("plain", "a value"), ("data-bin", b"\0\1\xfe")))
         assert (service.metadata["plain"], service.metadata["data-bin"]) == ("a value", b"\0\1\xfe")
-        error = await failure(unary(to, "Echo")(b"", metadata=(("plain", "two\nlines"),)))
+        error = await failure(unary(to, "Echo", b"", metadata=(("plain", "two\nlines"),)))
         assert "control character" in error.details
 
 
 @BOTH
 async def test_a_deadline_ends_the_call_on_both_sides(by: str) -> None:
     async with served(by) as (service, to, _):
-        slow = asyncio.ensure_future(unary(to, "Hang")(b"", timeout=30))
-        assert (await failure(unary(to, "Hang")(b"", timeout=0.05))).code is StatusCode.DEADLINE_EXCEEDED
+        slow = asyncio.ensure_future(unary(to, "Hang", b"", timeout_s=30))
+        assert (await failure(unary(to, "Hang", b"", timeout_s=0.05))).code is StatusCode.DEADLINE_EXCEEDED
         assert await asyncio.wait_for(service.cancelled.wait(), 10)
         assert not slow.done()
         slow.cancel()
@@ -167,7 +166,7 @@ async def test_a_deadline_ends_the_call_on_both_sides(by: str) -> None:
 @BOTH
 async def test_whoever_stops_waiting_ends_the_handler(by: str) -> None:
     async with served(by) as (service, to, _):
-        waiting = asyncio.ensure_future(unary(to, "Hang")(b""))
+        waiting = asyncio.ensure_future(unary(to, "Hang", b""))
         await asyncio.wait_for(service.hanging.acquire(), 10)
         waiting.cancel()
         assert await asyncio.wait_for(service.cancelled.wait(), 10)
@@ -175,13 +174,13 @@ async def test_whoever_stops_waiting_ends_the_handler(by: str) -> None:
 
 async def test_calls_wait_while_the_server_takes_no_more() -> None:
     async with served(limits=Http2Limits(streams_max=4)) as (service, to, server):
-        assert await asyncio.gather(*(unary(to, "Echo")(b"%d" % each) for each in range(50))) == [b"%d" % n for n in range(50)]
-        waiting = [asyncio.ensure_future(unary(to, "Hang")(b"")) for _ in range(4)]
+        assert await asyncio.gather(*(unary(to, "Echo", b"%d" % each) for each in range(50))) == [b"%d" % n for n in range(50)]
+        waiting = [asyncio.ensure_future(unary(to, "Hang", b"")) for _ in range(4)]
         for _ in waiting:
             await asyncio.wait_for(service.hanging.acquire(), 10)
-        assert (await failure(unary(to, "Echo")(b"", timeout=0.05))).code is StatusCode.DEADLINE_EXCEEDED
+        assert (await failure(unary(to, "Echo", b"", timeout_s=0.05))).code is StatusCode.DEADLINE_EXCEEDED
         waiting[0].cancel()
-        assert await asyncio.wait_for(unary(to, "Echo")(b"now"), 10) == b"now"
+        assert await asyncio.wait_for(unary(to, "Echo", b"now"), 10) == b"now"
         for each in waiting:
             each.cancel()
         assert server.calls <= 4
@@ -190,35 +189,34 @@ async def test_calls_wait_while_the_server_takes_no_more() -> None:
 async def test_an_answer_that_is_too_large_is_refused() -> None:
     async with served() as (_, to, _):
         to._message_bytes_max = 1_000
-        assert await unary(to, "Echo")(bytes(1_000)) == bytes(1_000)
+        assert await unary(to, "Echo", bytes(1_000)) == bytes(1_000)
         for size in (1_001, 1_000_000):
-            assert (await failure(unary(to, "Echo")(bytes(size)))).code is StatusCode.RESOURCE_EXHAUSTED
-        assert await unary(to, "Echo")(b"goes on") == b"goes on"
+            assert (await failure(unary(to, "Echo", bytes(size)))).code is StatusCode.RESOURCE_EXHAUSTED
+        assert await unary(to, "Echo", b"goes on") == b"goes on"
 
 
 async def test_a_message_that_cannot_be_decoded_is_an_error_of_its_call() -> None:
     async with served() as (_, to, _):
-        method = to.unary_unary("/test.Service/Echo", request_serializer=bytes, response_deserializer=int)
-        assert (await failure(method(b"no number"))).code is StatusCode.INTERNAL
+        assert (await failure(to.call("/test.Service/Echo", b"no number", int))).code is StatusCode.INTERNAL
 
 
 async def test_a_channel_connects_again_after_its_connection_has_ended() -> None:
     async with served() as (_, to, server):
-        assert await unary(to, "Echo")(b"one") == b"one"
+        assert await unary(to, "Echo", b"one") == b"one"
         for connection in list(server.connections):
             connection.abort()
         await eventually(lambda: to._link is None)
-        assert await unary(to, "Echo")(b"two") == b"two"
+        assert await unary(to, "Echo", b"two") == b"two"
 
 
 async def test_a_server_that_leaves_finishes_calls_and_new_ones_go_over_another_connection() -> None:
     async with served() as (_, to, server):
-        talk = stream(to)()
+        talk = stream(to)
         await talk.write(b"a")
         assert await talk.read() == b"A"
         for connection in list(server.connections):
             connection.drain()
-        assert await unary(to, "Echo")(b"elsewhere") == b"elsewhere"
+        assert await unary(to, "Echo", b"elsewhere") == b"elsewhere"
         await talk.write(b"b")
         assert await talk.read() == b"B"
         talk.cancel()
@@ -227,11 +225,11 @@ async def test_a_server_that_leaves_finishes_calls_and_new_ones_go_over_another_
 
 async def test_closing_a_channel_ends_its_calls() -> None:
     async with served() as (service, to, _):
-        waiting, talk = asyncio.ensure_future(unary(to, "Hang")(b"")), stream(to)()
+        waiting, talk = asyncio.ensure_future(unary(to, "Hang", b"")), stream(to)
         reading = asyncio.ensure_future(talk.read())
         await asyncio.wait_for(service.hanging.acquire(), 10)
         await to.close()
-        for ended in (waiting, reading, unary(to, "Echo")(b""), stream(to)().write(b"")):
+        for ended in (waiting, reading, unary(to, "Echo", b""), stream(to).write(b"")):
             assert (await failure(ended)).code is StatusCode.CANCELLED
 
 
@@ -241,10 +239,10 @@ async def test_nothing_is_left_for_the_garbage_collector() -> None:
     gc.disable()
     try:
         async with served() as (_, to, _):
-            await unary(to, "Echo")(b"")
+            await unary(to, "Echo", b"")
             with suppress(RpcError):
-                await unary(to, "Fail")(b"")
-            talk = stream(to)()
+                await unary(to, "Fail", b"")
+            talk = stream(to)
             await talk.write(b"")
             await talk.read()
             talk.cancel()
@@ -301,7 +299,7 @@ async def test_a_server_that_is_none_has_an_error_that_says_so(said: bytes, code
         writer.close()
 
     async with raw(answer) as to:
-        error = await failure(unary(to, "Echo")(b"hello"))
+        error = await failure(unary(to, "Echo", b"hello"))
         assert (error.code, told in error.details) == (code, True), error
 
 
@@ -316,7 +314,7 @@ async def test_a_call_that_the_server_has_not_looked_at_is_made_once_more() -> N
         writer.close()
 
     async with raw(answer) as to:
-        error = await failure(unary(to, "Echo")(b"hello"))
+        error = await failure(unary(to, "Echo", b"hello"))
         assert (error.code, "did not take the call" in error.details) == (StatusCode.UNAVAILABLE, True)
 
 
@@ -336,7 +334,7 @@ def test_an_answer_counts_that_came_while_the_process_was_busy(monkeypatch: pyte
 
     async def run() -> None:
         async with raw(answer) as to:
-            assert await unary(to, "Echo")(b"hello", timeout=0.2) == b"answer"
+            assert await unary(to, "Echo", b"hello", timeout_s=0.2) == b"answer"
 
     uvloop.run(run())
 
