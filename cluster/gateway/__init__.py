@@ -2,6 +2,9 @@
 
 The gateway knows nothing of shards or disks. All it uses of the node is the protocol `Backend`.
 
+A message of a session comes from `cluster.http2` to `documents.py`, and goes through `session_grpc.py`, `session.py`, `codec.py`,
+`fairness.py` and `discretion.py` to the node. Its reply waits in `session.py` until `session_grpc.py` writes it with `events.py`.
+
 | file | what it does |
 |---|---|
 | `server.py` | the gRPC server; begin here |
@@ -24,7 +27,8 @@ The gateway knows nothing of shards or disks. All it uses of the node is the pro
 | `admin.py` | AdminService |
 | `health.py`, `reflection.py` | grpc.health.v1, and server reflection |
 | `open_to_all.py` | few places for streams that need no token |
-| `codec.py` | converts messages to operations, and replies to messages |
+| `codec.py` | converts messages to operations, and replies of single calls to messages |
+| `events.py` | converts replies and deltas to the messages of sessions and watches |
 | `identity.py`, `token_identity.py` | who calls, in a plain and in a secure cluster, where tokens can be revoked |
 | `stream_proof.py` | ends a stream when its token does not count any more, unless the client renews it |
 | `roles.py`, `audit.py` | who may administer a secure cluster, and the log of it |

@@ -1,4 +1,5 @@
-"""Converts messages of the public protocol to operations, and replies and deltas to messages.
+"""Converts messages of the public protocol to operations, and the replies of single calls to messages. For the way back
+of sessions and watches see `events.py`.
 
 Names, sizes and numbers are checked here. The JSON of payloads is not: the shard's leader checks it against the schema, so that
 one place decides what a document accepts.
@@ -15,7 +16,6 @@ from cluster.documents.declaration.presence import PRESENCE_BYTES_MAX
 from cluster.documents.state.blob import BLOB_BYTES_MAX, UPLOAD_DIGITS
 from cluster.documents.views.arguments import ARGUMENTS_BYTES_MAX
 from cluster.errors import InvalidRequest, TooLarge
-from cluster.gateway.grpc_errors import fill_error
 from cluster.gateway.identity import key_of_call
 from cluster.gateway.limits import (
     IDEMPOTENCY_KEY_BYTES_MAX,
@@ -26,7 +26,7 @@ from cluster.gateway.limits import (
     Limits,
 )
 from cluster.ids import KEY_BYTES_MAX, check_channel, check_key, check_space
-from cluster.session.operations import Consistency, Delta, Kind, Operation, Reply
+from cluster.session.operations import Consistency, Kind, Operation
 from cluster.v1 import documents_pb2 as wire
 
 ASK_CHARACTERS_MAX: Final = 128
@@ -35,11 +35,6 @@ REASON_CHARACTERS_MAX: Final = 1_000
 AGGREGATE_CHARACTERS_MAX: Final = 128
 """Of the name of an aggregate, and of an index."""
 
-RUN_MIN: Final = 4
-"""Shorter runs of replies save nothing."""
-
-EVENT_OVERHEAD_BYTES: Final = 64
-"""Counted for an event beside its payload, for what it takes in memory and on the wire."""
 
 _CONSISTENCY: Final[dict[int, int]] = {
     wire.CONSISTENCY_UNSPECIFIED: Consistency.LINEARIZABLE.value,
@@ -203,37 +198,6 @@ def send_run(run: wire.SendRun, principal: str, session: bytes) -> list[Operatio
         Operation(id + place, _SEND, space, key, principal, channel, payload, session, sequence + place, acked_through)
         for place, payload in enumerate(run.payloads)
     ]
-
-
-def encode_events(response: wire.SessionResponse, events: list[Reply | Delta], *, runs: bool) -> None:
-    """Add events to a response. runs: whether the client takes them."""
-    place = 0
-    while place < len(events):
-        event = events[place]
-        replies = _run_of(events, place) if runs and isinstance(event, Reply) else []
-        if len(replies) < RUN_MIN:
-            encode_event(response, event)
-            place += 1
-            continue
-        run = response.events.add().replies
-        run.first_id = replies[0].id
-        run.first_position.epoch = replies[0].epoch
-        run.first_position.index = replies[0].index
-        run.payloads.extend([reply.payload for reply in replies])
-        place += len(replies)
-
-
-def _run_of(events: list[Reply | Delta], start: int) -> list[Reply]:
-    """The replies from `start` on that follow each other."""
-    found: list[Reply] = []
-    for place in range(start, len(events)):
-        event = events[place]
-        if not isinstance(event, Reply) or event.failure is not None:
-            break
-        if found and (event.id != found[-1].id + 1 or event.index != found[-1].index + 1 or event.epoch != found[-1].epoch):
-            break
-        found.append(event)
-    return found
 
 
 def answer_payload(ask: str, value: bytes) -> bytes:
@@ -514,61 +478,3 @@ def payload_too_large(payload: bytes, bytes_max: int) -> TooLarge:
 
 def _at_least(read: wire.Read) -> wire.Position | None:
     return read.at_least if read.HasField("at_least") else None
-
-
-def encode_event(response: wire.SessionResponse, event: Reply | Delta) -> None:
-    """Append a reply or delta to a session frame."""
-    if isinstance(event, Reply):
-        reply = response.events.add().reply
-        reply.id = event.id
-        failure = event.failure
-        if failure is None:
-            position = reply.position
-            position.epoch = event.epoch
-            position.index = event.index
-            if event.payload:
-                reply.payload = event.payload
-        else:
-            if event.epoch or event.index:
-                reply.position.epoch = event.epoch
-                reply.position.index = event.index
-            fill_error(reply.error, failure)
-        return
-    delta = response.events.add().delta
-    delta.watch = event.watch
-    if event.code:
-        delta.code = event.code
-    _fill_change(delta, event)
-    if event.arguments:
-        delta.arguments = event.arguments
-        if not event.reset:
-            delta.base_arguments = event.from_arguments
-    if event.failure is not None:
-        fill_error(delta.error, event.failure)
-
-
-def watch_response(event: Delta) -> wire.WatchResponse:
-    """A delta for a unary watch; one that ends it is a status, not a response."""
-    assert event.failure is None
-    response = wire.WatchResponse()
-    _fill_change(response, event)
-    return response
-
-
-def _fill_change(message: wire.Delta | wire.WatchResponse, event: Delta) -> None:
-    position = message.position
-    position.epoch = event.epoch
-    position.index = event.index
-    for one in event.emitted or ():
-        emitted = message.events.add()
-        emitted.name = one.name
-        emitted.payload = one.payload
-        emitted.position.epoch = one.epoch
-        emitted.position.index = one.index
-    if event.reset:
-        message.view = event.body
-        return
-    base = message.base
-    base.epoch = event.from_epoch
-    base.index = event.from_index
-    message.patch = event.body

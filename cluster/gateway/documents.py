@@ -14,6 +14,7 @@ from cluster.errors import ClusterError, InvalidRequest
 from cluster.gateway import codec
 from cluster.gateway.calls import caller_of, conversation, decoded, end, partner_of, single, while_proven
 from cluster.gateway.entrance import Entrance
+from cluster.gateway.events import watch_response
 from cluster.gateway.following import follow
 from cluster.gateway.grpc_errors import FailedCall
 from cluster.gateway.limits import Limits
@@ -125,7 +126,7 @@ class DocumentService:
         caller.check(operation.space)
         async with while_proven(self._identity, call), contextlib.aclosing(follow(self._entrance.backend, operation)) as deltas:
             async for delta in deltas:
-                await call.write(codec.watch_response(delta))
+                await call.write(watch_response(delta))
                 del delta  # or a whole view would stay until the next change
 
     async def _session(self, call: Call) -> None:

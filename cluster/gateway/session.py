@@ -30,7 +30,6 @@ import msgspec
 from cluster.errors import ClusterError, InvalidRequest, Overloaded, TooLarge
 from cluster.gateway.backend import Backend, Stream
 from cluster.gateway.codec import (
-    EVENT_OVERHEAD_BYTES,
     arguments_operation,
     payload_too_large,
     present_operation,
@@ -71,6 +70,8 @@ class Surroundings:
     has_page: Callable[[str], bool] = lambda space: False
 
 
+EVENT_OVERHEAD_BYTES: Final = 64
+"""Counted for an event beside its payload, for what it takes in memory and on the wire."""
 OVERLOADED_RETRY_MS: Final = 50
 TAKING_MS: Final = 2_000
 TAKEN_PART: Final = 8

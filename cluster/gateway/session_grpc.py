@@ -6,8 +6,8 @@ import asyncio
 import contextlib
 
 from cluster.errors import InvalidRequest
-from cluster.gateway.codec import encode_events
 from cluster.gateway.entrance import Entrance
+from cluster.gateway.events import encode_events
 from cluster.gateway.grpc_stream import GrpcStream, nobody_reads
 from cluster.gateway.identity import Caller
 from cluster.gateway.rations import Rations

@@ -25,8 +25,8 @@ from google.protobuf.message import Message
 from cluster.errors import ClusterError, InvalidRequest, Overloaded, PermissionDenied, Unauthenticated, Unavailable
 from cluster.gateway import audit
 from cluster.gateway.calls import has_account
-from cluster.gateway.codec import encode_events
 from cluster.gateway.entrance import Entrance
+from cluster.gateway.events import encode_events
 from cluster.gateway.grpc_errors import fill_error, internal_failure
 from cluster.gateway.grpc_stream import GrpcStream
 from cluster.gateway.identity import PRINCIPAL_METADATA, host_of

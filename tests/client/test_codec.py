@@ -7,7 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.client.codec import decode_events, encode_frame
-from cluster.gateway.codec import encode_events, send_run, session_operation
+from cluster.gateway.codec import send_run, session_operation
+from cluster.gateway.events import encode_events
 from cluster.session.client_events import Frame, Intent, Settings, StreamLimits, Submitted
 from cluster.session.operations import Delta, Failure, Kind, Operation, Reply
 from cluster.v1 import documents_pb2 as wire

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from cluster.client.codec import decode_events
-from cluster.gateway.codec import encode_event, watch_response
+from cluster.gateway.events import encode_event, watch_response
 from cluster.ids import Position
 from cluster.session.operations import Delta, Emitted, events_of
 from cluster.v1 import documents_pb2 as wire
