@@ -2,8 +2,9 @@
 
 The gateway knows nothing of shards or disks. All it uses of the node is the protocol `Backend`.
 
-A message of a session comes from `cluster.http2` to `documents.py`, and goes through `session_grpc.py`, `session.py`, `codec.py`,
-`fairness.py` and `discretion.py` to the node. Its reply waits in `session.py` until `session_grpc.py` writes it with `events.py`.
+A message of a session comes from `cluster.http2` to `documents.py`, and goes through `session_grpc.py`, `session.py`,
+`codec.py`, `fairness.py` and `discretion.py` to the node. Its reply waits in `session.py` until `session_grpc.py` writes it
+with `events.py`.
 
 | file | what it does |
 |---|---|

@@ -11,6 +11,7 @@ import pytest
 
 from cluster.errors import ClusterError, ConfigurationInvalid, Overloaded
 from cluster.gateway import Limits, identity, session_grpc
+from cluster.gateway.entrance import Entrance
 from cluster.gateway.session import Session, Surroundings
 from cluster.session.identity import new_identity
 from cluster.session.operations import Delta, Kind, Operation
@@ -476,6 +477,11 @@ async def test_a_client_that_does_not_even_take_the_request_to_leave_is_ended_af
         assert info.metadata["limit"] == "write_timeout_ms"
 
 
+def session_over(call: Any, limits: Limits) -> session_grpc.GrpcSession:
+    entrance = Entrance(EchoBackend(), identity.InsecureHeader("127.0.0.1"), limits, lambda: NOW_MS)
+    return session_grpc.GrpcSession(entrance, identity.Caller("alice@acme"), call, None)
+
+
 async def test_a_client_has_more_time_for_a_frame_as_long_as_it_takes_some_of_it() -> None:
     """A view of some MiB never reached a client that needed longer than the time limit for all of it."""
     left = [900, 500, 100, 100]
@@ -490,9 +496,7 @@ async def test_a_client_has_more_time_for_a_frame_as_long_as_it_takes_some_of_it
             await asyncio.Event().wait()
 
     context: Any = Context()
-    session = session_grpc.GrpcSession(
-        EchoBackend(), Limits(write_timeout_ms=1), identity.Caller("alice@acme"), context, lambda: NOW_MS, Surroundings
-    )
+    session = session_over(context, Limits(write_timeout_ms=1))
     writing = asyncio.ensure_future(session._write_frame(wire.SessionResponse(goaway=wire.GoAway(reason="x" * 1000))))
     with pytest.raises(Overloaded, match="does not read"):
         await asyncio.wait_for(session._ended, 60)
@@ -507,10 +511,7 @@ async def test_a_client_that_does_not_even_take_the_first_frame_is_ended_after_a
         return frames.pop() if frames else await asyncio.Event().wait()
 
     context: Any = SimpleNamespace(peer=lambda: "ipv4:127.0.0.1:1", read=read, write=lambda frame: asyncio.Event().wait())
-    limits = Limits(write_timeout_ms=50)
-    session = session_grpc.GrpcSession(
-        EchoBackend(), limits, identity.Caller("alice@acme"), context, lambda: NOW_MS, Surroundings
-    )
+    session = session_over(context, Limits(write_timeout_ms=50))
     with pytest.raises(Overloaded, match="does not read"):
         await asyncio.wait_for(session.run(), 60)
 
