@@ -21,6 +21,7 @@ from typing import Final
 from cluster.documents.http.conditions import has_content
 from cluster.gateway.guard import App, Receive, Scope, Send, Site
 from cluster.gateway.http_errors import Headers
+from cluster.http2.asgi import send_whole
 
 PREFIX: Final = "/-/"
 ICON: Final = "/favicon.ico"
@@ -41,10 +42,7 @@ class ClientFiles:
         """Handle one request."""
         path: str = scope.get("path", "")
         if path == ICON:
-            await send(
-                {"type": "http.response.start", "status": 204, "headers": [(b"cache-control", b"public, max-age=86400")]}
-            )
-            await send({"type": "http.response.body"})
+            await send_whole(send, 204, [(b"cache-control", b"public, max-age=86400")])
             return
         known = path.startswith(PREFIX) and scope.get("method") in ("GET", "HEAD") and path in files()
         given = dict(scope.get("headers", ()))
@@ -71,8 +69,7 @@ class ClientFiles:
             headers.append((b"service-worker-allowed", b"/"))
         if status == 200:
             headers.append((b"content-length", b"%d" % len(body)))
-        await send({"type": "http.response.start", "status": status, "headers": headers})
-        await send({"type": "http.response.body", "body": body if status == 200 and scope["method"] == "GET" else b""})
+        await send_whole(send, status, headers, body if status == 200 and scope["method"] == "GET" else b"")
 
 
 def shared_with(given: Mapping[bytes, bytes], site: Site, others: Container[str]) -> Headers | None:

@@ -19,6 +19,7 @@ from typing import Any, Final
 from cluster.errors import ClusterError, InvalidRequest, Overloaded, PermissionDenied, TooLarge, Unavailable
 from cluster.gateway import audit
 from cluster.gateway.http_errors import answer_to
+from cluster.http2.asgi import send_whole
 from cluster.http2.unfinished import NO_ADDRESS, Client, Unfinished
 from cluster.session.failures import failure_of
 
@@ -316,8 +317,7 @@ class Guard:
     async def _refuse(self, scope: Scope, send: Send, error: ClusterError) -> None:
         status, headers, body = answer_to(scope["headers"], failure_of(error))
         headers += self.headers(scope["path"], status, headers)
-        await send({"type": "http.response.start", "status": status, "headers": headers})
-        await send({"type": "http.response.body", "body": body})
+        await send_whole(send, status, headers, body)
 
 
 def _follows_link(method: str, headers: Headers) -> bool:

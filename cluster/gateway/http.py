@@ -73,6 +73,7 @@ from cluster.gateway.limits import IDEMPOTENCY_KEY_BYTES_MAX
 from cluster.gateway.stream_proof import StreamProof
 from cluster.gateway.token_identity import MISSING, NOBODY, SCHEME, TOKEN_METADATA, TokenIdentity
 from cluster.gateway.websocket_sessions import PATH as SESSION_PATH
+from cluster.http2.asgi import send_whole
 from cluster.http2.protocol import peer_name
 from cluster.http2.unfinished import Unfinished
 from cluster.ids import DocumentId, check_key, check_space
@@ -192,8 +193,7 @@ class HttpEdge:
             return
         except Exception as error:
             status, headers, body = answer_to_error(scope, error)
-        await send({"type": "http.response.start", "status": status, "headers": headers})
-        await send({"type": "http.response.body", "body": b"" if scope["method"] == "HEAD" else body})
+        await send_whole(send, status, headers, b"" if scope["method"] == "HEAD" else body)
 
     async def _upload(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Take a file. If it is refused, the client may still be sending it."""
@@ -207,8 +207,7 @@ class HttpEdge:
             refused, answer = True, answer_to_error(scope, error)
         if refused and "expect" not in headers:
             await discard_body(receive)
-        await send({"type": "http.response.start", "status": answer[0], "headers": answer[1]})
-        await send({"type": "http.response.body", "body": answer[2]})
+        await send_whole(send, *answer)
 
     async def _send_file(self, scope: Scope, file: _LargeFile, send: Send) -> None:
         """Send a file, or what is wanted of it."""
@@ -218,9 +217,7 @@ class HttpEdge:
                 extent = range(0)
             await self._files.send(file.document, file.hash, (status, headers), extent, send, scope.get(STRANGER))
         except (ClusterError, FailedCall) as error:
-            status, headers, body = answer_to_error(scope, error)
-            await send({"type": "http.response.start", "status": status, "headers": headers})
-            await send({"type": "http.response.body", "body": body})
+            await send_whole(send, *answer_to_error(scope, error))
 
     def has_account(self, scope: Scope) -> bool:
         """Whether the caller has proven who it is. Whoever has no token may use some spaces only. Raises what is wrong with the

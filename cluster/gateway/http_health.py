@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import Final
 
 from cluster.gateway.guard import App, Receive, Scope, Send
+from cluster.http2.asgi import send_whole
 
 LIVE: Final = "/-/live"
 READY: Final = "/-/ready"
@@ -36,5 +37,4 @@ class HealthPaths:
             (b"content-length", b"%d" % len(body)),
             (b"cache-control", b"no-store"),
         ]
-        await send({"type": "http.response.start", "status": 200 if serves else 503, "headers": headers})
-        await send({"type": "http.response.body", "body": b"" if scope["method"] == "HEAD" else body})
+        await send_whole(send, 200 if serves else 503, headers, b"" if scope["method"] == "HEAD" else body)

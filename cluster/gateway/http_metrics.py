@@ -17,6 +17,7 @@ from cluster.gateway.guard import App, Receive, Scope, Send
 from cluster.gateway.http_errors import error_answer
 from cluster.gateway.roles import check_role
 from cluster.gateway.token_identity import TokenIdentity
+from cluster.http2.asgi import send_whole
 from cluster.http2.protocol import peer_name
 from cluster.session.failures import failure_of
 
@@ -44,9 +45,7 @@ class MetricsPath:
         try:
             self._check(scope)
         except ClusterError as error:
-            status, headers, body = error_answer(failure_of(error))
-            await send({"type": "http.response.start", "status": status, "headers": headers})
-            await send({"type": "http.response.body", "body": body})
+            await send_whole(send, *error_answer(failure_of(error)))
             return
         if self._shown is None:
             self._shown = await asyncio.to_thread(self._load)

@@ -19,6 +19,7 @@ import msgspec
 from cluster.gateway.client_files import shared_with
 from cluster.gateway.guard import App, Receive, Scope, Send, Site
 from cluster.gateway.token_identity import TokenIdentity
+from cluster.http2.asgi import send_whole
 
 if TYPE_CHECKING:
     from cluster.gateway.calls import Identity
@@ -49,8 +50,7 @@ class LoginPath:
         ]
         if page := page_of(scope["query_string"]):
             headers += [(b"location", page), (b"content-length", b"0")]
-            await send({"type": "http.response.start", "status": 303, "headers": headers})
-            await send({"type": "http.response.body"})
+            await send_whole(send, 303, headers)
             return
         surroundings = self._surroundings()
         told = [{name: getattr(each, name) for name in TOLD} for each in surroundings.logins if each.client_id]
@@ -65,8 +65,7 @@ class LoginPath:
             (b"content-type", b"application/json"),
             (b"content-length", b"%d" % len(body)),
         ]
-        await send({"type": "http.response.start", "status": 200, "headers": headers})
-        await send({"type": "http.response.body", "body": body})
+        await send_whole(send, 200, headers, body)
 
 
 def page_of(query_string: bytes) -> bytes:

@@ -17,6 +17,7 @@ from cluster.errors import ClusterError, Overloaded, Unauthenticated
 from cluster.gateway.calls import end, hear_first_message
 from cluster.gateway.http_errors import Answer, error_answer
 from cluster.gateway.http_health import LIVE
+from cluster.http2.asgi import send_whole
 from cluster.http2.call import Call, Conversation, Method
 from cluster.http2.server import Http2Server
 from cluster.session.failures import failure_of
@@ -76,8 +77,7 @@ class RefusingServer(Http2Server):
 
     async def _refuse_request(self, scope: Any, _receive: Any, send: Any) -> None:
         status, headers, body = _ALIVE if scope["path"] == LIVE else self._answer
-        await send({"type": "http.response.start", "status": status, "headers": headers})
-        await send({"type": "http.response.body", "body": body})
+        await send_whole(send, status, headers, body)
 
     async def _http1(self) -> asyncio.Protocol:
         return _Http1(self._answer)

@@ -23,7 +23,8 @@ if TYPE_CHECKING:
 logger = logging.getLogger(__name__)
 
 Message = MutableMapping[str, Any]
-App = Callable[[Any, Callable[[], Awaitable[Message]], Callable[[Message], Awaitable[None]]], Awaitable[None]]
+Send = Callable[[Message], Awaitable[None]]
+App = Callable[[Any, Callable[[], Awaitable[Message]], Send], Awaitable[None]]
 
 
 class Exchange(Protocol):
@@ -53,11 +54,15 @@ REQUEST_BYTES: Final = 1024
 """What a request takes beside its headers and its body."""
 
 
-async def not_served(_scope: Any, _receive: Any, send: Callable[[Message], Awaitable[None]]) -> None:
+async def send_whole(send: Send, status: int, headers: Iterable[tuple[bytes, bytes]], body: bytes = b"") -> None:
+    """Send a response of an application in one piece."""
+    await send({"type": "http.response.start", "status": status, "headers": headers})
+    await send({"type": "http.response.body", "body": body})
+
+
+async def not_served(_scope: Any, _receive: Any, send: Send) -> None:
     """The application of a server that has none."""
-    headers = [(b"content-type", b"text/plain")]
-    await send({"type": "http.response.start", "status": 415, "headers": headers})
-    await send({"type": "http.response.body", "body": b"this port speaks gRPC\n"})
+    await send_whole(send, 415, [(b"content-type", b"text/plain")], b"this port speaks gRPC\n")
 
 
 def never(_scope: Any, _body: bytes, _exchange: Exchange) -> bool:
