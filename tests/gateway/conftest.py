@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import AsyncIterator
+
 import pytest
 
 from cluster.gateway import audit
+from tests.gateway.serving import Caller, serving
 
 
 @pytest.fixture(autouse=True)
@@ -15,3 +18,10 @@ def _audit_log_of_a_new_process(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(audit, "_ADDRESSES", {})
     monkeypatch.setattr(audit, "_FAILED", audit.Budget())
     monkeypatch.setattr(audit, "_REFUSED", audit.Budget(audit.REFUSALS_PER_SECOND, "refusals"))
+
+
+@pytest.fixture
+async def caller() -> AsyncIterator[Caller]:
+    """Calls a plain gateway that has the usual limits."""
+    async with serving() as made:
+        yield made

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import ssl
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Any, Final
 
@@ -24,6 +25,7 @@ from tests.gateway.serving import NOW_MS, Caller
 CLUSTER: Final = "c1" * 16
 NAMES: Final = ("127.0.0.1", "localhost", "::1", "moot.example")
 AUTHORITY: Final = CertificateAuthority.create()
+TRUSTING: Final = ssl.create_default_context(cadata=AUTHORITY.certificate_pem.decode())
 TOKEN_KEY: Final = Ed25519PrivateKey.generate()
 SIGNER: Final = TokenSigner(TOKEN_KEY, CLUSTER)
 ACCESS: Final = Access(
@@ -46,8 +48,8 @@ def bearer(who: str) -> tuple[tuple[str, str], ...]:
     return (("authorization", f"Bearer {token_of(who)}"),)
 
 
-def identity() -> TokenIdentity:
-    return TokenIdentity(TokenVerifier([TOKEN_KEY.public_key()], CLUSTER), lambda: ACCESS, signer=SIGNER)
+def identity(access: Callable[[], Access] = lambda: ACCESS, clock_s: Callable[[], float] = time.time) -> TokenIdentity:
+    return TokenIdentity(TokenVerifier([TOKEN_KEY.public_key()], CLUSTER), access, clock_s, signer=SIGNER)
 
 
 @asynccontextmanager

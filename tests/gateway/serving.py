@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager
 from typing import Any
 
 import grpc
+import pytest
 from google.rpc import error_details_pb2, status_pb2  # type: ignore[import-untyped]
 from grpc import aio
 
@@ -18,6 +19,7 @@ from tests.gateway.echo_backend import EchoBackend
 
 EOF: Any = aio.EOF  # type: ignore[attr-defined]
 ALICE = (("moot-principal", "alice@acme"),)
+ADMIN = "cluster.v1.AdminService"
 DOCUMENTS = "cluster.v1.DocumentService"
 NOW_MS = 1_800_000_000_000
 SESSION = new_identity(NOW_MS, b"0123456789")
@@ -39,6 +41,10 @@ class Caller:
         answer = await self.channel.unary_unary(f"/{service}/{method}", None, None)(data, **options)
         return response.FromString(answer)
 
+    async def refusal(self, method: str, request: Any, **options: Any) -> aio.AioRpcError:
+        """The error of a unary call that has to fail."""
+        return await error_of(self.unary(method, request, wire.Reply, **options))
+
     def watch(self, request: wire.WatchRequest, **options: Any) -> Any:
         options.setdefault("metadata", ALICE)
         return self.channel.unary_stream(
@@ -47,12 +53,12 @@ class Caller:
             response_deserializer=wire.WatchResponse.FromString,
         )(request, **options)
 
-    def stream(self, **options: Any) -> Any:
+    def stream(self, method: str = "Session", **options: Any) -> Any:
         options.setdefault("metadata", ALICE)
         return self.channel.stream_stream(
-            f"/{DOCUMENTS}/Session",
+            f"/{DOCUMENTS}/{method}",
             request_serializer=lambda data: data if isinstance(data, bytes) else data.SerializeToString(),
-            response_deserializer=wire.SessionResponse.FromString,
+            response_deserializer=getattr(wire, f"{method}Response").FromString,
         )(None, **options)
 
     async def session(self, session: bytes = SESSION) -> Any:
@@ -105,6 +111,13 @@ async def ask(call: Any, operations: Iterable[wire.Operation]) -> dict[int, wire
                 assert event.reply.id not in replies, "one reply per operation"
                 replies[event.reply.id] = event.reply
     return replies
+
+
+async def error_of(call: Awaitable[Any]) -> aio.AioRpcError:
+    """The error of what has to fail."""
+    with pytest.raises(aio.AioRpcError) as raised:
+        await call
+    return raised.value
 
 
 def info_of(error: aio.AioRpcError) -> error_details_pb2.ErrorInfo:

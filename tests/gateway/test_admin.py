@@ -7,7 +7,6 @@ from typing import Any
 
 import grpc
 import pytest
-from grpc import aio
 from grpc_health.v1 import health_pb2
 from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 
@@ -18,9 +17,8 @@ from cluster.shard.system.program import BUNDLE_BYTES_MAX
 from cluster.v1 import admin_pb2
 from cluster.v1 import documents_pb2 as wire
 from tests.gateway.echo_backend import EchoBackend
-from tests.gateway.serving import ALICE, Caller, info_of, serving
+from tests.gateway.serving import ADMIN, ALICE, Caller, error_of, info_of, serving
 
-ADMIN = "cluster.v1.AdminService"
 METHODS = [method.name for method in admin_pb2.DESCRIPTOR.services_by_name["AdminService"].methods]
 
 
@@ -130,31 +128,25 @@ async def test_an_answer_with_thousands_of_rows_is_whole_and_lets_others_run_in_
     assert await converting == from_dict(admin_pb2.ListShardsResponse, fields)
 
 
-async def test_an_answer_that_the_proto_file_does_not_declare_is_our_fault_and_told_by_its_id() -> None:
-    async with serving() as caller:
-        caller.backend.admin_answers["GetStatus"] = {"surprise": 1}
-        with pytest.raises(aio.AioRpcError) as raised:
-            await caller.unary("GetStatus", b"", admin_pb2.GetStatusResponse, service=ADMIN)
-    assert raised.value.code() is grpc.StatusCode.INTERNAL
-    assert "error_id" in info_of(raised.value).metadata
+async def test_an_answer_that_the_proto_file_does_not_declare_is_our_fault_and_told_by_its_id(caller: Caller) -> None:
+    caller.backend.admin_answers["GetStatus"] = {"surprise": 1}
+    error = await caller.refusal("GetStatus", b"", service=ADMIN)
+    assert error.code() is grpc.StatusCode.INTERNAL
+    assert "error_id" in info_of(error).metadata
 
 
-async def test_an_error_of_the_backend_keeps_its_reason() -> None:
-    async with serving() as caller:
-        caller.backend.admin_answers["GetSpace"] = UnknownSpace("no space 'x'")
-        with pytest.raises(aio.AioRpcError) as raised:
-            await caller.unary("GetSpace", admin_pb2.GetSpaceRequest(space="x"), admin_pb2.GetSpaceResponse, service=ADMIN)
-    assert raised.value.code() is grpc.StatusCode.NOT_FOUND
-    assert info_of(raised.value).reason == "UNKNOWN_SPACE"
+async def test_an_error_of_the_backend_keeps_its_reason(caller: Caller) -> None:
+    caller.backend.admin_answers["GetSpace"] = UnknownSpace("no space 'x'")
+    error = await caller.refusal("GetSpace", admin_pb2.GetSpaceRequest(space="x"), service=ADMIN)
+    assert error.code() is grpc.StatusCode.NOT_FOUND
+    assert info_of(error).reason == "UNKNOWN_SPACE"
 
 
-async def test_bad_names_are_refused_before_the_backend_sees_them() -> None:
-    async with serving() as caller:
-        request = admin_pb2.WhereRequest(document=wire.Document(space="Text", key="a"))
-        with pytest.raises(aio.AioRpcError) as raised:
-            await caller.unary("Where", request, admin_pb2.WhereResponse, service=ADMIN)
-        assert info_of(raised.value).reason == "INVALID_NAME"
-        assert caller.backend.admin_calls == []
+async def test_bad_names_are_refused_before_the_backend_sees_them(caller: Caller) -> None:
+    request = admin_pb2.WhereRequest(document=wire.Document(space="Text", key="a"))
+    error = await caller.refusal("Where", request, service=ADMIN)
+    assert info_of(error).reason == "INVALID_NAME"
+    assert caller.backend.admin_calls == []
 
 
 async def health(caller: Caller, service: str = "") -> int:
@@ -168,51 +160,45 @@ async def health(caller: Caller, service: str = "") -> int:
 
 
 @pytest.mark.parametrize("service", ["", "cluster.v1.DocumentService", ADMIN])
-async def test_health_is_what_the_backend_says_and_needs_no_principal(service: str) -> None:
-    async with serving() as caller:
-        assert await health(caller, service) == health_pb2.HealthCheckResponse.SERVING
-        caller.backend.ready = False
-        assert await health(caller, service) == health_pb2.HealthCheckResponse.NOT_SERVING
+async def test_health_is_what_the_backend_says_and_needs_no_principal(caller: Caller, service: str) -> None:
+    assert await health(caller, service) == health_pb2.HealthCheckResponse.SERVING
+    caller.backend.ready = False
+    assert await health(caller, service) == health_pb2.HealthCheckResponse.NOT_SERVING
 
 
-async def test_health_of_an_unknown_service_is_not_found() -> None:
-    async with serving() as caller:
-        with pytest.raises(aio.AioRpcError) as raised:
-            await health(caller, "nothing")
-    assert raised.value.code() is grpc.StatusCode.NOT_FOUND
+async def test_health_of_an_unknown_service_is_not_found(caller: Caller) -> None:
+    error = await error_of(health(caller, "nothing"))
+    assert error.code() is grpc.StatusCode.NOT_FOUND
 
 
-async def test_a_health_watch_reports_each_change() -> None:
-    async with serving() as caller:
-        call: Any = caller.channel.unary_stream(
-            "/grpc.health.v1.Health/Watch",
-            request_serializer=health_pb2.HealthCheckRequest.SerializeToString,
-            response_deserializer=health_pb2.HealthCheckResponse.FromString,
-        )(health_pb2.HealthCheckRequest())
-        assert (await call.read()).status == health_pb2.HealthCheckResponse.SERVING
-        caller.backend.ready = False
-        assert (await asyncio.wait_for(call.read(), 10)).status == health_pb2.HealthCheckResponse.NOT_SERVING
-        call.cancel()
+async def test_a_health_watch_reports_each_change(caller: Caller) -> None:
+    call: Any = caller.channel.unary_stream(
+        "/grpc.health.v1.Health/Watch",
+        request_serializer=health_pb2.HealthCheckRequest.SerializeToString,
+        response_deserializer=health_pb2.HealthCheckResponse.FromString,
+    )(health_pb2.HealthCheckRequest())
+    assert (await call.read()).status == health_pb2.HealthCheckResponse.SERVING
+    caller.backend.ready = False
+    assert (await asyncio.wait_for(call.read(), 10)).status == health_pb2.HealthCheckResponse.NOT_SERVING
+    call.cancel()
 
 
-async def test_reflection_names_the_public_services() -> None:
-    async with serving() as caller:
-        stub = reflection_pb2_grpc.ServerReflectionStub(caller.channel)
-        call = stub.ServerReflectionInfo()
-        await call.write(reflection_pb2.ServerReflectionRequest(list_services=""))
-        response = await call.read()
-        names = {service.name for service in response.list_services_response.service}
-        await call.write(reflection_pb2.ServerReflectionRequest(file_containing_symbol="cluster.v1.DocumentService"))
-        described = await call.read()
-        await call.done_writing()
+async def test_reflection_names_the_public_services(caller: Caller) -> None:
+    stub = reflection_pb2_grpc.ServerReflectionStub(caller.channel)
+    call = stub.ServerReflectionInfo()
+    await call.write(reflection_pb2.ServerReflectionRequest(list_services=""))
+    response = await call.read()
+    names = {service.name for service in response.list_services_response.service}
+    await call.write(reflection_pb2.ServerReflectionRequest(file_containing_symbol="cluster.v1.DocumentService"))
+    described = await call.read()
+    await call.done_writing()
     assert {"cluster.v1.DocumentService", ADMIN, "grpc.health.v1.Health"} <= names
     assert described.file_descriptor_response.file_descriptor_proto
 
 
-async def test_an_address_that_is_taken_is_said_so() -> None:
-    async with serving() as caller:
-        with pytest.raises(Unavailable):
-            await Gateway(EchoBackend(), port=caller.port).start()
+async def test_an_address_that_is_taken_is_said_so(caller: Caller) -> None:
+    with pytest.raises(Unavailable):
+        await Gateway(EchoBackend(), port=caller.port).start()
 
 
 async def test_the_largest_bundle_fits_into_a_message_and_a_larger_one_is_refused_for_good() -> None:
@@ -222,9 +208,8 @@ async def test_the_largest_bundle_fits_into_a_message_and_a_larger_one_is_refuse
 
         async def deploy(size: int) -> None:
             request = admin_pb2.DeploySpaceRequest(space="x" * 63, bundle=bytes(size))
-            await caller.unary("DeploySpace", request, admin_pb2.DeploySpaceResponse, service="cluster.v1.AdminService")
+            await caller.unary("DeploySpace", request, admin_pb2.DeploySpaceResponse, service=ADMIN)
 
         await deploy(BUNDLE_BYTES_MAX)
-        with pytest.raises(aio.AioRpcError) as raised:
-            await deploy(2 * BUNDLE_BYTES_MAX)
-    assert (info_of(raised.value).reason, info_of(raised.value).metadata["retryable"]) == ("TOO_LARGE", "false")
+        error = await error_of(deploy(2 * BUNDLE_BYTES_MAX))
+    assert (info_of(error).reason, info_of(error).metadata["retryable"]) == ("TOO_LARGE", "false")

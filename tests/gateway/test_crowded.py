@@ -21,10 +21,9 @@ CREATE = wire.CreateRequest(document=wire.Document(space="text", key="a"))
 
 
 async def refusal(caller: Caller) -> tuple[grpc.StatusCode, str, str]:
-    with pytest.raises(aio.AioRpcError) as raised:
-        await caller.unary("Create", CREATE, wire.CreateResponse)
-    info = info_of(raised.value)
-    return raised.value.code(), info.reason, info.metadata["bound"]
+    error = await caller.refusal("Create", CREATE)
+    info = info_of(error)
+    return error.code(), info.reason, info.metadata["bound"]
 
 
 async def ending(caller: Caller) -> grpc.StatusCode:

@@ -13,9 +13,7 @@ from cluster.access import Access, Authority, Grant, Issuer, Role
 from cluster.errors import ClusterError, PermissionDenied, Unauthenticated
 from cluster.gateway.identity import Caller
 from cluster.gateway.stream_proof import StreamProof
-from cluster.gateway.token_identity import TokenIdentity
-from cluster.security.tokens import TokenVerifier
-from tests.gateway.secure import CLUSTER, SIGNER, TOKEN_KEY, token_of
+from tests.gateway.secure import SIGNER, identity, token_of
 
 PEER = "ipv4:10.0.0.8:4711"
 ACCESS = Access(
@@ -33,8 +31,7 @@ class Node:
 
     def __init__(self) -> None:
         self.access = ACCESS
-        verifier = TokenVerifier([TOKEN_KEY.public_key()], CLUSTER)
-        self.identity = TokenIdentity(verifier, lambda: self.access, signer=SIGNER)
+        self.identity = identity(lambda: self.access)
 
     def caller(self, who: str, user: str, **token: object) -> Caller:
         return self.identity.authenticate(PEER, shown(who, user, **token))

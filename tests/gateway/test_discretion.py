@@ -9,15 +9,14 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any, NamedTuple
 
 import pytest
-from grpc import aio
 
 from cluster.gateway.http_server import HttpGateway
 from cluster.v1 import documents_pb2 as wire
 from tests.gateway.http_serving import Browser, MemoryBackend
 from tests.gateway.live_serving import socket
-from tests.gateway.secure import bearer, identity, serving_securely
-from tests.gateway.serving import NOW_MS, SESSION, Caller, info_of, operation
-from tests.gateway.test_http_secure import TRUSTING, SecureBrowser
+from tests.gateway.secure import TRUSTING, bearer, identity, serving_securely
+from tests.gateway.serving import NOW_MS, SESSION, Caller, error_of, info_of, operation
+from tests.gateway.test_http_secure import SecureBrowser
 from tests.gateway.test_shared_stream import frame, hear, sends, shared
 
 DIARY = """
@@ -77,9 +76,8 @@ async def single(ports: Ports, key: str) -> list[Any]:
     )
     told = []
     for call in calls:
-        with pytest.raises(aio.AioRpcError) as raised:
-            await call
-        told.append((raised.value.details(), info_of(raised.value)))
+        error = await error_of(call)
+        told.append((error.details(), info_of(error)))
     return told
 
 

@@ -7,14 +7,13 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from grpc import aio
 
 from cluster.errors import Overloaded
 from cluster.gateway.fairness import KNOWN_MIN, FairBackend
 from cluster.gateway.limits import Limits
 from cluster.session.operations import Delta, Kind, Operation, Reply
 from cluster.v1 import documents_pb2 as wire
-from tests.gateway.serving import ask, eventually, info_of, operation, serving
+from tests.gateway.serving import ask, error_of, eventually, info_of, operation, serving
 
 WAY_MORE = 1 << 30
 
@@ -128,9 +127,8 @@ async def test_sessions_and_watches_share_a_bound_and_give_their_places_back() -
         session = await caller.session()
         watch = caller.watch(wire.WatchRequest(document=wire.Document(space="text", key="a")))
         await asyncio.wait_for(watch.read(), 10)
-        with pytest.raises(aio.AioRpcError) as refused:
-            await caller.watch(wire.WatchRequest(document=wire.Document(space="text", key="a"))).read()
-        info = info_of(refused.value)
+        error = await error_of(caller.watch(wire.WatchRequest(document=wire.Document(space="text", key="a"))).read())
+        info = info_of(error)
         assert (info.reason, info.metadata["bound"]) == ("OVERLOADED", "principal_streams_max")
         watch.cancel()
         await eventually(lambda: len(caller.backend.streams) == 2)

@@ -10,7 +10,6 @@ from urllib.parse import quote
 import grpc
 import pytest
 from google.rpc import error_details_pb2, status_pb2  # type: ignore[import-untyped]
-from grpc import aio
 from grpc_status import rpc_status
 
 from cluster import errors
@@ -22,7 +21,7 @@ from cluster.session.failures import failure_of
 from cluster.session.operations import Failure
 from cluster.v1 import documents_pb2 as wire
 from tests.gateway.echo_backend import EchoBackend
-from tests.gateway.serving import info_of, serving
+from tests.gateway.serving import ADMIN, info_of, serving
 
 
 def tree() -> list[type[ClusterError]]:
@@ -77,11 +76,10 @@ async def test_a_failed_call_carries_error_info_with_all_that_the_failure_says(a
     backend = EchoBackend()
     backend.admin_answers["GetStatus"] = Unavailable("gone", applied=applied, retry_after_ms=250, leader="n2")
     async with serving(backend) as caller:
-        with pytest.raises(aio.AioRpcError) as raised:
-            await caller.unary("GetStatus", b"", wire.Reply, service="cluster.v1.AdminService")
-    assert raised.value.code() is grpc.StatusCode.UNAVAILABLE
-    assert raised.value.details() == "gone"
-    info = info_of(raised.value)
+        error = await caller.refusal("GetStatus", b"", service=ADMIN)
+    assert error.code() is grpc.StatusCode.UNAVAILABLE
+    assert error.details() == "gone"
+    info = info_of(error)
     assert info.reason == "UNAVAILABLE"
     assert dict(info.metadata) == {
         "retryable": "true",
@@ -95,11 +93,10 @@ async def test_the_text_of_an_unexpected_exception_stays_in_the_log(caplog: pyte
     backend = EchoBackend()
     backend.admin_answers["GetStatus"] = ZeroDivisionError("the secret of /etc/passwd")
     async with serving(backend) as caller:
-        with pytest.raises(aio.AioRpcError) as raised:
-            await caller.unary("GetStatus", b"", wire.Reply, service="cluster.v1.AdminService")
-    assert raised.value.code() is grpc.StatusCode.INTERNAL
-    assert "secret" not in str(raised.value)
-    info = info_of(raised.value)
+        error = await caller.refusal("GetStatus", b"", service=ADMIN)
+    assert error.code() is grpc.StatusCode.INTERNAL
+    assert "secret" not in str(error)
+    info = info_of(error)
     assert info.metadata["applied"] == "unknown"
     assert info.metadata["error_id"] in caplog.text
     assert "the secret" in caplog.text
@@ -109,10 +106,9 @@ async def test_details_that_would_not_fit_into_trailers_are_cut() -> None:
     backend = EchoBackend()
     backend.admin_answers["GetStatus"] = errors.InvalidBundle("x" * 50_000, found="y" * 50_000)
     async with serving(backend) as caller:
-        with pytest.raises(aio.AioRpcError) as raised:
-            await caller.unary("GetStatus", b"", wire.Reply, service="cluster.v1.AdminService")
-    assert raised.value.code() is grpc.StatusCode.INVALID_ARGUMENT
-    assert len(info_of(raised.value).metadata["found"]) == 1024
+        error = await caller.refusal("GetStatus", b"", service=ADMIN)
+    assert error.code() is grpc.StatusCode.INVALID_ARGUMENT
+    assert len(info_of(error).metadata["found"]) == 1024
 
 
 def test_the_arguments_of_a_refusal_are_whole_or_left_out() -> None:
@@ -136,13 +132,12 @@ async def test_a_long_refusal_in_any_language_reaches_the_caller_as_what_it_is(t
     backend = EchoBackend()
     backend.admin_answers["GetStatus"] = errors.HandlerRefused(text, name=text, arguments=text, more=text)
     async with serving(backend) as caller:
-        with pytest.raises(aio.AioRpcError) as raised:
-            await caller.unary("GetStatus", b"", wire.Reply, service="cluster.v1.AdminService")
-    assert raised.value.code() is grpc.StatusCode.FAILED_PRECONDITION
-    assert info_of(raised.value).reason == "HANDLER_REFUSED"
-    assert text.startswith(raised.value.details() or "nothing")
-    spent = sum(len(quote(part)) for part in (raised.value.details() or "",))
-    spent += sum(len(value) * 4 // 3 for _, value in raised.value.trailing_metadata())  # type: ignore[misc]
+        error = await caller.refusal("GetStatus", b"", service=ADMIN)
+    assert error.code() is grpc.StatusCode.FAILED_PRECONDITION
+    assert info_of(error).reason == "HANDLER_REFUSED"
+    assert text.startswith(error.details() or "nothing")
+    spent = sum(len(quote(part)) for part in (error.details() or "",))
+    spent += sum(len(value) * 4 // 3 for _, value in error.trailing_metadata())  # type: ignore[misc]
     assert spent < 8000, "clients commonly take 8 KiB of headers"
 
 

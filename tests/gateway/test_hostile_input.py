@@ -12,7 +12,7 @@ from grpc import aio
 
 from cluster.v1 import admin_pb2
 from cluster.v1 import documents_pb2 as wire
-from tests.gateway.serving import ALICE, EOF, SESSION, Caller, ask, ending_of, eventually, info_of, operation, serving
+from tests.gateway.serving import ADMIN, ALICE, EOF, SESSION, Caller, ask, ending_of, eventually, info_of, operation, serving
 
 CASES = 300
 ANSWERS = {
@@ -147,37 +147,31 @@ async def test_deep_nesting_in_unknown_fields_ends_no_gateway() -> None:
         nested = b"\x0a" + _varint(length) + nested
     async with serving() as caller:
         for service, method in (("DocumentService", "Create"), ("AdminService", "Where")):
-            with pytest.raises(aio.AioRpcError) as raised:
-                await caller.unary(method, nested, wire.Reply, service=f"cluster.v1.{service}")
-            assert raised.value.code() is grpc.StatusCode.INVALID_ARGUMENT
-        await caller.unary("GetStatus", b"", admin_pb2.GetStatusResponse, service="cluster.v1.AdminService")
+            error = await caller.refusal(method, nested, service=f"cluster.v1.{service}")
+            assert error.code() is grpc.StatusCode.INVALID_ARGUMENT
+        await caller.unary("GetStatus", b"", admin_pb2.GetStatusResponse, service=ADMIN)
 
 
-async def test_a_method_that_does_not_exist_is_unimplemented() -> None:
-    async with serving() as caller:
-        with pytest.raises(aio.AioRpcError) as raised:
-            await caller.unary("Destroy", b"", wire.Reply)
-    assert raised.value.code() is grpc.StatusCode.UNIMPLEMENTED
+async def test_a_method_that_does_not_exist_is_unimplemented(caller: Caller) -> None:
+    error = await caller.refusal("Destroy", b"")
+    assert error.code() is grpc.StatusCode.UNIMPLEMENTED
 
 
-async def test_metadata_beyond_its_bound_is_refused() -> None:
-    async with serving() as caller:
-        with pytest.raises(aio.AioRpcError) as raised:
-            await caller.unary("Read", wire.ReadRequest(document=A), wire.Reply, metadata=(*ALICE, ("padding", "x" * 200_000)))
-    assert raised.value.code() in (grpc.StatusCode.RESOURCE_EXHAUSTED, grpc.StatusCode.UNAVAILABLE)
+async def test_metadata_beyond_its_bound_is_refused(caller: Caller) -> None:
+    error = await caller.refusal("Read", wire.ReadRequest(document=A), metadata=(*ALICE, ("padding", "x" * 200_000)))
+    assert error.code() in (grpc.StatusCode.RESOURCE_EXHAUSTED, grpc.StatusCode.UNAVAILABLE)
 
 
-async def test_streams_that_come_and_go_leave_nothing_behind() -> None:
+async def test_streams_that_come_and_go_leave_nothing_behind(caller: Caller) -> None:
     """Rapid reset (CVE-2023-44487): a stream that is cancelled at once must cost nothing afterwards."""
-    async with serving() as caller:
-        for _ in range(300):
-            call = caller.stream()
-            await call.write(wire.SessionRequest(open=wire.Open(session=SESSION)))
-            call.cancel()
-        call = await caller.session()
-        await ask(call, [operation(1, "a", 1, create=wire.Create())])
+    for _ in range(300):
+        call = caller.stream()
+        await call.write(wire.SessionRequest(open=wire.Open(session=SESSION)))
         call.cancel()
-        await eventually(lambda: len(caller.backend.streams) == 1)  # that of the unary calls
+    call = await caller.session()
+    await ask(call, [operation(1, "a", 1, create=wire.Create())])
+    call.cancel()
+    await eventually(lambda: len(caller.backend.streams) == 1)  # that of the unary calls
 
 
 def _varint(value: int) -> bytes:

@@ -20,16 +20,14 @@ from hypothesis import strategies as st
 
 from cluster.documents.deploy.bundle import Bundle
 from cluster.errors import NotLeader, Overloaded
-from cluster.gateway import audit, http, http_direct, http_server
+from cluster.gateway import audit, http, http_direct, http_server, http_service
 from cluster.gateway.guard import Guard
 from cluster.gateway.http_direct import DirectAnswers
 from cluster.gateway.http_whole import whole_request
 from cluster.gateway.limits import Limits
 from cluster.gateway.server import Gateway
-from cluster.gateway.token_identity import TokenIdentity
-from cluster.security.tokens import TokenVerifier
 from tests.gateway.http_serving import NOW_MS, TIMEOUT_S, Browser, MemoryBackend
-from tests.gateway.secure import CLUSTER, SIGNER, TOKEN_KEY, serving_securely, token_of
+from tests.gateway.secure import SIGNER, identity, serving_securely, token_of
 from tests.gateway.serving import eventually
 from tests.gateway.test_http import FILES, JSON, NOTE
 from tests.gateway.test_http_port import SOURCE
@@ -204,8 +202,8 @@ async def test_a_secure_gateway_answers_the_same_and_its_audit_log_has_the_same_
         for space in ("pages", "open"):
             backend.deploy(space, SOURCE)
             backend.create(space, "a", "alice@staff")
-        identity = TokenIdentity(TokenVerifier([TOKEN_KEY.public_key()], CLUSTER), lambda: access, signer=SIGNER)
-        async with serving_securely(backend, identity=identity, access=lambda: access) as caller:
+        checking = identity(lambda: access)
+        async with serving_securely(backend, identity=checking, access=lambda: access) as caller:
             browser = SecureBrowser(caller.port)
             await browser.get("/-/live")
             for who, path, headers in asked:
@@ -311,7 +309,7 @@ async def test_a_head_that_does_not_end_closes_its_connection_also_after_a_direc
 
 
 async def test_requests_under_way_have_a_bound(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(http, "RULES", replace(http.RULES, requests_max=2))
+    monkeypatch.setattr(http_service, "RULES", replace(http.RULES, requests_max=2))
     async with serving(Limits(unary_timeout_ms=300)) as browser:
         browser.backend.mute = True
         asked = ("GET", "/notes/one/", b"", {})

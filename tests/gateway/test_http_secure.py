@@ -5,22 +5,18 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
-import ssl
 from collections.abc import AsyncIterator
 
 import pytest
 from msgspec.structs import replace
 
 from cluster.access import Access, Authority
-from cluster.gateway.token_identity import TokenIdentity
 from cluster.gateway.websocket_sessions import PATH
-from cluster.security.tokens import LEEWAY_S, TokenVerifier
+from cluster.security.tokens import LEEWAY_S
 from tests.gateway.http_serving import TIMEOUT_S, Answered, MemoryBackend
-from tests.gateway.secure import ACCESS, AUTHORITY, CLUSTER, SIGNER, TOKEN_KEY, serving_securely, token_of
+from tests.gateway.secure import ACCESS, TRUSTING, identity, serving_securely, token_of
 from tests.gateway.serving import eventually
 from tests.gateway.test_http_port import SOURCE
-
-TRUSTING = ssl.create_default_context(cadata=AUTHORITY.certificate_pem.decode())
 
 
 class SecureBrowser:
@@ -129,8 +125,8 @@ async def test_spaces_may_be_open_to_all_who_have_no_token() -> None:
     for space in ("pages", "other"):
         backend.deploy(space, SOURCE)
         backend.create(space, "a", "alice@staff")
-    identity = TokenIdentity(TokenVerifier([TOKEN_KEY.public_key()], CLUSTER), lambda: known, signer=SIGNER)
-    async with serving_securely(backend, identity=identity, access=lambda: known) as caller:
+    checking = identity(lambda: known)
+    async with serving_securely(backend, identity=checking, access=lambda: known) as caller:
         browser = SecureBrowser(caller.port)
         assert (await browser.get("/pages/a/")).body == b"alice@staff sees 0", "a token counts as ever"
         browser.who = ""
@@ -145,7 +141,7 @@ async def test_spaces_may_be_open_to_all_who_have_no_token() -> None:
         following = asyncio.create_task(browser.get("/pages/a/-watch"))
         await eventually(lambda: b"event: view" in browser.received)
         known = opened_to()
-        identity.learn()
+        checking.learn()
         assert (await following).status == 200
         assert (await browser.get("/pages/a/")).status == 401
         assert (await browser.get("/pages/a/", authorization=token)).status == 401

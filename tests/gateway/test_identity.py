@@ -6,7 +6,6 @@ import logging
 
 import grpc
 import pytest
-from grpc import aio
 
 from cluster.errors import Unauthenticated
 from cluster.gateway.identity import (
@@ -17,7 +16,7 @@ from cluster.gateway.identity import (
     scoped_session,
 )
 from cluster.v1 import documents_pb2 as wire
-from tests.gateway.serving import SESSION, ending_of, info_of, serving
+from tests.gateway.serving import SESSION, Caller, ending_of, info_of
 
 LOOPBACK = "ipv4:127.0.0.1:4711"
 CREATE = wire.CreateRequest(document=wire.Document(space="text", key="a"))
@@ -112,14 +111,12 @@ def test_a_scoped_session_keeps_its_time_and_is_the_same_at_every_gateway() -> N
 
 
 @pytest.mark.parametrize("metadata", [(), (("moot-principal", "nobody"),)])
-async def test_every_way_in_asks_who_calls(metadata: tuple[tuple[str, str], ...]) -> None:
-    async with serving() as caller:
-        for service, method in [("DocumentService", "Create"), ("AdminService", "GetStatus")]:
-            with pytest.raises(aio.AioRpcError) as raised:
-                await caller.unary(method, CREATE, wire.Reply, service=f"cluster.v1.{service}", metadata=metadata)
-            assert raised.value.code() is grpc.StatusCode.UNAUTHENTICATED
-            assert info_of(raised.value).reason == "UNAUTHENTICATED"
-        assert (await ending_of(caller.stream(metadata=metadata)))[0] is grpc.StatusCode.UNAUTHENTICATED
-        watch = caller.watch(wire.WatchRequest(document=CREATE.document), metadata=metadata)
-        assert (await ending_of(watch))[0] is grpc.StatusCode.UNAUTHENTICATED
-        assert caller.backend.submitted == 0
+async def test_every_way_in_asks_who_calls(caller: Caller, metadata: tuple[tuple[str, str], ...]) -> None:
+    for service, method in [("DocumentService", "Create"), ("AdminService", "GetStatus")]:
+        error = await caller.refusal(method, CREATE, service=f"cluster.v1.{service}", metadata=metadata)
+        assert error.code() is grpc.StatusCode.UNAUTHENTICATED
+        assert info_of(error).reason == "UNAUTHENTICATED"
+    assert (await ending_of(caller.stream(metadata=metadata)))[0] is grpc.StatusCode.UNAUTHENTICATED
+    watch = caller.watch(wire.WatchRequest(document=CREATE.document), metadata=metadata)
+    assert (await ending_of(watch))[0] is grpc.StatusCode.UNAUTHENTICATED
+    assert caller.backend.submitted == 0

@@ -7,24 +7,21 @@ from typing import Any
 
 import grpc
 import pytest
-from grpc import aio
 from msgspec.structs import replace
 
 from cluster.access import Access, Revocation
 from cluster.errors import Unauthenticated
 from cluster.gateway import Limits
-from cluster.gateway.token_identity import TokenIdentity
 from cluster.security.tokens import TokenVerifier
 from cluster.v1 import admin_pb2
 from cluster.v1 import documents_pb2 as wire
 from tests.gateway.http_serving import MemoryBackend
 from tests.gateway.live_serving import socket
-from tests.gateway.secure import ACCESS, CLUSTER, SIGNER, TOKEN_KEY, serving_securely
-from tests.gateway.serving import SESSION, Caller, ask, ending_of, info_of, operation
+from tests.gateway.secure import ACCESS, CLUSTER, SIGNER, TOKEN_KEY, TRUSTING, identity, serving_securely
+from tests.gateway.serving import ADMIN, SESSION, Caller, ask, ending_of, info_of, operation
 from tests.gateway.test_http_port import SOURCE
-from tests.gateway.test_http_secure import TRUSTING, SecureBrowser
+from tests.gateway.test_http_secure import SecureBrowser
 
-ADMIN = "cluster.v1.AdminService"
 CREATE = wire.Create()
 OTHER = wire.Document(space="other", key="a")
 
@@ -37,19 +34,18 @@ def given(who: str = "alice@staff") -> tuple[tuple[str, str], ...]:
     return (("authorization", limited(who)),)
 
 
-async def refused(caller: Caller, method: str, request: Any, response: Any, **options: Any) -> None:
-    with pytest.raises(aio.AioRpcError) as raised:
-        await caller.unary(method, request, response, metadata=given("olga@staff"), **options)
-    assert raised.value.code() is grpc.StatusCode.PERMISSION_DENIED
-    assert info_of(raised.value).metadata["spaces"] == "text"
+async def refused(caller: Caller, method: str, request: Any, **options: Any) -> None:
+    error = await caller.refusal(method, request, metadata=given("olga@staff"), **options)
+    assert error.code() is grpc.StatusCode.PERMISSION_DENIED
+    assert info_of(error).metadata["spaces"] == "text"
 
 
 async def test_single_calls_reach_the_spaces_of_their_token_and_no_others() -> None:
     async with serving_securely() as caller:
         own = wire.CreateRequest(document=wire.Document(space="text", key="a"))
         await caller.unary("Create", own, wire.CreateResponse, metadata=given())
-        await refused(caller, "Create", wire.CreateRequest(document=OTHER), wire.CreateResponse)
-        await refused(caller, "List", wire.ListRequest(space="other"), wire.ListResponse)
+        await refused(caller, "Create", wire.CreateRequest(document=OTHER))
+        await refused(caller, "List", wire.ListRequest(space="other"))
         code, info = await ending_of(caller.watch(wire.WatchRequest(document=OTHER), metadata=given()))
         assert (code, info.metadata["spaces"]) == (grpc.StatusCode.PERMISSION_DENIED, "text")
         assert [each.space for each in caller.backend.seen] == ["text"]
@@ -57,9 +53,9 @@ async def test_single_calls_reach_the_spaces_of_their_token_and_no_others() -> N
 
 async def test_it_administers_nothing_whatever_the_roles_of_its_user() -> None:
     async with serving_securely() as caller:
-        await refused(caller, "GetStatus", b"", admin_pb2.GetStatusResponse, service=ADMIN)
+        await refused(caller, "GetStatus", b"", service=ADMIN)
         request = admin_pb2.CreateTokenRequest(principal="olga@staff", duration_ms=60_000)
-        await refused(caller, "CreateToken", request, admin_pb2.CreateTokenResponse, service=ADMIN)
+        await refused(caller, "CreateToken", request, service=ADMIN)
         assert caller.backend.admin_calls == []
 
 
@@ -85,11 +81,7 @@ async def test_a_session_goes_on_after_what_its_token_is_not_for() -> None:
 
 async def test_a_worker_works_for_the_spaces_of_its_token() -> None:
     async with serving_securely() as caller:
-        call = caller.channel.stream_stream(
-            "/cluster.v1.DocumentService/Work",
-            request_serializer=wire.WorkRequest.SerializeToString,
-            response_deserializer=wire.WorkResponse.FromString,
-        )(None, metadata=given())
+        call = caller.stream("Work", metadata=given())
         await call.write(wire.WorkRequest(open=wire.WorkOpen(space="other")))
         code, info = await ending_of(call)
         assert (code, info.metadata["spaces"]) == (grpc.StatusCode.PERMISSION_DENIED, "text")
@@ -136,9 +128,7 @@ def test_the_token_of_a_page_is_revoked_with_the_one_for_which_it_was_given() ->
     """Also by a node that hears of the revocation only after it gave it."""
     known: Access = ACCESS
     began_s = 1_800_000_000
-    checking = TokenIdentity(
-        TokenVerifier([TOKEN_KEY.public_key()], CLUSTER), lambda: known, lambda: began_s + 100, signer=SIGNER
-    )
+    checking = identity(lambda: known, lambda: began_s + 100)
 
     def shown(token: str) -> list[tuple[str, str | bytes]]:
         return [("authorization", f"Bearer {token}")]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import ssl
 from contextlib import AbstractAsyncContextManager
 from typing import Any
 
@@ -11,15 +10,15 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.access import Authority, Issuer
-from cluster.gateway import Limits, identity
+from cluster.gateway import Limits
+from cluster.gateway.identity import Caller as Proven
 from cluster.gateway.session import Session, Surroundings
 from cluster.gateway.token_identity import TokenIdentity
-from cluster.security.tokens import TokenVerifier
 from cluster.session.operations import Kind
 from cluster.v1 import documents_pb2 as wire
 from tests.gateway.echo_backend import EchoBackend
 from tests.gateway.live_serving import CLOSE, HELLO, Socket, socket
-from tests.gateway.secure import ACCESS, AUTHORITY, CLUSTER, SIGNER, TOKEN_KEY, serving_securely, token_of
+from tests.gateway.secure import ACCESS, TRUSTING, identity, serving_securely, token_of
 from tests.gateway.serving import NOW_MS, OTHER_SESSION, SESSION, Caller, eventually, operation, serving
 from tests.gateway.test_websocket_sessions import asked
 
@@ -184,10 +183,9 @@ async def test_somebody_else_who_knows_the_session_is_refused_and_changes_nothin
 
 async def test_a_page_whose_token_expires_comes_back_with_a_newer_one(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(TokenIdentity, "seconds_left", lambda *_: 60.0)
-    tls = ssl.create_default_context(cadata=AUTHORITY.certificate_pem.decode())
     first = {**COMES_BACK, "metadata": {"authorization": f"Bearer {token_of('ann@staff')}"}}
     async with serving_securely() as caller:
-        async with socket(caller.port, tls=tls, first=first) as page:
+        async with socket(caller.port, tls=TRUSTING, first=first) as page:
             assert "opened" in await page.message()
             page.send(asked(1, sequence=1, create={}))
             page.send(asked(2, watch={}))
@@ -196,31 +194,30 @@ async def test_a_page_whose_token_expires_comes_back_with_a_newer_one(monkeypatc
             (connection,) = kept(caller)
             connection._proof._expired()
             assert (await page.refusal())["reason"] == "TOKEN_EXPIRED"
-        async with socket(caller.port, tls=tls, first={**first, **asked(2, watch={})}) as page:
+        async with socket(caller.port, tls=TRUSTING, first={**first, **asked(2, watch={})}) as page:
             assert (await page.reply(2))["payload"] == "ann@staff#2"
             assert set(caller.backend.streams) == streams
 
 
 async def test_a_page_goes_on_in_a_new_session_when_its_user_is_let_into_other_spaces() -> None:
     known = ACCESS
-    checking = TokenIdentity(TokenVerifier([TOKEN_KEY.public_key()], CLUSTER), lambda: known, signer=SIGNER)
-    tls = ssl.create_default_context(cadata=AUTHORITY.certificate_pem.decode())
+    checking = identity(lambda: known)
     first = {**COMES_BACK, "metadata": {"authorization": f"Bearer {token_of('ann@staff')}"}}
     async with serving_securely(limits=GRACE, identity=checking) as caller:
-        async with socket(caller.port, tls=tls, first=first) as page:
+        async with socket(caller.port, tls=TRUSTING, first=first) as page:
             assert "opened" in await page.message()
             limited = Authority("staff", "n1@node", 0, Issuer("https://login.example", "chat", (), spaces=("text",)))
             known = replace(ACCESS, authorities=(limited,))
             checking.learn()
             assert (await page.refusal())["retryable"]
         await eventually(lambda: not kept(caller))
-        async with socket(caller.port, tls=tls, first=first) as page:
+        async with socket(caller.port, tls=TRUSTING, first=first) as page:
             assert "opened" in await page.message()
 
 
 async def test_after_each_loss_a_page_has_all_the_time_to_open_its_watches_again() -> None:
     backend = EchoBackend()
-    session = Session(backend, Limits(), identity.Caller("alice@acme"), lambda: NOW_MS)
+    session = Session(backend, Limits(), Proven("alice@acme"), lambda: NOW_MS)
 
     def connect(*operations: wire.Operation) -> set[int]:
         first = wire.SessionRequest(open=wire.Open(session=SESSION), operations=operations)

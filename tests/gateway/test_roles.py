@@ -9,20 +9,16 @@ from typing import Any
 import grpc
 import pytest
 from google.protobuf.message_factory import GetMessageClass
-from grpc import aio
 
 from cluster.access import NO_ACCESS, Access
 from cluster.errors import PermissionDenied, UnknownSpace
 from cluster.gateway.admin import to_dict
 from cluster.gateway.roles import NEEDS, Needs, check_role
-from cluster.gateway.token_identity import TokenIdentity
-from cluster.security.tokens import TokenVerifier
 from cluster.v1 import admin_pb2
 from cluster.v1 import documents_pb2 as wire
-from tests.gateway.secure import ACCESS, CLUSTER, SIGNER, TOKEN_KEY, bearer, serving_securely
-from tests.gateway.serving import Caller, info_of
+from tests.gateway.secure import ACCESS, bearer, identity, serving_securely
+from tests.gateway.serving import ADMIN, Caller, info_of
 
-ADMIN = "cluster.v1.AdminService"
 METHODS = {method.name: method for method in admin_pb2.DESCRIPTOR.services_by_name["AdminService"].methods}
 OPERATOR, OBSERVER, OWNER, NOBODY, LOCAL = "olga@staff", "oscar@staff", "owen@staff", "alice@staff", "n1@node"
 
@@ -110,17 +106,13 @@ def test_an_owner_names_what_it_is_about(method: str) -> None:
 
 
 async def refused(caller: Caller, who: str, method: str, request: Any) -> Any:
-    with pytest.raises(aio.AioRpcError) as raised:
-        await caller.unary(method, request, wire.Reply, service=ADMIN, metadata=bearer(who))
-    return raised.value
+    return await caller.refusal(method, request, service=ADMIN, metadata=bearer(who))
 
 
 async def test_a_node_that_knows_no_decisions_yet_asks_for_roles_too() -> None:
     """At its first start it has none, and only tokens signed with the secrets of a node count."""
-    verifier = TokenVerifier([TOKEN_KEY.public_key()], CLUSTER)
     known = Access(authorities=ACCESS.authorities)
-    identity = TokenIdentity(verifier, lambda: known, signer=SIGNER)
-    async with serving_securely(identity=identity, access=lambda: NO_ACCESS) as caller:
+    async with serving_securely(identity=identity(lambda: known), access=lambda: NO_ACCESS) as caller:
         assert (await refused(caller, OPERATOR, "GetStatus", b"")).code() is grpc.StatusCode.PERMISSION_DENIED
         await caller.unary("GetStatus", b"", admin_pb2.GetStatusResponse, service=ADMIN, metadata=bearer(LOCAL))
 

@@ -21,10 +21,9 @@ from cluster.gateway.calls import while_proven
 from cluster.gateway.entrance import Entrance
 from cluster.gateway.session_grpc import GrpcSession
 from cluster.gateway.stream_proof import StreamProof
-from cluster.gateway.token_identity import TokenIdentity
 from cluster.http2.limits import Http2Limits
 from cluster.security.tls import gateway_context
-from cluster.security.tokens import LEEWAY_S, TokenSigner, TokenVerifier
+from cluster.security.tokens import LEEWAY_S, TokenSigner
 from cluster.v1 import admin_pb2
 from cluster.v1 import documents_pb2 as wire
 from tests.gateway.echo_backend import EchoBackend
@@ -36,25 +35,24 @@ from tests.gateway.secure import (
     NAMES,
     SIGNER,
     TOKEN_KEY,
+    TRUSTING,
     bearer,
     identity,
     serving_securely,
     token_of,
 )
-from tests.gateway.serving import ALICE, NOW_MS, SESSION, Caller, ending_of, eventually, info_of, serving
+from tests.gateway.serving import ADMIN, ALICE, NOW_MS, SESSION, Caller, ending_of, eventually, info_of
 from tests.gateway.test_http_port import over_http2
 
-ADMIN = "cluster.v1.AdminService"
 CREATE = wire.CreateRequest(document=wire.Document(space="text", key="a"))
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
 
 async def refusal(caller: Caller, metadata: Any, method: str = "Create", **options: Any) -> str:
     """The cause for which a call is refused as unauthenticated."""
-    with pytest.raises(aio.AioRpcError) as raised:
-        await caller.unary(method, CREATE, wire.CreateResponse, metadata=metadata, **options)
-    assert raised.value.code() is grpc.StatusCode.UNAUTHENTICATED, raised.value.details()
-    info = info_of(raised.value)
+    error = await caller.refusal(method, CREATE, metadata=metadata, **options)
+    assert error.code() is grpc.StatusCode.UNAUTHENTICATED, error.details()
+    info = info_of(error)
     assert info.reason == "UNAUTHENTICATED"
     return str(info.metadata["cause"])
 
@@ -115,8 +113,7 @@ async def test_a_stream_ends_with_the_token_that_opened_it() -> None:
     now_s = int(time.time())
     short, long = ((("authorization", f"Bearer {SIGNER.create('alice@staff', ttl_s, now_s)}"),) for ttl_s in (60, 3_600))
     almost_s = now_s + 60 + LEEWAY_S - 0.2
-    verifier = TokenVerifier([TOKEN_KEY.public_key()], CLUSTER)
-    async with serving_securely(identity=TokenIdentity(verifier, lambda: ACCESS, lambda: almost_s, signer=SIGNER)) as caller:
+    async with serving_securely(identity=identity(clock_s=lambda: almost_s)) as caller:
         await caller.unary("Create", CREATE, wire.CreateResponse, metadata=short)
         watching = caller.watch(wire.WatchRequest(document=CREATE.document), metadata=long)
         for call in (caller.watch(wire.WatchRequest(document=CREATE.document), metadata=short), caller.stream(metadata=short)):
@@ -133,11 +130,7 @@ async def test_streams_are_renewed_by_the_same_principal_only() -> None:
         await session.write(wire.SessionRequest(open=wire.Open(session=SESSION)))
         first = (await session.read()).opened
         assert first.token_expires_ms > time.time() * 1000
-        work = caller.channel.stream_stream(
-            "/cluster.v1.DocumentService/Work",
-            request_serializer=wire.WorkRequest.SerializeToString,
-            response_deserializer=wire.WorkResponse.FromString,
-        )(None, metadata=bearer("alice@staff"))
+        work = caller.stream("Work", metadata=bearer("alice@staff"))
         await work.write(wire.WorkRequest(open=wire.WorkOpen(space="text")))
         await work.read()
         for call, frame in ((session, wire.SessionRequest), (work, wire.WorkRequest)):
@@ -152,7 +145,7 @@ async def test_streams_are_renewed_by_the_same_principal_only() -> None:
 async def test_open_streams_end_when_their_tokens_are_revoked() -> None:
     """Those of others stay."""
     known = ACCESS
-    checking = TokenIdentity(TokenVerifier([TOKEN_KEY.public_key()], CLUSTER), lambda: known, signer=SIGNER)
+    checking = identity(lambda: known)
     async with serving_securely(identity=checking) as caller:
         await caller.unary("Create", CREATE, wire.CreateResponse, metadata=bearer("alice@staff"))
         request = wire.WatchRequest(document=CREATE.document)
@@ -163,8 +156,7 @@ async def test_open_streams_end_when_their_tokens_are_revoked() -> None:
         await session.write(wire.SessionRequest(open=wire.Open(session=SESSION)))
         await session.read()
         first = {"open": {"session": SESSION.hex()}, "metadata": dict(bearer("alice@staff"))}
-        tls = ssl.create_default_context(cadata=AUTHORITY.certificate_pem.decode())
-        async with socket(caller.port, first=first, tls=tls) as page:
+        async with socket(caller.port, first=first, tls=TRUSTING) as page:
             await page.message()
             known = replace(ACCESS, revocations=(Revocation("alice@staff", int(time.time()) + 3_600),))
             checking.learn()
@@ -200,7 +192,7 @@ class Deaf:
 
 async def test_a_stream_that_needs_a_while_to_end_keeps_no_other_one_open() -> None:
     known = ACCESS
-    checking = TokenIdentity(TokenVerifier([TOKEN_KEY.public_key()], CLUSTER), lambda: known, signer=SIGNER)
+    checking = identity(lambda: known)
     ending, ended = asyncio.Event(), asyncio.Event()
 
     async def serve() -> None:
@@ -240,9 +232,8 @@ async def test_what_strangers_send_is_not_decoded() -> None:
     """They learn of the missing token, not of what is wrong with their bytes."""
     async with serving_securely() as caller:
         for method, service in (("Create", "cluster.v1.DocumentService"), ("DeploySpace", ADMIN)):
-            with pytest.raises(aio.AioRpcError) as raised:
-                await caller.unary(method, b"\xff" * 100, wire.CreateResponse, service=service, metadata=())
-            assert info_of(raised.value).metadata["cause"] == "missing"
+            error = await caller.refusal(method, b"\xff" * 100, service=service, metadata=())
+            assert info_of(error).metadata["cause"] == "missing"
 
 
 async def test_tokens_and_payloads_are_in_no_log(caplog: pytest.LogCaptureFixture) -> None:
@@ -307,16 +298,14 @@ async def test_a_browser_without_tls_is_told_so(request_: bytes) -> None:
     assert answer.endswith(b"this port speaks TLS: use https://\n")
 
 
-async def test_a_client_with_tls_at_a_plain_port_learns_that_there_is_none() -> None:
-    async with serving() as caller:
-        trusting = ssl.create_default_context(cadata=AUTHORITY.certificate_pem.decode())
-        with pytest.raises(ssl.SSLError, match=r"WRONG_VERSION_NUMBER|RECORD_LAYER_FAILURE"):
-            await asyncio.open_connection("127.0.0.1", caller.port, ssl=trusting)
-        credentials = grpc.ssl_channel_credentials(AUTHORITY.certificate_pem)
-        async with aio.secure_channel(f"127.0.0.1:{caller.port}", credentials) as channel:
-            secure = Caller(channel, caller.backend, caller.gateway, caller.port)
-            with pytest.raises(aio.AioRpcError, match="WRONG_VERSION_NUMBER"):
-                await secure.unary("Create", CREATE, wire.CreateResponse)
+async def test_a_client_with_tls_at_a_plain_port_learns_that_there_is_none(caller: Caller) -> None:
+    with pytest.raises(ssl.SSLError, match=r"WRONG_VERSION_NUMBER|RECORD_LAYER_FAILURE"):
+        await asyncio.open_connection("127.0.0.1", caller.port, ssl=TRUSTING)
+    credentials = grpc.ssl_channel_credentials(AUTHORITY.certificate_pem)
+    async with aio.secure_channel(f"127.0.0.1:{caller.port}", credentials) as channel:
+        secure = Caller(channel, caller.backend, caller.gateway, caller.port)
+        with pytest.raises(aio.AioRpcError, match="WRONG_VERSION_NUMBER"):
+            await secure.unary("Create", CREATE, wire.CreateResponse)
 
 
 async def test_a_certificate_of_another_cluster_is_not_trusted() -> None:
@@ -338,10 +327,9 @@ async def test_connections_that_say_nothing_or_nonsense_end(monkeypatch: pytest.
         assert await exchange(caller.port, b"") == b""
         assert await exchange(caller.port, b"\x16\x03\x01\x02\x00") == b""
         assert (await exchange(caller.port, b"\x16" * 1_000))[:1] in (b"", b"\x15"), "an alert or nothing"
-        trusting = ssl.create_default_context(cadata=AUTHORITY.certificate_pem.decode())
         server: Any = caller.gateway._server
         hasty, server.limits = server.limits, Http2Limits()  # an honest handshake may take longer than that
-        reader, writer = await asyncio.open_connection("127.0.0.1", caller.port, ssl=trusting)
+        reader, writer = await asyncio.open_connection("127.0.0.1", caller.port, ssl=TRUSTING)
         server.limits = hasty
         assert await asyncio.wait_for(reader.read(), 10) == b""
         writer.close()
@@ -355,8 +343,7 @@ def test_the_same_on_the_event_loop_of_nodes() -> None:
         async with serving_securely() as caller:
             await caller.unary("Create", CREATE, wire.CreateResponse, metadata=bearer("alice@staff"))
             assert (await exchange(caller.port, b"GET / HTTP/1.1\r\n\r\n")).startswith(b"HTTP/1.1 400 ")
-            trusting = ssl.create_default_context(cadata=AUTHORITY.certificate_pem.decode())
-            silent = await asyncio.open_connection("127.0.0.1", caller.port, ssl=trusting)
+            silent = await asyncio.open_connection("127.0.0.1", caller.port, ssl=TRUSTING)
             half = await asyncio.open_connection("127.0.0.1", caller.port)
             half[1].write(b"\x16")
         assert await silent[0].read() == b"", "the stop of a gateway ends all connections"

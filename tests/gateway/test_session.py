@@ -22,6 +22,7 @@ from tests.gateway.serving import (
     NOW_MS,
     OTHER_SESSION,
     SESSION,
+    Caller,
     ask,
     ending_of,
     eventually,
@@ -38,23 +39,27 @@ def echo(identifier: int, sequence: int, payload: bytes = b"1", **more: Any) -> 
     return operation(identifier, "a", sequence, send=("echo", payload), **more)
 
 
-async def test_a_frame_of_operations_is_one_submit_and_its_replies_one_frame() -> None:
+async def created(caller: Caller) -> Any:
+    """An open session that has created the document `a` by its first write."""
+    call = await caller.session()
+    await ask(call, [operation(1, "a", 1, create=CREATE)])
+    return call
+
+
+async def test_a_frame_of_operations_is_one_submit_and_its_replies_one_frame(caller: Caller) -> None:
     """Performance rule: pay per batch. A hundred operations are one call of the backend and one frame back."""
-    async with serving() as caller:
-        call = await caller.session()
-        await ask(call, [operation(1, "a", 1, create=CREATE)])
-        await call.write(wire.SessionRequest(operations=[echo(n, n) for n in range(2, 102)]))
-        frame = await call.read()
-        assert [event.reply.id for event in frame.events] == list(range(2, 102))
-        assert [event.reply.position.index for event in frame.events] == list(range(2, 102))
-        assert list(caller.backend.batches) == [1, 100]
+    call = await created(caller)
+    await call.write(wire.SessionRequest(operations=[echo(n, n) for n in range(2, 102)]))
+    frame = await call.read()
+    assert [event.reply.id for event in frame.events] == list(range(2, 102))
+    assert [event.reply.position.index for event in frame.events] == list(range(2, 102))
+    assert list(caller.backend.batches) == [1, 100]
 
 
 async def test_frames_of_refusals_keep_the_bound_of_all_frames() -> None:
     """Clients take 4 MiB by default. A larger frame ended their stream, again after every reconnect."""
     async with serving(limits=Limits(response_frame_bytes=100_000)) as caller:
-        call = await caller.session()
-        await ask(call, [operation(1, "a", 1, create=CREATE)])
+        call = await created(caller)
         payload = '"{}"'.format("é" * 15_000).encode()
         writes = [operation(n, "a", n, send=("refuse", payload)) for n in range(2, 22)]
         await call.write(wire.SessionRequest(operations=writes))
@@ -66,19 +71,18 @@ async def test_frames_of_refusals_keep_the_bound_of_all_frames() -> None:
         assert max(sizes) <= 100_000
 
 
-async def test_every_kind_of_operation_runs_over_a_session() -> None:
-    async with serving() as caller:
-        call = await caller.session()
-        replies = await ask(
-            call,
-            [
-                operation(1, "a", 1, create=CREATE),
-                echo(2, 2, b'{"n":1}'),
-                operation(3, "a", read=READ),
-                operation(4, "a", 3, delete=wire.Delete()),
-                operation(5, "a", read=READ),
-            ],
-        )
+async def test_every_kind_of_operation_runs_over_a_session(caller: Caller) -> None:
+    call = await caller.session()
+    replies = await ask(
+        call,
+        [
+            operation(1, "a", 1, create=CREATE),
+            echo(2, 2, b'{"n":1}'),
+            operation(3, "a", read=READ),
+            operation(4, "a", 3, delete=wire.Delete()),
+            operation(5, "a", read=READ),
+        ],
+    )
     assert replies[2].payload == b'{"n":1}'
     assert replies[3].payload == b'{"count":1,"last":{"n":1}}'
     assert replies[4].position.index == 3
@@ -86,43 +90,38 @@ async def test_every_kind_of_operation_runs_over_a_session() -> None:
     assert replies[5].error.code == grpc.StatusCode.NOT_FOUND.value[0]
 
 
-async def test_operations_may_come_in_the_frame_that_opens() -> None:
-    async with serving() as caller:
-        call = caller.stream()
-        frame = wire.SessionRequest(open=wire.Open(session=SESSION), operations=[operation(1, "a", 1, create=CREATE)])
-        await call.write(frame)
-        assert (await call.read()).HasField("opened")
-        assert (await call.read()).events[0].reply.position.epoch == 1
+async def test_operations_may_come_in_the_frame_that_opens(caller: Caller) -> None:
+    call = caller.stream()
+    frame = wire.SessionRequest(open=wire.Open(session=SESSION), operations=[operation(1, "a", 1, create=CREATE)])
+    await call.write(frame)
+    assert (await call.read()).HasField("opened")
+    assert (await call.read()).events[0].reply.position.epoch == 1
 
 
-async def test_a_repeated_sequence_is_answered_with_its_first_answer_also_on_another_stream() -> None:
-    async with serving() as caller:
-        call = await caller.session()
-        await ask(call, [operation(1, "a", 1, create=CREATE), echo(2, 2, b"7")])
-        call.cancel()
-        again = await caller.session()
-        replies = await ask(again, [echo(9, 2, b"7")])
-        assert (replies[9].position.index, replies[9].payload) == (2, b"7")
-        assert caller.backend.documents["text", "a"].count == 1
+async def test_a_repeated_sequence_is_answered_with_its_first_answer_also_on_another_stream(caller: Caller) -> None:
+    call = await caller.session()
+    await ask(call, [operation(1, "a", 1, create=CREATE), echo(2, 2, b"7")])
+    call.cancel()
+    again = await caller.session()
+    replies = await ask(again, [echo(9, 2, b"7")])
+    assert (replies[9].position.index, replies[9].payload) == (2, b"7")
+    assert caller.backend.documents["text", "a"].count == 1
 
 
-async def test_a_gap_names_the_expected_sequence() -> None:
-    async with serving() as caller:
-        call = await caller.session()
-        replies = await ask(call, [operation(1, "a", 1, create=CREATE), echo(2, 5)])
+async def test_a_gap_names_the_expected_sequence(caller: Caller) -> None:
+    call = await caller.session()
+    replies = await ask(call, [operation(1, "a", 1, create=CREATE), echo(2, 5)])
     assert replies[2].error.reason == "SEQUENCE_GAP"
     assert replies[2].error.retryable
     assert replies[2].error.applied == wire.APPLIED_NO
     assert dict(replies[2].error.details) == {"expected": "2"}
 
 
-async def test_a_later_open_moves_what_follows_to_another_session() -> None:
-    async with serving() as caller:
-        call = await caller.session()
-        await ask(call, [operation(1, "a", 1, create=CREATE)])
-        await call.write(wire.SessionRequest(open=wire.Open(session=OTHER_SESSION), operations=[echo(2, 1)]))
-        assert (await call.read()).events[0].reply.position.index == 2
-        assert len(caller.backend.documents["text", "a"].sessions) == 2
+async def test_a_later_open_moves_what_follows_to_another_session(caller: Caller) -> None:
+    call = await created(caller)
+    await call.write(wire.SessionRequest(open=wire.Open(session=OTHER_SESSION), operations=[echo(2, 1)]))
+    assert (await call.read()).events[0].reply.position.index == 2
+    assert len(caller.backend.documents["text", "a"].sessions) == 2
 
 
 BAD_OPENS = [
@@ -138,22 +137,20 @@ BAD_OPENS = [
 
 
 @pytest.mark.parametrize("first", BAD_OPENS, ids=range(len(BAD_OPENS)))
-async def test_a_stream_that_does_not_begin_with_a_proper_open_is_refused(first: wire.SessionRequest) -> None:
-    async with serving() as caller:
-        call = caller.stream()
-        await call.write(first)
-        code, info = await ending_of(call)
-        assert code is grpc.StatusCode.INVALID_ARGUMENT
-        assert info.metadata["applied"] == "no"
-        assert caller.backend.submitted == 0
+async def test_a_stream_that_does_not_begin_with_a_proper_open_is_refused(caller: Caller, first: wire.SessionRequest) -> None:
+    call = caller.stream()
+    await call.write(first)
+    code, info = await ending_of(call)
+    assert code is grpc.StatusCode.INVALID_ARGUMENT
+    assert info.metadata["applied"] == "no"
+    assert caller.backend.submitted == 0
 
 
-async def test_a_session_from_the_future_is_told_by_how_much() -> None:
+async def test_a_session_from_the_future_is_told_by_how_much(caller: Caller) -> None:
     """A document that forgets such a session would refuse everybody's younger ones until that time."""
-    async with serving() as caller:
-        call = caller.stream()
-        await call.write(wire.SessionRequest(open=wire.Open(session=new_identity(NOW_MS + 90_000, b"0123456789"))))
-        _, info = await ending_of(call)
+    call = caller.stream()
+    await call.write(wire.SessionRequest(open=wire.Open(session=new_identity(NOW_MS + 90_000, b"0123456789"))))
+    _, info = await ending_of(call)
     assert info.metadata["ahead_ms"] == "90000"
 
 
@@ -168,31 +165,28 @@ GARBAGE = [b"\xff\xff", b"\x12\x05abc", b"\x12\x08\x08\x01\x12\x04\x0a\x02\xff\x
 
 
 @pytest.mark.parametrize("data", GARBAGE, ids=range(len(GARBAGE)))
-async def test_a_frame_that_is_no_message_ends_the_stream_with_a_reason(data: bytes) -> None:
-    async with serving() as caller:
-        call = await caller.session()
-        await call.write(data)
-        code, info = await ending_of(call)
+async def test_a_frame_that_is_no_message_ends_the_stream_with_a_reason(caller: Caller, data: bytes) -> None:
+    call = await caller.session()
+    await call.write(data)
+    code, info = await ending_of(call)
     assert code is grpc.StatusCode.INVALID_ARGUMENT
     assert info.reason == "INVALID_REQUEST"
 
 
-async def test_a_first_frame_that_is_no_message_is_refused_as_that() -> None:
-    async with serving() as caller:
+async def test_a_first_frame_that_is_no_message_is_refused_as_that(caller: Caller) -> None:
+    call = caller.stream()
+    await call.write(GARBAGE[0])
+    await ending_of(call)
+    assert await call.details() == "these 2 bytes are not a cluster.v1.SessionRequest"
+
+
+async def test_a_stream_ends_with_its_reason_also_while_its_first_frame_is_on_its_way(caller: Caller) -> None:
+    for _ in range(20):
         call = caller.stream()
+        await call.write(wire.SessionRequest(open=wire.Open(session=SESSION)))
         await call.write(GARBAGE[0])
-        await ending_of(call)
-        assert await call.details() == "these 2 bytes are not a cluster.v1.SessionRequest"
-
-
-async def test_a_stream_ends_with_its_reason_also_while_its_first_frame_is_on_its_way() -> None:
-    async with serving() as caller:
-        for _ in range(20):
-            call = caller.stream()
-            await call.write(wire.SessionRequest(open=wire.Open(session=SESSION)))
-            await call.write(GARBAGE[0])
-            code, _ = await ending_of(call)
-            assert code is grpc.StatusCode.INVALID_ARGUMENT
+        code, _ = await ending_of(call)
+        assert code is grpc.StatusCode.INVALID_ARGUMENT
 
 
 REFUSED = [
@@ -226,13 +220,12 @@ async def test_a_bad_operation_is_refused_alone_and_nothing_of_it_happens(bad: w
         assert caller.backend.submitted == 2
 
 
-async def test_an_id_in_use_ends_the_stream() -> None:
+async def test_an_id_in_use_ends_the_stream(caller: Caller) -> None:
     """A refusal under that id would pass for the other operation's reply."""
-    async with serving() as caller:
-        caller.backend.mute = True
-        call = await caller.session()
-        await call.write(wire.SessionRequest(operations=[operation(1, "a", read=READ), operation(1, "b", read=READ)]))
-        code, info = await ending_of(call)
+    caller.backend.mute = True
+    call = await caller.session()
+    await call.write(wire.SessionRequest(operations=[operation(1, "a", read=READ), operation(1, "b", read=READ)]))
+    code, info = await ending_of(call)
     assert code is grpc.StatusCode.INVALID_ARGUMENT
     assert info.reason == "INVALID_REQUEST"
 
@@ -260,8 +253,7 @@ async def test_operations_beyond_the_open_bound_are_refused_until_replies_have_l
 
 async def test_a_slot_is_free_again_when_its_reply_has_left() -> None:
     async with serving(limits=Limits(open_operations_max=10)) as caller:
-        call = await caller.session()
-        await ask(call, [operation(1, "a", 1, create=CREATE)])
+        call = await created(caller)
         for round_ in range(5):
             replies = await ask(call, [operation(100 * round_ + n, "a", read=READ) for n in range(1, 11)])
             assert not any(reply.HasField("error") for reply in replies.values())
@@ -269,8 +261,7 @@ async def test_a_slot_is_free_again_when_its_reply_has_left() -> None:
 
 async def test_watches_beyond_their_bound_are_refused() -> None:
     async with serving(limits=Limits(watches_max=2)) as caller:
-        call = await caller.session()
-        await ask(call, [operation(1, "a", 1, create=CREATE)])
+        call = await created(caller)
         replies = await ask(call, [operation(n, "a", watch=WATCH) for n in (2, 3, 4)])
         assert (replies[4].error.details["limit"], replies[4].error.retryable) == ("watches_max", False)
         assert replies[4].error.code == grpc.StatusCode.RESOURCE_EXHAUSTED.value[0]
@@ -278,49 +269,42 @@ async def test_watches_beyond_their_bound_are_refused() -> None:
         assert not (await ask(call, [operation(5, "a", watch=WATCH)]))[5].HasField("error")
 
 
-async def test_the_delta_of_a_position_is_not_after_the_reply_at_it() -> None:
-    async with serving() as caller:
-        call = await caller.session()
-        await ask(call, [operation(1, "a", 1, create=CREATE)])
-        await call.write(wire.SessionRequest(operations=[operation(2, "a", watch=WATCH), echo(3, 2), echo(4, 3)]))
-        seen: list[tuple[str, int]] = []
-        while len(seen) < 6:
-            for event in (await call.read()).events:
-                item = event.delta if event.WhichOneof("event") == "delta" else event.reply
-                seen.append((event.WhichOneof("event") or "", item.position.index))
-        assert seen == [("reply", 1), ("delta", 1), ("delta", 2), ("reply", 2), ("delta", 3), ("reply", 3)]
+async def test_the_delta_of_a_position_is_not_after_the_reply_at_it(caller: Caller) -> None:
+    call = await created(caller)
+    await call.write(wire.SessionRequest(operations=[operation(2, "a", watch=WATCH), echo(3, 2), echo(4, 3)]))
+    seen: list[tuple[str, int]] = []
+    while len(seen) < 6:
+        for event in (await call.read()).events:
+            item = event.delta if event.WhichOneof("event") == "delta" else event.reply
+            seen.append((event.WhichOneof("event") or "", item.position.index))
+    assert seen == [("reply", 1), ("delta", 1), ("delta", 2), ("reply", 2), ("delta", 3), ("reply", 3)]
 
 
-async def test_no_delta_follows_the_reply_to_an_unwatch() -> None:
-    async with serving() as caller:
-        call = await caller.session()
-        await ask(call, [operation(1, "a", 1, create=CREATE)])
-        await ask(call, [operation(2, "a", watch=WATCH)])
-        await ask(call, [operation(2, unwatch=wire.Unwatch())])
-        await call.write(wire.SessionRequest(operations=[echo(3, 2)]))
-        frame = await call.read()
-        assert [event.WhichOneof("event") for event in frame.events] == ["reply"]
-        assert not caller.backend.documents["text", "a"].watchers
+async def test_no_delta_follows_the_reply_to_an_unwatch(caller: Caller) -> None:
+    call = await created(caller)
+    await ask(call, [operation(2, "a", watch=WATCH)])
+    await ask(call, [operation(2, unwatch=wire.Unwatch())])
+    await call.write(wire.SessionRequest(operations=[echo(3, 2)]))
+    frame = await call.read()
+    assert [event.WhichOneof("event") for event in frame.events] == ["reply"]
+    assert not caller.backend.documents["text", "a"].watchers
 
 
-async def test_an_unwatch_of_a_watch_that_has_just_ended_is_answered() -> None:
-    async with serving() as caller:
-        call = await caller.session()
-        replies = await ask(call, [operation(77, unwatch=wire.Unwatch())])
+async def test_an_unwatch_of_a_watch_that_has_just_ended_is_answered(caller: Caller) -> None:
+    call = await caller.session()
+    replies = await ask(call, [operation(77, unwatch=wire.Unwatch())])
     assert not replies[77].HasField("error")
 
 
-async def test_a_watch_without_credit_is_sent_nothing_until_it_is_granted_some() -> None:
-    async with serving() as caller:
-        call = await caller.session()
-        await ask(call, [operation(1, "a", 1, create=CREATE)])
-        await ask(call, [operation(2, "a", watch=wire.Watch(credit_bytes=1))])
-        await ask(call, [echo(n, n - 1) for n in range(3, 20)])
-        replies = await ask(call, [operation(99, "a", read=READ)])
-        assert replies[99].position.index == 18
-        await call.write(wire.SessionRequest(operations=[operation(2, grant=wire.Grant(credit_bytes=100_000))]))
-        frame = await call.read()
-        assert frame.events[-1].delta.position.index == 18
+async def test_a_watch_without_credit_is_sent_nothing_until_it_is_granted_some(caller: Caller) -> None:
+    call = await created(caller)
+    await ask(call, [operation(2, "a", watch=wire.Watch(credit_bytes=1))])
+    await ask(call, [echo(n, n - 1) for n in range(3, 20)])
+    replies = await ask(call, [operation(99, "a", read=READ)])
+    assert replies[99].position.index == 18
+    await call.write(wire.SessionRequest(operations=[operation(2, grant=wire.Grant(credit_bytes=100_000))]))
+    frame = await call.read()
+    assert frame.events[-1].delta.position.index == 18
 
 
 async def test_credit_beyond_the_bound_does_not_count() -> None:
@@ -334,8 +318,7 @@ async def test_credit_beyond_the_bound_does_not_count() -> None:
             return stream
 
         caller.backend.open = open_and_listen  # type: ignore[method-assign]
-        call = await caller.session()
-        await ask(call, [operation(1, "a", 1, create=CREATE)])
+        call = await created(caller)
         await ask(call, [operation(2, "a", watch=wire.Watch(credit_bytes=10**9))])
         for _ in range(3):
             await call.write(wire.SessionRequest(operations=[operation(2, grant=wire.Grant(credit_bytes=10**9))]))
@@ -349,8 +332,7 @@ async def test_a_slow_reader_is_ended_with_a_reason_and_its_memory_freed() -> No
     """Invariant 9: beyond the bound the caller gets a typed, retryable refusal; nothing is dropped silently."""
     limits = Limits(outgoing_bytes_pause=100_000, outgoing_bytes_max=1_000_000)
     async with serving(limits=limits) as caller:
-        call = await caller.session()
-        await ask(call, [operation(1, "a", 1, create=CREATE)])
+        call = await created(caller)
         (stream,) = filter(_is_session, caller.backend.streams)
         sent = 0
         while caller.backend.streams and not stream.closed and sent < 2000:
@@ -399,35 +381,31 @@ async def test_a_stream_with_much_to_write_is_not_read() -> None:
         assert caller.backend.submitted == 103
 
 
-async def test_a_client_that_has_said_all_gets_its_replies_and_a_clean_end() -> None:
-    async with serving() as caller:
-        call = await caller.session()
-        await call.write(wire.SessionRequest(operations=[operation(1, "a", 1, create=CREATE), echo(2, 2)]))
-        await call.done_writing()
-        assert len((await call.read()).events) == 2
-        assert await call.read() is EOF
-        assert await call.code() is grpc.StatusCode.OK
+async def test_a_client_that_has_said_all_gets_its_replies_and_a_clean_end(caller: Caller) -> None:
+    call = await caller.session()
+    await call.write(wire.SessionRequest(operations=[operation(1, "a", 1, create=CREATE), echo(2, 2)]))
+    await call.done_writing()
+    assert len((await call.read()).events) == 2
+    assert await call.read() is EOF
+    assert await call.code() is grpc.StatusCode.OK
 
 
-async def test_a_client_that_goes_leaves_nothing_behind() -> None:
-    async with serving() as caller:
-        call = await caller.session()
-        await ask(call, [operation(1, "a", 1, create=CREATE), operation(2, "a", watch=WATCH)])
-        assert caller.backend.documents["text", "a"].watchers
-        call.cancel()
-        await eventually(lambda: not caller.backend.documents["text", "a"].watchers)
-        await eventually(lambda: not any(_is_session(stream) for stream in caller.backend.streams))
+async def test_a_client_that_goes_leaves_nothing_behind(caller: Caller) -> None:
+    call = await caller.session()
+    await ask(call, [operation(1, "a", 1, create=CREATE), operation(2, "a", watch=WATCH)])
+    assert caller.backend.documents["text", "a"].watchers
+    call.cancel()
+    await eventually(lambda: not caller.backend.documents["text", "a"].watchers)
+    await eventually(lambda: not any(_is_session(stream) for stream in caller.backend.streams))
 
 
-async def test_stopping_sends_the_clients_of_all_sessions_elsewhere() -> None:
-    async with serving() as caller:
-        call = await caller.session()
-        await ask(call, [operation(1, "a", 1, create=CREATE)])
-        stopping = asyncio.ensure_future(caller.gateway.stop(grace_ms=1000))
-        frame = await call.read()
-        assert frame.goaway.reason == "STOPPING"
-        assert await call.read() is EOF
-        await stopping
+async def test_stopping_sends_the_clients_of_all_sessions_elsewhere(caller: Caller) -> None:
+    call = await created(caller)
+    stopping = asyncio.ensure_future(caller.gateway.stop(grace_ms=1000))
+    frame = await call.read()
+    assert frame.goaway.reason == "STOPPING"
+    assert await call.read() is EOF
+    await stopping
 
 
 @pytest.mark.parametrize(
@@ -439,13 +417,12 @@ async def test_stopping_sends_the_clients_of_all_sessions_elsewhere() -> None:
     ],
     ids=["operations", "a long run", "empty runs"],
 )
-async def test_a_frame_of_very_many_operations_ends_the_stream(frame: wire.SessionRequest) -> None:
+async def test_a_frame_of_very_many_operations_ends_the_stream(caller: Caller, frame: wire.SessionRequest) -> None:
     """A refusal of each would hold up the node."""
-    async with serving() as caller:
-        call = await caller.session()
-        await call.write(frame)
-        _, info = await ending_of(call)
-        assert info.metadata["limit"] == "operations_max"
+    call = await caller.session()
+    await call.write(frame)
+    _, info = await ending_of(call)
+    assert info.metadata["limit"] == "operations_max"
 
 
 async def test_a_client_that_is_asked_to_go_elsewhere_is_served_until_it_had_time_for_that(
@@ -547,10 +524,6 @@ def test_limits_that_contradict_each_other_are_refused(change: dict[str, int]) -
         Limits(**change)
 
 
-def test_the_echo_backend_is_a_backend() -> None:
-    assert EchoBackend().ready
-
-
 def run_of(first_id: int, first_sequence: int, *payloads: bytes, key: str = "a") -> wire.SendRun:
     document = wire.Document(space="text", key=key)
     return wire.SendRun(document=document, channel="echo", first_id=first_id, first_sequence=first_sequence, payloads=payloads)
@@ -569,8 +542,7 @@ async def replies_to(call: Any, *runs: wire.SendRun, count: int) -> dict[int, st
 async def test_a_run_of_messages_is_as_many_operations() -> None:
     """This client has not said that it takes runs of replies, so it gets none."""
     async with serving(limits=Limits(payload_bytes_max=100, operations_max=20)) as caller:
-        call = await caller.session()
-        await ask(call, [operation(1, "a", 1, create=CREATE)])
+        call = await created(caller)
         assert await replies_to(call, run_of(2, 2, b"1", b"2", b"3"), count=3) == {2: "", 3: "", 4: ""}
         answered = await replies_to(call, run_of(10, 5, b"1", b"x" * 101), run_of(20, 1, b"1", key=""), count=3)
         assert answered == {10: "", 11: "TOO_LARGE", 20: "INVALID_NAME"}

@@ -14,7 +14,7 @@ import pytest
 
 from cluster.gateway import Limits, shared_stream
 from cluster.v1 import documents_pb2 as wire
-from tests.gateway.serving import DOCUMENTS, EOF, SESSION, Caller, ending_of, eventually, operation, serving
+from tests.gateway.serving import EOF, SESSION, Caller, ending_of, eventually, operation, serving
 from tests.gateway.test_hostile_input import mutated, no_fault_of_ours
 
 CREATE = wire.Create()
@@ -23,11 +23,7 @@ READ = wire.Read()
 
 def shared(caller: Caller) -> Any:
     """A stream. It has no metadata: its users say who they are."""
-    return caller.channel.stream_stream(
-        f"/{DOCUMENTS}/Sessions",
-        request_serializer=lambda data: data if isinstance(data, bytes) else data.SerializeToString(),
-        response_deserializer=wire.SessionsResponse.FromString,
-    )(None)
+    return caller.stream("Sessions", metadata=())
 
 
 def sends(number: int, *operations: wire.Operation, session: bytes = b"", principal: str = "") -> wire.UserRequest:
@@ -124,15 +120,14 @@ async def test_a_mistake_ends_one_user_with_a_typed_error(wrong: str) -> None:
         assert not any(each.principal == "eve@acme" for each in caller.backend.seen)
 
 
-async def test_what_was_on_its_way_when_a_session_ended_does_nothing() -> None:
-    async with serving() as caller:
-        call = shared(caller)
-        await call.write(frame(opens(1, "", operation(1, "a", 1, create=CREATE)), opens(2)))
-        await hear(call, 1)
-        await call.write(frame(leaves(1), sends(1, echo(2, 2)), sends(2, operation(1, "a", read=READ))))
-        heard = await hear(call, 1)
-        assert heard.keys() == {2}
-        assert heard[2][0].reply.payload == b'{"count":0,"last":null}'
+async def test_what_was_on_its_way_when_a_session_ended_does_nothing(caller: Caller) -> None:
+    call = shared(caller)
+    await call.write(frame(opens(1, "", operation(1, "a", 1, create=CREATE)), opens(2)))
+    await hear(call, 1)
+    await call.write(frame(leaves(1), sends(1, echo(2, 2)), sends(2, operation(1, "a", read=READ))))
+    heard = await hear(call, 1)
+    assert heard.keys() == {2}
+    assert heard[2][0].reply.payload == b'{"count":0,"last":null}'
 
 
 @pytest.mark.parametrize("limit", ["users_max", "calls_max"])
@@ -311,14 +306,13 @@ async def test_mutated_frames_are_answered_and_never_reach_another_user(caplog: 
         no_fault_of_ours(caplog)
 
 
-async def test_bytes_that_are_no_frame_end_the_stream_with_a_typed_error() -> None:
-    async with serving() as caller:
-        call = shared(caller)
-        await call.write(frame(opens(1)))
-        await arrived(call, 1)
-        await call.write(b"\xff")
-        code, info = await ending_of(call)
-        assert (code, info.reason) == (grpc.StatusCode.INVALID_ARGUMENT, "INVALID_REQUEST")
+async def test_bytes_that_are_no_frame_end_the_stream_with_a_typed_error(caller: Caller) -> None:
+    call = shared(caller)
+    await call.write(frame(opens(1)))
+    await arrived(call, 1)
+    await call.write(b"\xff")
+    code, info = await ending_of(call)
+    assert (code, info.reason) == (grpc.StatusCode.INVALID_ARGUMENT, "INVALID_REQUEST")
 
 
 async def test_users_do_what_they_would_on_streams_of_their_own() -> None:

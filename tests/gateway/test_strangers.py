@@ -17,19 +17,17 @@ from chaos.bench.strangers import Stranger, stranger_at
 from cluster.gateway import Limits, http_server, refusing
 from cluster.gateway.guard import Guard, Site
 from cluster.gateway.http import RULES
-from cluster.gateway.token_identity import TokenIdentity
 from cluster.health import check
 from cluster.http2 import call
 from cluster.http2.endpoint import Stream
 from cluster.http2.headers import literal
 from cluster.http2.unfinished import Shares, Unfinished
-from cluster.security.tokens import TokenVerifier
 from tests.gateway.http_serving import Browser, MemoryBackend
 from tests.gateway.live_serving import socket
-from tests.gateway.secure import CLUSTER, SIGNER, TOKEN_KEY, serving_securely, token_of
+from tests.gateway.secure import TRUSTING, identity, serving_securely, token_of
 from tests.gateway.serving import SESSION, eventually, serving
 from tests.gateway.test_http_port import SOURCE
-from tests.gateway.test_http_secure import TRUSTING, SecureBrowser, opened_to
+from tests.gateway.test_http_secure import SecureBrowser, opened_to
 
 PAGE = "/pages/a/"
 SEND = "/cluster.v1.DocumentService/Send"
@@ -45,8 +43,8 @@ async def with_open_pages() -> AsyncIterator[int]:
     backend = MemoryBackend()
     backend.deploy("pages", SOURCE)
     backend.create("pages", "a", "alice@staff")
-    identity = TokenIdentity(TokenVerifier([TOKEN_KEY.public_key()], CLUSTER), lambda: known, signer=SIGNER)
-    async with serving_securely(backend, identity=identity, access=lambda: known) as caller:
+    checking = identity(lambda: known)
+    async with serving_securely(backend, identity=checking, access=lambda: known) as caller:
         yield caller.port
 
 

@@ -7,13 +7,11 @@ from typing import Any
 import pytest
 
 from cluster.gateway.session import Surroundings
-from cluster.gateway.token_identity import TokenIdentity
-from cluster.security.tokens import TokenVerifier
 from cluster.v1 import documents_pb2 as wire
 from tests.gateway.echo_backend import EchoStream
 from tests.gateway.http_serving import MemoryBackend, MemoryStream
-from tests.gateway.secure import CLUSTER, SIGNER, TOKEN_KEY, serving_securely
-from tests.gateway.serving import ALICE, ask, operation, serving
+from tests.gateway.secure import identity, serving_securely
+from tests.gateway.serving import ALICE, Caller, ask, operation
 from tests.gateway.test_http_secure import SecureBrowser, opened_to
 from tests.gateway.test_public_pages import album
 
@@ -35,22 +33,20 @@ def followed(monkeypatch: pytest.MonkeyPatch) -> list[Any]:
     return told
 
 
-async def test_a_session_names_the_traces_of_some_operations(followed: list[Any]) -> None:
-    async with serving() as caller:
-        call = await caller.session()
-        await ask(call, [operation(1, "a", 1, create=wire.Create())])
-        writes = [operation(number, "a", number, send=("echo", b"1")) for number in (2, 3)]
-        await call.write(wire.SessionRequest(operations=writes, traces=[wire.Trace(operation=3, parent=PARENT)]))
-        await call.read()
+async def test_a_session_names_the_traces_of_some_operations(followed: list[Any], caller: Caller) -> None:
+    call = await caller.session()
+    await ask(call, [operation(1, "a", 1, create=wire.Create())])
+    writes = [operation(number, "a", number, send=("echo", b"1")) for number in (2, 3)]
+    await call.write(wire.SessionRequest(operations=writes, traces=[wire.Trace(operation=3, parent=PARENT)]))
+    await call.read()
     assert followed == [[1], {3: PARENT}, [2, 3]]
 
 
-async def test_a_single_call_has_its_trace_in_the_metadata(followed: list[Any]) -> None:
-    async with serving() as caller:
-        document = wire.Document(space="notes", key="a")
-        traced = (*ALICE, ("traceparent", PARENT))
-        await caller.unary("Create", wire.CreateRequest(document=document), wire.CreateResponse, metadata=traced)
-        await caller.unary("Read", wire.ReadRequest(document=document), wire.ReadResponse)
+async def test_a_single_call_has_its_trace_in_the_metadata(followed: list[Any], caller: Caller) -> None:
+    document = wire.Document(space="notes", key="a")
+    traced = (*ALICE, ("traceparent", PARENT))
+    await caller.unary("Create", wire.CreateRequest(document=document), wire.CreateResponse, metadata=traced)
+    await caller.unary("Read", wire.ReadRequest(document=document), wire.ReadResponse)
     assert followed == [{1: PARENT}, [1], [2]]
 
 
@@ -59,9 +55,9 @@ async def test_callers_without_an_account_do_not_decide_what_is_traced(monkeypat
     monkeypatch.setattr(MemoryStream, "follow", lambda stream, parents: told.extend(parents.values()))
     backend, known = MemoryBackend(), opened_to("album")
     backend.deploy("album", album())
-    identity = TokenIdentity(TokenVerifier([TOKEN_KEY.public_key()], CLUSTER), lambda: known, signer=SIGNER)
+    checking = identity(lambda: known)
     around = Surroundings(has_page=lambda space: True)
-    async with serving_securely(backend, identity=identity, access=lambda: known, surroundings=lambda: around) as caller:
+    async with serving_securely(backend, identity=checking, access=lambda: known, surroundings=lambda: around) as caller:
         browser = SecureBrowser(caller.port)
         browser.who = ""
         assert (await browser.get("/album/none/", traceparent=PARENT)).status == 200

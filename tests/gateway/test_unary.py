@@ -7,14 +7,13 @@ import random
 
 import grpc
 import pytest
-from grpc import aio
 
 from cluster.gateway import Limits
 from cluster.gateway.unary import SWEEP_MS, UnaryCalls
 from cluster.session.operations import Failure, Kind, Operation, Reply
 from cluster.v1 import documents_pb2 as wire
 from tests.gateway.echo_backend import EchoBackend
-from tests.gateway.serving import Caller, eventually, info_of, serving
+from tests.gateway.serving import Caller, error_of, eventually, info_of, serving
 
 A = wire.Document(space="text", key="a")
 UNAVAILABLE = Failure("UNAVAILABLE", "no leader", True, "no")
@@ -30,89 +29,79 @@ async def create(caller: Caller, key: str = "a") -> wire.CreateResponse:
     return response
 
 
-async def test_a_document_is_created_sent_to_read_listed_and_deleted() -> None:
-    async with serving() as caller:
-        created = await create(caller)
-        assert (created.position.epoch, created.position.index) == (1, 1)
-        sent = await caller.unary("Send", send(b'{"n":1}'), wire.SendResponse)
-        assert (sent.position.index, sent.payload) == (2, b'{"n":1}')
-        read = await caller.unary("Read", wire.ReadRequest(document=A), wire.ReadResponse)
-        assert (read.position.index, read.view) == (2, b'{"count":1,"last":{"n":1}}')
-        deleted = await caller.unary("Delete", wire.DeleteRequest(document=A), wire.DeleteResponse)
-        assert (deleted.position.epoch, deleted.position.index) == (1, 3)
-        assert (await create(caller)).position.epoch == 2
+async def test_a_document_is_created_sent_to_read_listed_and_deleted(caller: Caller) -> None:
+    created = await create(caller)
+    assert (created.position.epoch, created.position.index) == (1, 1)
+    sent = await caller.unary("Send", send(b'{"n":1}'), wire.SendResponse)
+    assert (sent.position.index, sent.payload) == (2, b'{"n":1}')
+    read = await caller.unary("Read", wire.ReadRequest(document=A), wire.ReadResponse)
+    assert (read.position.index, read.view) == (2, b'{"count":1,"last":{"n":1}}')
+    deleted = await caller.unary("Delete", wire.DeleteRequest(document=A), wire.DeleteResponse)
+    assert (deleted.position.epoch, deleted.position.index) == (1, 3)
+    assert (await create(caller)).position.epoch == 2
 
 
 @pytest.mark.parametrize("hash", ["", "tea", "../etc/passwd", "A" * 64, "a" * 65, "é" * 64])
-async def test_what_can_not_be_the_hash_of_a_blob_is_refused_at_the_gateway(hash: str) -> None:
-    async with serving() as caller:
-        await create(caller)
-        with pytest.raises(aio.AioRpcError) as refused:
-            await caller.unary("ReadBlob", wire.ReadBlobRequest(document=A, hash=hash), wire.ReadBlobResponse)
-        assert refused.value.code() == grpc.StatusCode.INVALID_ARGUMENT
-        assert info_of(refused.value).reason == "INVALID_REQUEST"
+async def test_what_can_not_be_the_hash_of_a_blob_is_refused_at_the_gateway(caller: Caller, hash: str) -> None:
+    await create(caller)
+    error = await caller.refusal("ReadBlob", wire.ReadBlobRequest(document=A, hash=hash))
+    assert error.code() == grpc.StatusCode.INVALID_ARGUMENT
+    assert info_of(error).reason == "INVALID_REQUEST"
 
 
-async def test_a_space_is_listed_page_by_page() -> None:
-    async with serving() as caller:
-        for number in range(5):
-            await create(caller, f"k{number}")
-        await create(caller, "other")
-        request = wire.ListRequest(space="text", key_prefix="k", page_size=2)
-        pages = []
-        while True:
-            response = await caller.unary("List", request, wire.ListResponse)
-            pages.append([summary.document.key for summary in response.documents])
-            assert all(summary.document.space == "text" for summary in response.documents)
-            assert all(summary.position.epoch == 1 for summary in response.documents)
-            if not response.next_page_token:
-                break
-            request.page_token = response.next_page_token
+async def test_a_space_is_listed_page_by_page(caller: Caller) -> None:
+    for number in range(5):
+        await create(caller, f"k{number}")
+    await create(caller, "other")
+    request = wire.ListRequest(space="text", key_prefix="k", page_size=2)
+    pages = []
+    while True:
+        response = await caller.unary("List", request, wire.ListResponse)
+        pages.append([summary.document.key for summary in response.documents])
+        assert all(summary.document.space == "text" for summary in response.documents)
+        assert all(summary.position.epoch == 1 for summary in response.documents)
+        if not response.next_page_token:
+            break
+        request.page_token = response.next_page_token
     assert pages == [["k0", "k1"], ["k2", "k3"], ["k4"]]
 
 
-async def test_a_repeat_under_an_idempotency_key_runs_once() -> None:
-    async with serving() as caller:
-        await create(caller)
-        first = await caller.unary("Send", send(b"1", b"key-1"), wire.SendResponse)
-        second = await caller.unary("Send", send(b"1", b"key-1"), wire.SendResponse)
-        assert first == second
-        assert caller.backend.documents["text", "a"].count == 1
+async def test_a_repeat_under_an_idempotency_key_runs_once(caller: Caller) -> None:
+    await create(caller)
+    first = await caller.unary("Send", send(b"1", b"key-1"), wire.SendResponse)
+    second = await caller.unary("Send", send(b"1", b"key-1"), wire.SendResponse)
+    assert first == second
+    assert caller.backend.documents["text", "a"].count == 1
 
 
-async def test_two_sends_without_a_key_are_two_sends() -> None:
-    async with serving() as caller:
-        await create(caller)
-        await caller.unary("Send", send(b"1"), wire.SendResponse)
-        await caller.unary("Send", send(b"1"), wire.SendResponse)
-        assert caller.backend.documents["text", "a"].count == 2
+async def test_two_sends_without_a_key_are_two_sends(caller: Caller) -> None:
+    await create(caller)
+    await caller.unary("Send", send(b"1"), wire.SendResponse)
+    await caller.unary("Send", send(b"1"), wire.SendResponse)
+    assert caller.backend.documents["text", "a"].count == 2
 
 
-async def test_a_key_with_another_payload_is_refused() -> None:
-    async with serving() as caller:
-        await create(caller)
-        await caller.unary("Send", send(b"1", b"key-1"), wire.SendResponse)
-        with pytest.raises(aio.AioRpcError) as raised:
-            await caller.unary("Send", send(b"2", b"key-1"), wire.SendResponse)
-    assert info_of(raised.value).reason == "KEY_REUSED"
-    assert info_of(raised.value).metadata["applied"] == "no"
+async def test_a_key_with_another_payload_is_refused(caller: Caller) -> None:
+    await create(caller)
+    await caller.unary("Send", send(b"1", b"key-1"), wire.SendResponse)
+    error = await caller.refusal("Send", send(b"2", b"key-1"))
+    assert info_of(error).reason == "KEY_REUSED"
+    assert info_of(error).metadata["applied"] == "no"
 
 
-async def test_a_failure_that_passes_is_not_seen_by_the_caller() -> None:
-    async with serving() as caller:
-        await create(caller)
-        caller.backend.failures.extend([UNAVAILABLE, UNAVAILABLE])
-        await caller.unary("Send", send(b"1"), wire.SendResponse, timeout=5)
-        assert caller.backend.documents["text", "a"].count == 1
+async def test_a_failure_that_passes_is_not_seen_by_the_caller(caller: Caller) -> None:
+    await create(caller)
+    caller.backend.failures.extend([UNAVAILABLE, UNAVAILABLE])
+    await caller.unary("Send", send(b"1"), wire.SendResponse, timeout=5)
+    assert caller.backend.documents["text", "a"].count == 1
 
 
-async def test_an_unknown_outcome_is_found_out_under_the_same_key() -> None:
+async def test_an_unknown_outcome_is_found_out_under_the_same_key(caller: Caller) -> None:
     """testing.md 31 and 32: clients that repeat without an identity apply twice; here the gateway gives every write one."""
-    async with serving() as caller:
-        await create(caller)
-        caller.backend.failures.append(Failure("OUTCOME_UNKNOWN", "lost sight", False, "unknown"))
-        await caller.unary("Send", send(b"1"), wire.SendResponse, timeout=5)
-        assert caller.backend.documents["text", "a"].count == 1
+    await create(caller)
+    caller.backend.failures.append(Failure("OUTCOME_UNKNOWN", "lost sight", False, "unknown"))
+    await caller.unary("Send", send(b"1"), wire.SendResponse, timeout=5)
+    assert caller.backend.documents["text", "a"].count == 1
 
 
 @pytest.mark.parametrize(
@@ -129,29 +118,24 @@ async def test_a_call_is_not_repeated_when_its_key_protects_no_more(failure: Fai
     async with serving() as caller:
         await create(caller)
         caller.backend.failures.append(failure)
-        with pytest.raises(aio.AioRpcError) as raised:
-            await caller.unary("Send", send(b"1"), wire.SendResponse, timeout=5)
-    assert info_of(raised.value).reason == failure.reason
-    assert info_of(raised.value).metadata["applied"] == "unknown"
+        error = await caller.refusal("Send", send(b"1"), timeout=5)
+    assert info_of(error).reason == failure.reason
+    assert info_of(error).metadata["applied"] == "unknown"
 
 
-async def test_a_failure_that_stays_is_told_before_the_deadline() -> None:
-    async with serving() as caller:
-        await create(caller)
-        caller.backend.failures.extend([UNAVAILABLE] * 1000)
-        with pytest.raises(aio.AioRpcError) as raised:
-            await caller.unary("Send", send(b"1"), wire.SendResponse, timeout=0.5)
-    assert raised.value.code() is grpc.StatusCode.UNAVAILABLE
-    assert info_of(raised.value).metadata["applied"] == "no"
+async def test_a_failure_that_stays_is_told_before_the_deadline(caller: Caller) -> None:
+    await create(caller)
+    caller.backend.failures.extend([UNAVAILABLE] * 1000)
+    error = await caller.refusal("Send", send(b"1"), timeout=0.5)
+    assert error.code() is grpc.StatusCode.UNAVAILABLE
+    assert info_of(error).metadata["applied"] == "no"
 
 
-async def test_a_hint_to_wait_beyond_the_deadline_ends_the_call_at_once() -> None:
-    async with serving() as caller:
-        caller.backend.failures.append(Failure("OVERLOADED", "full", True, "no", 60_000))
-        with pytest.raises(aio.AioRpcError) as raised:
-            await caller.unary("Send", send(b"1"), wire.SendResponse, timeout=30)
-    assert raised.value.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
-    assert info_of(raised.value).metadata["retry_after_ms"] == "60000"
+async def test_a_hint_to_wait_beyond_the_deadline_ends_the_call_at_once(caller: Caller) -> None:
+    caller.backend.failures.append(Failure("OVERLOADED", "full", True, "no", 60_000))
+    error = await caller.refusal("Send", send(b"1"), timeout=30)
+    assert error.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
+    assert info_of(error).metadata["retry_after_ms"] == "60000"
 
 
 @pytest.mark.parametrize(("method", "reason"), [("Send", "OUTCOME_UNKNOWN"), ("Read", "UNAVAILABLE")])
@@ -159,10 +143,9 @@ async def test_a_backend_that_never_answers_is_reported_by_what_may_have_happene
     request = send() if method == "Send" else wire.ReadRequest(document=A)
     async with serving(limits=Limits(unary_timeout_ms=100)) as caller:
         caller.backend.mute = True
-        with pytest.raises(aio.AioRpcError) as raised:
-            await caller.unary(method, request, wire.Reply)
-    assert info_of(raised.value).reason == reason
-    assert raised.value.code() is grpc.StatusCode.DEADLINE_EXCEEDED
+        error = await caller.refusal(method, request)
+    assert info_of(error).reason == reason
+    assert error.code() is grpc.StatusCode.DEADLINE_EXCEEDED
     assert caller.backend.submitted == 1, "the time limit is that of the call, not of each attempt"
 
 
@@ -171,10 +154,9 @@ async def test_an_answer_of_the_handler_is_not_retried(reason: str) -> None:
     async with serving() as caller:
         await create(caller)
         before = caller.backend.submitted
-        with pytest.raises(aio.AioRpcError) as raised:
-            await caller.unary("Send", send(b'{"why":1}', channel=reason), wire.SendResponse)
+        error = await caller.refusal("Send", send(b'{"why":1}', channel=reason))
         assert caller.backend.submitted == before + 1
-    info = info_of(raised.value)
+    info = info_of(error)
     assert info.metadata["retryable"] == "false"
     if reason == "refuse":
         assert (info.reason, info.metadata["name"], info.metadata["arguments"]) == ("HANDLER_REFUSED", "Closed", '[{"why":1}]')
@@ -193,20 +175,18 @@ NAMES = [
 
 
 @pytest.mark.parametrize("document", NAMES, ids=range(len(NAMES)))
-async def test_bad_names_are_refused_before_the_backend_sees_them(document: wire.Document) -> None:
-    async with serving() as caller:
-        for method, request in [
-            ("Create", wire.CreateRequest(document=document)),
-            ("Send", wire.SendRequest(document=document, channel="echo")),
-            ("Read", wire.ReadRequest(document=document)),
-            ("Delete", wire.DeleteRequest(document=document)),
-        ]:
-            with pytest.raises(aio.AioRpcError) as raised:
-                await caller.unary(method, request, wire.Reply)
-            assert raised.value.code() is grpc.StatusCode.INVALID_ARGUMENT
-            assert info_of(raised.value).reason == "INVALID_NAME"
-            assert info_of(raised.value).metadata["applied"] == "no"
-        assert caller.backend.submitted == 0
+async def test_bad_names_are_refused_before_the_backend_sees_them(caller: Caller, document: wire.Document) -> None:
+    for method, request in [
+        ("Create", wire.CreateRequest(document=document)),
+        ("Send", wire.SendRequest(document=document, channel="echo")),
+        ("Read", wire.ReadRequest(document=document)),
+        ("Delete", wire.DeleteRequest(document=document)),
+    ]:
+        error = await caller.refusal(method, request)
+        assert error.code() is grpc.StatusCode.INVALID_ARGUMENT
+        assert info_of(error).reason == "INVALID_NAME"
+        assert info_of(error).metadata["applied"] == "no"
+    assert caller.backend.submitted == 0
 
 
 REFUSED = [
@@ -234,46 +214,41 @@ REFUSED = [
 @pytest.mark.parametrize(("method", "request_", "reason"), REFUSED, ids=range(len(REFUSED)))
 async def test_requests_beyond_a_bound_are_refused_with_a_reason(method: str, request_: object, reason: str) -> None:
     async with serving(limits=Limits(payload_bytes_max=1000)) as caller:
-        with pytest.raises(aio.AioRpcError) as raised:
-            await caller.unary(method, request_, wire.Reply)
+        error = await caller.refusal(method, request_)
         assert caller.backend.submitted == 0
-    assert raised.value.code() is grpc.StatusCode.INVALID_ARGUMENT
-    assert info_of(raised.value).reason == reason
+    assert error.code() is grpc.StatusCode.INVALID_ARGUMENT
+    assert info_of(error).reason == reason
 
 
 @pytest.mark.parametrize("data", [b"\xff", b"\x0a\x05ab", b"\x0a\x04\x0a\x02\xff\xfe", b"\x0a" * 100])
 @pytest.mark.parametrize("method", ["Create", "Send", "Read", "Delete", "List"])
-async def test_bytes_that_are_no_message_are_an_invalid_request(method: str, data: bytes) -> None:
+async def test_bytes_that_are_no_message_are_an_invalid_request(caller: Caller, method: str, data: bytes) -> None:
     """Broken tags, cut lengths, and text that is not UTF-8: gRPC itself would call them internal errors."""
-    async with serving() as caller:
-        with pytest.raises(aio.AioRpcError) as raised:
-            await caller.unary(method, data, wire.Reply)
-    assert raised.value.code() is grpc.StatusCode.INVALID_ARGUMENT
-    assert info_of(raised.value).metadata["applied"] == "no"
+    error = await caller.refusal(method, data)
+    assert error.code() is grpc.StatusCode.INVALID_ARGUMENT
+    assert info_of(error).metadata["applied"] == "no"
 
 
 async def test_a_message_beyond_the_frame_bound_never_reaches_a_decoder() -> None:
     async with serving(limits=Limits(payload_bytes_max=1000, frame_bytes_max=2000)) as caller:
-        with pytest.raises(aio.AioRpcError) as raised:
-            await caller.unary("Send", send(b"x" * 3000), wire.SendResponse)
-        assert raised.value.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
-        assert (info_of(raised.value).reason, info_of(raised.value).metadata["retryable"]) == ("TOO_LARGE", "false")
+        error = await caller.refusal("Send", send(b"x" * 3000))
+        assert error.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
+        assert (info_of(error).reason, info_of(error).metadata["retryable"]) == ("TOO_LARGE", "false")
         await create(caller)
 
 
-async def test_reads_reach_the_backend_with_what_was_asked() -> None:
-    async with serving() as caller:
-        await create(caller)
-        seen = caller.backend.seen
-        seen.clear()
-        position = wire.Position(epoch=1, index=1)
-        for request in [
-            wire.ReadRequest(document=A),
-            wire.ReadRequest(document=A, consistency=wire.CONSISTENCY_ANY),
-            wire.ReadRequest(document=A, consistency=wire.CONSISTENCY_AT_LEAST, at_least=position),
-            wire.ReadRequest(document=A, consistency=wire.CONSISTENCY_ANY, at_least=position),
-        ]:
-            await caller.unary("Read", request, wire.ReadResponse)
+async def test_reads_reach_the_backend_with_what_was_asked(caller: Caller) -> None:
+    await create(caller)
+    seen = caller.backend.seen
+    seen.clear()
+    position = wire.Position(epoch=1, index=1)
+    for request in [
+        wire.ReadRequest(document=A),
+        wire.ReadRequest(document=A, consistency=wire.CONSISTENCY_ANY),
+        wire.ReadRequest(document=A, consistency=wire.CONSISTENCY_AT_LEAST, at_least=position),
+        wire.ReadRequest(document=A, consistency=wire.CONSISTENCY_ANY, at_least=position),
+    ]:
+        await caller.unary("Read", request, wire.ReadResponse)
     assert [(each.kind, each.consistency, each.epoch, each.index) for each in seen] == [
         (Kind.READ, 0, 0, -1),
         (Kind.READ, 2, 0, -1),
@@ -358,39 +333,35 @@ async def test_calls_beyond_their_bound_are_refused() -> None:
     first.cancel()
 
 
-async def test_a_watch_begins_with_the_view_and_goes_on_with_patches() -> None:
-    async with serving() as caller:
-        await create(caller)
-        call = caller.watch(wire.WatchRequest(document=A))
-        first = await call.read()
-        assert (first.view, first.position.index) == (b'{"count":0,"last":null}', 1)
-        await caller.unary("Send", send(b"7"), wire.SendResponse)
-        second = await call.read()
-        assert (second.base.index, second.position.index) == (1, 2)
-        assert b'"value":7' in second.patch
-        call.cancel()
-        await eventually(lambda: not caller.backend.documents["text", "a"].watchers)
+async def test_a_watch_begins_with_the_view_and_goes_on_with_patches(caller: Caller) -> None:
+    await create(caller)
+    call = caller.watch(wire.WatchRequest(document=A))
+    first = await call.read()
+    assert (first.view, first.position.index) == (b'{"count":0,"last":null}', 1)
+    await caller.unary("Send", send(b"7"), wire.SendResponse)
+    second = await call.read()
+    assert (second.base.index, second.position.index) == (1, 2)
+    assert b'"value":7' in second.patch
+    call.cancel()
+    await eventually(lambda: not caller.backend.documents["text", "a"].watchers)
 
 
-async def test_a_watch_resumes_after_a_position() -> None:
-    async with serving() as caller:
-        await create(caller)
-        for number in range(3):
-            await caller.unary("Send", send(b"%d" % number), wire.SendResponse)
-        call = caller.watch(wire.WatchRequest(document=A, resume_after=wire.Position(epoch=1, index=2)))
-        steps = [await call.read(), await call.read()]
-        assert [(step.base.index, step.position.index, step.WhichOneof("change")) for step in steps] == [
-            (2, 3, "patch"),
-            (3, 4, "patch"),
-        ]
+async def test_a_watch_resumes_after_a_position(caller: Caller) -> None:
+    await create(caller)
+    for number in range(3):
+        await caller.unary("Send", send(b"%d" % number), wire.SendResponse)
+    call = caller.watch(wire.WatchRequest(document=A, resume_after=wire.Position(epoch=1, index=2)))
+    steps = [await call.read(), await call.read()]
+    assert [(step.base.index, step.position.index, step.WhichOneof("change")) for step in steps] == [
+        (2, 3, "patch"),
+        (3, 4, "patch"),
+    ]
 
 
-async def test_a_watch_of_nothing_fails_with_the_documents_error() -> None:
-    async with serving() as caller:
-        with pytest.raises(aio.AioRpcError) as raised:
-            await caller.watch(wire.WatchRequest(document=A)).read()
-    assert raised.value.code() is grpc.StatusCode.NOT_FOUND
-    assert info_of(raised.value).reason == "UNKNOWN_DOCUMENT"
+async def test_a_watch_of_nothing_fails_with_the_documents_error(caller: Caller) -> None:
+    error = await error_of(caller.watch(wire.WatchRequest(document=A)).read())
+    assert error.code() is grpc.StatusCode.NOT_FOUND
+    assert info_of(error).reason == "UNKNOWN_DOCUMENT"
 
 
 async def test_a_watcher_that_does_not_read_holds_a_bounded_amount_and_catches_up() -> None:
@@ -413,26 +384,22 @@ async def test_a_watcher_that_does_not_read_holds_a_bounded_amount_and_catches_u
 AWAY = Failure("LEADER_OUT_OF_REACH", "cut off", True, "no", 250, {"gateways": "10.0.0.2:7400,10.0.0.3:7400"})
 
 
-async def test_a_caller_that_does_better_at_another_gateway_is_told_so_at_once() -> None:
-    async with serving() as caller:
-        await create(caller)
-        caller.backend.failures.append(AWAY)
-        with pytest.raises(aio.AioRpcError) as refused:
-            await caller.unary("Send", send(), wire.SendResponse, timeout=5)
-        assert refused.value.code() == grpc.StatusCode.UNAVAILABLE
-        info = info_of(refused.value)
-        assert info.reason == "LEADER_OUT_OF_REACH"
-        assert info.metadata["gateways"] == "10.0.0.2:7400,10.0.0.3:7400"
-        assert (info.metadata["retryable"], info.metadata["applied"]) == ("true", "no")
+async def test_a_caller_that_does_better_at_another_gateway_is_told_so_at_once(caller: Caller) -> None:
+    await create(caller)
+    caller.backend.failures.append(AWAY)
+    error = await caller.refusal("Send", send(), timeout=5)
+    assert error.code() == grpc.StatusCode.UNAVAILABLE
+    info = info_of(error)
+    assert info.reason == "LEADER_OUT_OF_REACH"
+    assert info.metadata["gateways"] == "10.0.0.2:7400,10.0.0.3:7400"
+    assert (info.metadata["retryable"], info.metadata["applied"]) == ("true", "no")
 
 
-async def test_a_refusal_after_an_attempt_that_may_have_run_does_not_say_that_nothing_was_applied() -> None:
-    async with serving() as caller:
-        await create(caller)
-        caller.backend.failures.extend([Failure("UNAVAILABLE", "lost on the way", True, "unknown"), AWAY])
-        with pytest.raises(aio.AioRpcError) as refused:
-            await caller.unary("Send", send(), wire.SendResponse, timeout=5)
-        assert info_of(refused.value).metadata["applied"] == "unknown"
+async def test_a_refusal_after_an_attempt_that_may_have_run_does_not_say_that_nothing_was_applied(caller: Caller) -> None:
+    await create(caller)
+    caller.backend.failures.extend([Failure("UNAVAILABLE", "lost on the way", True, "unknown"), AWAY])
+    error = await caller.refusal("Send", send(), timeout=5)
+    assert info_of(error).metadata["applied"] == "unknown"
 
 
 async def test_an_operation_that_went_to_the_wrong_node_is_repeated_once_without_a_pause() -> None:
@@ -443,9 +410,8 @@ async def test_an_operation_that_went_to_the_wrong_node_is_repeated_once_without
         caller.backend.failures.append(misrouted)
         assert (await caller.unary("Send", send(), wire.SendResponse, timeout=5)).position.index == 2
         caller.backend.failures.extend([misrouted, misrouted])
-        with pytest.raises(aio.AioRpcError) as refused:
-            await caller.unary("Send", send(), wire.SendResponse, timeout=5)
-        assert info_of(refused.value).reason == "NOT_LEADER"
+        error = await caller.refusal("Send", send(), timeout=5)
+        assert info_of(error).reason == "NOT_LEADER"
 
 
 async def test_the_time_of_a_call_without_a_deadline_begins_with_its_first_attempt() -> None:

@@ -14,17 +14,15 @@ from google.protobuf.message import Message
 from grpc import aio
 
 from chaos.bench.strangers import stranger_at
-from cluster.gateway.token_identity import TokenIdentity
 from cluster.http2.headers import literal
 from cluster.http2.messages import framed
 from cluster.http2.untaken import SHARED_BYTES, STALLED_LOOKS, Untaken
-from cluster.security.tokens import TokenVerifier
 from cluster.v1 import documents_pb2 as wire
 from tests.gateway.http_serving import MemoryBackend
 from tests.gateway.live_serving import socket
-from tests.gateway.secure import CLUSTER, SIGNER, TOKEN_KEY, bearer, serving_securely, token_of
+from tests.gateway.secure import TRUSTING, bearer, identity, serving_securely, token_of
 from tests.gateway.serving import SESSION, eventually
-from tests.gateway.test_http_secure import TRUSTING, opened_to
+from tests.gateway.test_http_secure import opened_to
 
 SOURCE = '''"""Shows much."""
 from cluster import Command, Document, anyone, field, on, read
@@ -67,8 +65,8 @@ async def serving() -> AsyncIterator[Served]:
     backend.deploy("pages", SOURCE)
     backend.create("pages", "a", "alice@staff")
     backend.seen.clear()
-    identity = TokenIdentity(TokenVerifier([TOKEN_KEY.public_key()], CLUSTER), lambda: known, signer=SIGNER)
-    async with serving_securely(backend, identity=identity, access=lambda: known) as caller:
+    checking = identity(lambda: known)
+    async with serving_securely(backend, identity=checking, access=lambda: known) as caller:
         server: Any = caller.gateway._server
         for listening in server._listening._sockets:
             listening.setsockopt(SOL_SOCKET, SO_SNDBUF, 65_536)

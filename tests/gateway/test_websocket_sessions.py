@@ -6,7 +6,6 @@ import asyncio
 import json
 import logging
 import socket as system
-import ssl
 import time
 from socket import SO_RCVBUF, SO_SNDBUF, SOL_SOCKET
 from typing import Any
@@ -25,7 +24,7 @@ from cluster.session.identity import new_identity
 from cluster.session.operations import Delta
 from tests.gateway.http_serving import Browser, MemoryBackend, browsing
 from tests.gateway.live_serving import BINARY, CLOSE, HELLO, PING, PONG, TEXT, Socket, session, socket
-from tests.gateway.secure import AUTHORITY, SIGNER, bearer, identity, serving_securely, token_of
+from tests.gateway.secure import SIGNER, TRUSTING, bearer, identity, serving_securely, token_of
 from tests.gateway.serving import NOW_MS, SESSION, Caller, eventually, serving
 
 SOCKET_BYTES = 64 * 1024
@@ -57,17 +56,16 @@ async def test_a_page_creates_sends_and_watches() -> None:
         assert await page.message() == {}, "the answer to: are you there?"
 
 
-async def test_a_closed_tab_leaves_nothing_behind() -> None:
-    async with serving() as caller:
-        async with session(caller.port) as page:
-            page.send(asked(1, sequence=1, create={}))
-            page.send(asked(2, watch={}))
-            await page.reply(1)
-            assert len(caller.backend.streams) == 2, "one of the page, and that of the unary calls"
-            page.frame((1001).to_bytes(2), CLOSE)
-            assert await page.receive() == (CLOSE, (1001).to_bytes(2))
-            await page.ended()
-        await eventually(lambda: len(caller.backend.streams) == 1)
+async def test_a_closed_tab_leaves_nothing_behind(caller: Caller) -> None:
+    async with session(caller.port) as page:
+        page.send(asked(1, sequence=1, create={}))
+        page.send(asked(2, watch={}))
+        await page.reply(1)
+        assert len(caller.backend.streams) == 2, "one of the page, and that of the unary calls"
+        page.frame((1001).to_bytes(2), CLOSE)
+        assert await page.receive() == (CLOSE, (1001).to_bytes(2))
+        await page.ended()
+    await eventually(lambda: len(caller.backend.streams) == 1)
 
 
 @pytest.mark.parametrize(
@@ -95,29 +93,27 @@ async def test_what_is_no_frame_ends_the_session_with_a_reason(text: bytes, said
         await page.ended()
 
 
-async def test_a_frame_of_very_many_operations_is_not_read_to_its_end() -> None:
-    async with serving() as caller:
-        async with session(caller.port) as page:
-            page.frame(b'{"operations":[%b{}]}' % (b"{}," * 300_000))
-            assert (await page.refusal())["details"]["limit"] == "operations_max"
-        async with session(caller.port) as page:
-            page.frame(b'{"sends":[{"payloads":[%b1]}]}' % (b"1," * 400_000))
-            assert "runs" in (await page.refusal())["message"]
+async def test_a_frame_of_very_many_operations_is_not_read_to_its_end(caller: Caller) -> None:
+    async with session(caller.port) as page:
+        page.frame(b'{"operations":[%b{}]}' % (b"{}," * 300_000))
+        assert (await page.refusal())["details"]["limit"] == "operations_max"
+    async with session(caller.port) as page:
+        page.frame(b'{"sends":[{"payloads":[%b1]}]}' % (b"1," * 400_000))
+        assert "runs" in (await page.refusal())["message"]
 
 
-async def test_frames_that_break_the_rules_of_websockets_get_a_reason() -> None:
-    async with serving() as caller:
-        for payload, options in [
-            (b"{}", {"opcode": BINARY}),
-            (b"{}", {"opcode": 0}),  # a continuation of nothing
-            (b"{}", {"opcode": 3}),
-            (b"{}", {"first": 0xC0}),  # compressed
-            (b"{}", {"masked": False}),
-            (b"x" * 126, {"opcode": PING}),
-        ]:
-            async with session(caller.port) as page:
-                page.frame(payload, **options)
-                assert (await page.refusal())["reason"] == "INVALID_REQUEST", options
+async def test_frames_that_break_the_rules_of_websockets_get_a_reason(caller: Caller) -> None:
+    for payload, options in [
+        (b"{}", {"opcode": BINARY}),
+        (b"{}", {"opcode": 0}),  # a continuation of nothing
+        (b"{}", {"opcode": 3}),
+        (b"{}", {"first": 0xC0}),  # compressed
+        (b"{}", {"masked": False}),
+        (b"x" * 126, {"opcode": PING}),
+    ]:
+        async with session(caller.port) as page:
+            page.frame(payload, **options)
+            assert (await page.refusal())["reason"] == "INVALID_REQUEST", options
 
 
 def test_very_many_frames_at_once_are_not_read_to_their_end() -> None:
@@ -151,29 +147,28 @@ async def test_a_message_has_a_bound_in_however_many_frames_it_comes() -> None:
                 assert (error["reason"], error["details"]["limit"]) == ("TOO_LARGE", "frame_bytes_max")
 
 
-async def test_who_may_not_come_in_is_told_why() -> None:
+async def test_who_may_not_come_in_is_told_why(caller: Caller) -> None:
     """Also pages of other sites: their authors have to learn what to set. Other hosts are refused before the handshake."""
-    async with serving() as caller:
-        own = f"http://localhost:{caller.port}"
-        async with session(caller.port, origin=own):
-            pass
-        async with socket(caller.port, first=HELLO, origin="http://evil.example") as page:
-            assert (await page.refusal())["reason"] == "PERMISSION_DENIED"
-        for headers in ({"host": "evil.example"}, {"sec_websocket_protocol": "moot.v9"}, {"sec_websocket_key": "short"}):
-            async with socket(caller.port, **headers) as page:
-                assert page.head.split()[1] in (b"400", b"403"), headers
-                assert b'"reason"' in await page.reader.read()
-        async with socket(caller.port, path="/-/other") as page:
-            assert page.head.split()[1] == b"400"
-        first = {**HELLO, "metadata": {}}
-        async with socket(caller.port, first=first) as page:
-            assert (await page.refusal())["reason"] == "UNAUTHENTICATED"
-        ahead = {**HELLO, "open": {"session": new_identity(NOW_MS + 60_000, bytes(10)).hex()}}
-        async with socket(caller.port, first=ahead) as page:
-            assert (await page.refusal())["details"]["ahead_ms"] == "60000"
-        async with session(caller.port) as page:
-            page.send({"metadata": {"moot-principal": "bob@acme"}})
-            assert (await page.refusal())["reason"] == "INVALID_REQUEST"
+    own = f"http://localhost:{caller.port}"
+    async with session(caller.port, origin=own):
+        pass
+    async with socket(caller.port, first=HELLO, origin="http://evil.example") as page:
+        assert (await page.refusal())["reason"] == "PERMISSION_DENIED"
+    for headers in ({"host": "evil.example"}, {"sec_websocket_protocol": "moot.v9"}, {"sec_websocket_key": "short"}):
+        async with socket(caller.port, **headers) as page:
+            assert page.head.split()[1] in (b"400", b"403"), headers
+            assert b'"reason"' in await page.reader.read()
+    async with socket(caller.port, path="/-/other") as page:
+        assert page.head.split()[1] == b"400"
+    first = {**HELLO, "metadata": {}}
+    async with socket(caller.port, first=first) as page:
+        assert (await page.refusal())["reason"] == "UNAUTHENTICATED"
+    ahead = {**HELLO, "open": {"session": new_identity(NOW_MS + 60_000, bytes(10)).hex()}}
+    async with socket(caller.port, first=ahead) as page:
+        assert (await page.refusal())["details"]["ahead_ms"] == "60000"
+    async with session(caller.port) as page:
+        page.send({"metadata": {"moot-principal": "bob@acme"}})
+        assert (await page.refusal())["reason"] == "INVALID_REQUEST"
 
 
 async def test_pages_of_other_nodes_and_of_listed_sites_may_connect() -> None:
@@ -383,14 +378,13 @@ async def test_a_secure_cluster_takes_a_token_and_newer_ones(
     caplog.set_level(logging.DEBUG)
     left = iter([30.0, 60.0, 0.0])
     monkeypatch.setattr(TokenIdentity, "seconds_left", lambda *_: next(left))
-    tls = ssl.create_default_context(cadata=AUTHORITY.certificate_pem.decode())
 
     proof = {"metadata": {"authorization": f"Bearer {token_of('ann@staff')}"}}
     newer = {"token": token_of("ann@staff")}
     async with serving_securely() as caller:
-        async with socket(caller.port, tls=tls, first=HELLO) as page:
+        async with socket(caller.port, tls=TRUSTING, first=HELLO) as page:
             assert (await page.refusal())["details"]["cause"] == "header"
-        async with socket(caller.port, tls=tls, first=HELLO | proof, origin="https://moot.example") as page:
+        async with socket(caller.port, tls=TRUSTING, first=HELLO | proof, origin="https://moot.example") as page:
             opened = (await page.message())["opened"]
             assert opened["principal"] == "ann@staff"
             assert 0 < opened["token_expires_ms"] / 1000 - time.time() <= 60
@@ -409,19 +403,18 @@ async def test_a_page_is_told_whether_its_next_token_may_count() -> None:
     now = int(time.time())
     ahead, old = SIGNER.create("ann@staff", 60, now + 3_600), SIGNER.create("ann@staff", 60, now - 3_600)
     forged = f"{token_of('ann@staff').rpartition('.')[0]}.{old.rpartition('.')[2]}"
-    tls = ssl.create_default_context(cadata=AUTHORITY.certificate_pem.decode())
     own = Credentials(token="unchanged")
     seen = {}
     async with serving_securely() as caller:
         for token in (ahead, old, token_of("ann@nowhere"), forged, "x"):
             proof = {"metadata": {"authorization": f"Bearer {token}"}}
-            async with socket(caller.port, tls=tls, first=HELLO | proof) as page:
+            async with socket(caller.port, tls=TRUSTING, first=HELLO | proof) as page:
                 error = await page.refusal()
             cause = error["details"]["cause"]
             seen[cause] = error.get("retryable", False)
             assert seen[cause] == (cause == "expired" or not own.is_final(Unauthenticated(cause=cause)))
         proof = {"metadata": {"authorization": f"Bearer {token_of('ann@staff')}"}}
-        async with socket(caller.port, tls=tls, first=HELLO | proof) as page:
+        async with socket(caller.port, tls=TRUSTING, first=HELLO | proof) as page:
             assert "opened" in await page.message()
             for token in (ahead, old):
                 page.send({"token": token})

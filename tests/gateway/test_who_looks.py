@@ -13,14 +13,12 @@ from cluster.access import Access, Authority, Issuer, Login
 from cluster.gateway.login_path import page_of
 from cluster.gateway.logins import allowed, providers
 from cluster.gateway.session import Surroundings
-from cluster.gateway.token_identity import TokenIdentity
-from cluster.security.tokens import TokenVerifier
 from tests.gateway.http_serving import MemoryBackend, browsing
 from tests.gateway.live_serving import HELLO, socket
-from tests.gateway.secure import ACCESS, CLUSTER, SIGNER, TOKEN_KEY, serving_securely
+from tests.gateway.secure import ACCESS, TRUSTING, identity, serving_securely
 from tests.gateway.serving import serving
 from tests.gateway.test_http_port import SOURCE
-from tests.gateway.test_http_secure import TRUSTING, SecureBrowser, opened_to
+from tests.gateway.test_http_secure import SecureBrowser, opened_to
 
 ACME = Authority("acme", "n1@node", 0, Issuer("https://login.example/", "kanban", (), spaces=("kanban",)))
 KNOWN = replace(ACCESS, authorities=(*ACCESS.authorities, ACME))
@@ -31,8 +29,8 @@ def secure(known: Access, **options: Any) -> Any:
     backend = MemoryBackend()
     backend.deploy("pages", SOURCE)
     backend.create("pages", "a", "alice@staff")
-    identity = TokenIdentity(TokenVerifier([TOKEN_KEY.public_key()], CLUSTER), lambda: known, signer=SIGNER)
-    return serving_securely(backend, identity=identity, access=lambda: known, **options)
+    checking = identity(lambda: known)
+    return serving_securely(backend, identity=checking, access=lambda: known, **options)
 
 
 @pytest.mark.parametrize("metadata", [{}, {"moot-principal": ""}], ids=["today's client", "that of 0.2.0"])

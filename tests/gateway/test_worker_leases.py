@@ -8,12 +8,11 @@ from typing import Any
 import grpc
 import msgspec
 import pytest
-from grpc import aio
 
 from cluster.session.operations import Kind, Operation, Reply
 from cluster.v1 import documents_pb2 as wire
 from tests.gateway.echo_backend import EchoBackend, EchoStream
-from tests.gateway.serving import ALICE, DOCUMENTS, EOF, Caller, info_of, serving
+from tests.gateway.serving import EOF, Caller, error_of, info_of, serving
 
 PATIENCE_S = 5.0
 
@@ -55,16 +54,8 @@ class Parts(EchoBackend):
             stream.put(Reply(number, payload=b'{"work":[],"more":true}'))
 
 
-def worker(caller: Caller) -> Any:
-    return caller.channel.stream_stream(
-        f"/{DOCUMENTS}/Work",
-        request_serializer=lambda data: data if isinstance(data, bytes) else data.SerializeToString(),
-        response_deserializer=wire.WorkResponse.FromString,
-    )(None, metadata=ALICE)
-
-
 async def opened(caller: Caller, take: int = 2) -> Any:
-    call = worker(caller)
+    call = caller.stream("Work")
     await call.write(wire.WorkRequest(open=wire.WorkOpen(space="chat", take=take)))
     assert not (await call.read()).asks
     return call
@@ -154,9 +145,8 @@ async def test_a_worker_is_sent_elsewhere_when_the_gateway_stops() -> None:
     async with serving(Parts()) as caller:
         call = await opened(caller)
         stopping = asyncio.ensure_future(caller.gateway.stop(grace_ms=2_000))
-        with pytest.raises(aio.AioRpcError) as failed:
-            await asyncio.wait_for(call.read(), PATIENCE_S)
-        assert failed.value.code() is grpc.StatusCode.UNAVAILABLE
+        error = await error_of(asyncio.wait_for(call.read(), PATIENCE_S))
+        assert error.code() is grpc.StatusCode.UNAVAILABLE
         await stopping
 
 
@@ -173,29 +163,25 @@ async def test_a_worker_is_sent_elsewhere_when_the_gateway_stops() -> None:
 )
 async def test_what_opens_no_work_is_refused(frame: wire.WorkRequest | bytes) -> None:
     async with serving(Parts()) as caller:
-        call = worker(caller)
+        call = caller.stream("Work")
         await call.write(frame)
-        with pytest.raises(aio.AioRpcError) as failed:
-            await asyncio.wait_for(call.read(), PATIENCE_S)
-        assert failed.value.code() is grpc.StatusCode.INVALID_ARGUMENT
+        error = await error_of(asyncio.wait_for(call.read(), PATIENCE_S))
+        assert error.code() is grpc.StatusCode.INVALID_ARGUMENT
 
 
 async def test_opening_twice_ends_the_stream() -> None:
     async with serving(Parts()) as caller:
         call = await opened(caller)
         await call.write(wire.WorkRequest(open=wire.WorkOpen(space="chat")))
-        with pytest.raises(aio.AioRpcError) as failed:
-            await asyncio.wait_for(call.read(), PATIENCE_S)
-        assert info_of(failed.value).reason == "INVALID_REQUEST"
+        error = await error_of(asyncio.wait_for(call.read(), PATIENCE_S))
+        assert info_of(error).reason == "INVALID_REQUEST"
 
 
-async def test_an_answer_is_passed_on_as_one_object_and_one_without_an_ask_is_refused() -> None:
-    async with serving() as caller:
-        request = wire.AnswerRequest(document=wire.Document(space="text", key="a"), ask="x", value=b"[1]")
-        await caller.unary("Answer", request, wire.AnswerResponse)
-        seen = caller.backend.seen[-1]
-        assert (seen.kind, seen.payload, seen.channel) == (Kind.ANSWER, b'{"ask":"x","value":[1]}', "")
-        request.ask = ""
-        with pytest.raises(aio.AioRpcError) as failed:
-            await caller.unary("Answer", request, wire.AnswerResponse)
-        assert failed.value.code() is grpc.StatusCode.INVALID_ARGUMENT
+async def test_an_answer_is_passed_on_as_one_object_and_one_without_an_ask_is_refused(caller: Caller) -> None:
+    request = wire.AnswerRequest(document=wire.Document(space="text", key="a"), ask="x", value=b"[1]")
+    await caller.unary("Answer", request, wire.AnswerResponse)
+    seen = caller.backend.seen[-1]
+    assert (seen.kind, seen.payload, seen.channel) == (Kind.ANSWER, b'{"ask":"x","value":[1]}', "")
+    request.ask = ""
+    error = await caller.refusal("Answer", request)
+    assert error.code() is grpc.StatusCode.INVALID_ARGUMENT
