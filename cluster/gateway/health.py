@@ -8,9 +8,9 @@ from typing import Final
 from grpc_health.v1 import health_pb2
 
 from cluster.gateway.backend import Backend
-from cluster.gateway.calls import serialize
+from cluster.gateway.calls import decoded, serialize, single
 from cluster.gateway.open_to_all import OpenToAll
-from cluster.http2.call import Call, Method, Single
+from cluster.http2.call import Call, Method
 from cluster.http2.status import StatusCode
 
 SERVICE: Final = health_pb2.DESCRIPTOR.services_by_name["Health"].full_name
@@ -33,7 +33,7 @@ class Health:
 
     def methods(self) -> dict[str, Method]:
         """By their names."""
-        return {"Check": Single(self._check), "Watch": Single(self._watch, serialize)}
+        return {"Check": single("Check", self._check), "Watch": single("Watch", self._watch)}
 
     def _status(self, service: str) -> health_pb2.HealthCheckResponse.ServingStatus:
         if service not in self._known:
@@ -43,14 +43,14 @@ class Health:
         return health_pb2.HealthCheckResponse.NOT_SERVING
 
     async def _check(self, data: bytes, call: Call) -> None:
-        status = self._status(health_pb2.HealthCheckRequest.FromString(data).service)
+        status = self._status(decoded(health_pb2.HealthCheckRequest, data).service)
         if status == health_pb2.HealthCheckResponse.SERVICE_UNKNOWN:
             call.finish(StatusCode.NOT_FOUND, "unknown service")
         else:
             call.answer(serialize(health_pb2.HealthCheckResponse(status=status)))
 
     async def _watch(self, data: bytes, call: Call) -> None:
-        request = health_pb2.HealthCheckRequest.FromString(data)
+        request = decoded(health_pb2.HealthCheckRequest, data)
         reported = None
         async with self._places.place(call):
             while True:

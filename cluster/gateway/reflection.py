@@ -9,9 +9,9 @@ from google.protobuf import descriptor_pb2, descriptor_pool, text_format
 from grpc_reflection.v1alpha import reflection_pb2
 from grpc_reflection.v1alpha._async import ReflectionServicer
 
-from cluster.gateway.calls import serialize
+from cluster.gateway.calls import conversation
 from cluster.gateway.open_to_all import OpenToAll
-from cluster.http2.call import Call, Conversation, Method
+from cluster.http2.call import Call, Method
 
 _ALPHA: Final = reflection_pb2.DESCRIPTOR.services_by_name["ServerReflection"].full_name
 SERVICES: Final = (_ALPHA.replace("v1alpha", "v1"), _ALPHA)
@@ -27,7 +27,7 @@ def methods(services: Iterable[str], places: OpenToAll) -> dict[str, Method]:
             async for answer in servicer.ServerReflectionInfo(_requests(call), None):
                 await call.write(answer)
 
-    return {"ServerReflectionInfo": Conversation(info, serialize, reflection_pb2.ServerReflectionRequest.FromString)}
+    return {"ServerReflectionInfo": conversation("ServerReflectionInfo", reflection_pb2.ServerReflectionRequest, info)}
 
 
 async def _requests(call: Call) -> AsyncIterator[Any]:

@@ -13,6 +13,8 @@ from cluster.gateway import server
 from cluster.gateway.open_to_all import OpenToAll
 from cluster.v1 import documents_pb2 as wire
 from tests.gateway.secure import serving_securely
+from tests.gateway.serving import ending_of
+from tests.gateway.test_hostile_input import no_fault_of_ours
 
 SERVING = health_pb2.HealthCheckResponse.SERVING
 
@@ -47,3 +49,18 @@ async def test_streams_without_a_token_have_few_places(monkeypatch: pytest.Monke
                 assert await ended.code() is grpc.StatusCode.UNAVAILABLE
         assert not watches[1].done()
         assert not watches[2].done()
+
+
+@pytest.mark.parametrize(
+    "path",
+    [
+        "/grpc.health.v1.Health/Check",
+        "/grpc.health.v1.Health/Watch",
+        "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
+    ],
+)
+async def test_bytes_that_are_no_request_are_refused_and_fill_no_log(path: str, caplog: pytest.LogCaptureFixture) -> None:
+    async with serving_securely() as caller:
+        code, info = await ending_of(caller.channel.unary_stream(path)(b"\xff"))
+    assert (code, info.reason) == (grpc.StatusCode.INVALID_ARGUMENT, "INVALID_REQUEST")
+    no_fault_of_ours(caplog)
