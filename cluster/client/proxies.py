@@ -35,7 +35,7 @@ def proxy_for(address: str, environment: Mapping[str, str]) -> Proxy | None:
         found, port = url.hostname, url.port or PORT_DEFAULT
     except ValueError:
         found = None
-    if url.scheme != "http" or not found:
+    if not found or url.scheme != "http":
         logger.error("%s is not the URL of an HTTP proxy, and is not used", PROXY_VARIABLE)  # it may have a password
         return None
     user = unquote(url.netloc.rpartition("@")[0])

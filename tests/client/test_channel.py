@@ -117,6 +117,7 @@ async def test_a_session_goes_through_a_proxy_for_grpc(monkeypatch: pytest.Monke
         ("10.0.0.1:7400", {"grpc_proxy": "http://proxy"}, Proxy("proxy", 443)),
         ("10.0.0.1:7400", {"grpc_proxy": "socks5://proxy:1080"}, None),
         ("10.0.0.1:7400", {"grpc_proxy": "http://proxy:port"}, None),
+        ("10.0.0.1:7400", {"grpc_proxy": "http://[::1:3128"}, None),
         ("10.0.0.1:7400", {"grpc_proxy": "http://proxy:3128", "no_proxy": "db.example, 10.0.0.0/8"}, None),
         ("10.0.0.1:7400", {"grpc_proxy": "http://proxy:3128", "no_proxy": "10.0.0.0/8", "no_grpc_proxy": "x"}, PROXY),
         ("n1.db.example:7400", {"grpc_proxy": "http://proxy:3128", "no_grpc_proxy": "DB.example"}, None),
