@@ -28,7 +28,7 @@ import grpc
 from grpc import aio
 
 from chaos.bench.etcd import MOVE_LEADER, PUT, EtcdCluster, encode_id, encode_put
-from chaos.bench.load import PRINCIPAL, SPACE, payload, send_call
+from chaos.bench.load import PRINCIPAL, SPACE, payload
 from chaos.bench.measuring import RunFailed, Say, machine, pauses
 from chaos.live.processes import LiveCluster, NotReached, until
 from chaos.live.tasks import meanwhile
@@ -38,6 +38,7 @@ from cluster.v1 import documents_pb2 as wire
 KINDS: Final = ("kill", "pause", "transfer")
 KEY: Final = "failover"
 WRITE_INTERVAL_S: Final = 0.005
+SEND: Final = "/cluster.v1.DocumentService/Send"
 WRITE_TIMEOUT_S: Final = 10.0
 WRITES_OPEN_MAX: Final = 4096
 PAUSE_S: Final = 3.0
@@ -217,7 +218,13 @@ class MootContender:
         request = wire.SendRequest(document=wire.Document(space=SPACE, key=KEY), channel="put", payload=payload())
         metadata = (("moot-principal", PRINCIPAL),)
         self.writes: list[Write] = [
-            partial(send_call(channel), request, metadata=metadata, timeout=WRITE_TIMEOUT_S) for channel in channels
+            partial(
+                channel.unary_unary(SEND, wire.SendRequest.SerializeToString, wire.SendResponse.FromString),
+                request,
+                metadata=metadata,
+                timeout=WRITE_TIMEOUT_S,
+            )
+            for channel in channels
         ]
 
     async def leader(self) -> int:

@@ -2,10 +2,15 @@
 
 The gateway knows nothing of shards or disks. All it uses of the node is the protocol `Backend`.
 
+A message of a session comes from `cluster.http2` to `documents.py`, and goes through `session_grpc.py`, `session.py`,
+`codec.py`, `fairness.py` and `discretion.py` to the node. Its reply waits in `session.py` until `session_grpc.py` writes it
+with `events.py`.
+
 | file | what it does |
 |---|---|
 | `server.py` | the gRPC server; begin here |
 | `backend.py` | the interface to the node |
+| `entrance.py` | what gRPC, WebSockets and HTTP at one port share |
 | `calls.py` | what all gRPC handlers share: decoding, the caller, errors |
 | `documents.py` | DocumentService |
 | `unary.py` | runs single operations, and retries them within the caller's deadline |
@@ -23,7 +28,8 @@ The gateway knows nothing of shards or disks. All it uses of the node is the pro
 | `admin.py` | AdminService |
 | `health.py`, `reflection.py` | grpc.health.v1, and server reflection |
 | `open_to_all.py` | few places for streams that need no token |
-| `codec.py` | converts messages to operations, and replies to messages |
+| `codec.py` | converts messages to operations, and replies of single calls to messages |
+| `events.py` | converts replies and deltas to the messages of sessions and watches |
 | `identity.py`, `token_identity.py` | who calls, in a plain and in a secure cluster, where tokens can be revoked |
 | `stream_proof.py` | ends a stream when its token does not count any more, unless the client renews it |
 | `roles.py`, `audit.py` | who may administer a secure cluster, and the log of it |
@@ -33,6 +39,7 @@ The gateway knows nothing of shards or disks. All it uses of the node is the pro
 | `discretion.py` | does not tell strangers whether a document exists |
 | `grpc_errors.py` | errors as gRPC statuses |
 | `http_port.py` | HTTP on the port of gRPC |
+| `http_service.py` | puts together what serves HTTP and WebSockets |
 | `http_ranges.py` | sends parts of files |
 | `http_files.py` | large files, on their way in and out |
 | `http_server.py`, `http_connection.py` | the HTTP server, and one connection of HTTP/1.1 |

@@ -4,18 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable
 
-from cluster.errors import ClusterError, InvalidRequest
-from cluster.gateway.backend import Backend
-from cluster.gateway.calls import Context
-from cluster.gateway.codec import encode_events
+from cluster.errors import InvalidRequest
+from cluster.gateway.entrance import Entrance
+from cluster.gateway.events import encode_events
 from cluster.gateway.grpc_stream import GrpcStream, nobody_reads
 from cluster.gateway.identity import Caller
-from cluster.gateway.limits import Limits
 from cluster.gateway.rations import Rations
-from cluster.gateway.session import MOVING_S, Clock, Session, Surroundings, goaway
+from cluster.gateway.session import MOVING_S, Session, goaway
 from cluster.gateway.stream_proof import StreamProof
+from cluster.http2.call import Call
 from cluster.http2.lined_call import LinedCall
 from cluster.session.spreading import BALANCING
 from cluster.v1 import documents_pb2 as wire
@@ -24,23 +22,12 @@ from cluster.v1 import documents_pb2 as wire
 class GrpcSession(GrpcStream):
     """One stream. `run` serves it from the first frame to the end."""
 
-    def __init__(
-        self,
-        backend: Backend,
-        limits: Limits,
-        caller: Caller,
-        context: Context,
-        clock_ms: Clock,
-        surroundings: Callable[[], Surroundings],
-        proof: StreamProof | None = None,
-    ) -> None:
-        super().__init__(limits, context)
+    def __init__(self, entrance: Entrance, caller: Caller, call: Call, proof: StreamProof | None) -> None:
+        super().__init__(entrance.limits, call)
         self._proof = proof
-        self._surroundings = surroundings
-        self._arrived = asyncio.Event()
-        self._drained = asyncio.Event()
-        self._session = Session(backend, limits, caller, clock_ms)
-        self._backlog = context.backlog if isinstance(context, LinedCall) else None
+        self._surroundings = entrance.surroundings
+        self._session = Session(entrance.backend, entrance.limits, caller, entrance.clock_ms)
+        self._backlog = call.backlog if isinstance(call, LinedCall) else None
         """If the caller has no account."""
         self._rations = None if self._backlog is None else Rations(self._session, self._backlog)
         self._reading_done = False
@@ -48,7 +35,6 @@ class GrpcSession(GrpcStream):
         """Sends the client elsewhere, and is not written yet."""
         self._renewed = False
         """Whether the client has sent a newer token, and was not told yet when that expires."""
-        self._leaving = False
         self.since_s = self._loop.time()
         """When the client came, or was last asked to go elsewhere."""
 
@@ -64,7 +50,7 @@ class GrpcSession(GrpcStream):
         """Write the first frame, before any request can end the stream."""
         try:
             async with asyncio.timeout(self._limits.write_timeout_ms / 1000):
-                await self._context.write(opened)
+                await self._call.write(opened)
         except TimeoutError:
             raise nobody_reads() from None
 
@@ -104,16 +90,14 @@ class GrpcSession(GrpcStream):
     async def _first_frame(self) -> wire.SessionRequest:
         try:
             async with asyncio.timeout(self._limits.open_timeout_ms / 1000):
-                first = await self._context.read()
+                first: wire.SessionRequest | None = await self._call.read()
         except TimeoutError:
             raise InvalidRequest("the session was not opened in time") from None
-        if isinstance(first, ClusterError):
-            raise first
-        return first if isinstance(first, wire.SessionRequest) else wire.SessionRequest()
+        return wire.SessionRequest() if first is None else first
 
     async def _read(self, first: wire.SessionRequest) -> None:
-        frame: object = first
-        while isinstance(frame, wire.SessionRequest):
+        frame: wire.SessionRequest | None = first
+        while frame is not None:
             while self._session.crowded:
                 self._drained.clear()
                 await self._drained.wait()
@@ -125,9 +109,7 @@ class GrpcSession(GrpcStream):
                 self._session.take(frame)
             else:
                 await self._ration(self._rations, frame)
-            frame = await self._context.read()
-        if isinstance(frame, ClusterError):
-            raise frame
+            frame = await self._call.read()
         self._reading_done = True
         self._arrived.set()
 
