@@ -9,10 +9,10 @@ from typing import NamedTuple
 
 import msgspec
 
-from cluster.decoding import UNDECODABLE
 from cluster.errors import InvalidRequest
 from cluster.pump.liveness import LivenessMessage
 from cluster.shard.messages.turn import AnswerItem, BulkLaneItem, ForwardItem, RaftLaneItem
+from cluster.shard.model.decoders import of_msgpack
 
 FRAME_BYTES_SPLIT = 16 * 1024 * 1024
 """Larger frames are split. Transports limit the size of a frame, and a turn may have many large views for one peer."""
@@ -27,9 +27,9 @@ class UnreadableFrames(NamedTuple):
 
 
 _encoder = msgspec.msgpack.Encoder()
-_liveness_decoder = msgspec.msgpack.Decoder(list[LivenessMessage])
-_raft_decoder = msgspec.msgpack.Decoder(list[RaftLaneItem])
-_bulk_decoder = msgspec.msgpack.Decoder(list[BulkLaneItem])
+unpack_liveness = of_msgpack(list[LivenessMessage], InvalidRequest, "a liveness frame does not decode")
+unpack_raft = of_msgpack(list[RaftLaneItem], InvalidRequest, "a raft frame does not decode")
+unpack_bulk = of_msgpack(list[BulkLaneItem], InvalidRequest, "a bulk frame does not decode")
 
 
 def pack_liveness(messages: list[LivenessMessage]) -> bytes:
@@ -78,24 +78,3 @@ def pack_bulk(items: list[BulkLaneItem]) -> list[bytes]:
         return [frame]
     middle = len(items) // 2
     return pack_bulk(items[:middle]) + pack_bulk(items[middle:])
-
-
-def unpack_liveness(frame: bytes) -> list[LivenessMessage]:
-    try:
-        return _liveness_decoder.decode(frame)
-    except UNDECODABLE as error:
-        raise InvalidRequest(f"a liveness frame does not decode: {error}") from error
-
-
-def unpack_raft(frame: bytes) -> list[RaftLaneItem]:
-    try:
-        return _raft_decoder.decode(frame)
-    except UNDECODABLE as error:
-        raise InvalidRequest(f"a raft frame does not decode: {error}") from error
-
-
-def unpack_bulk(frame: bytes) -> list[BulkLaneItem]:
-    try:
-        return _bulk_decoder.decode(frame)
-    except UNDECODABLE as error:
-        raise InvalidRequest(f"a bulk frame does not decode: {error}") from error

@@ -25,6 +25,7 @@ from cluster.documents.runtime import Program
 from cluster.errors import StorageDamaged
 from cluster.ids import DocumentId, Principal
 from cluster.session.table import SessionTable
+from cluster.shard.model.decoders import of_msgpack
 from cluster.shard.model.document import LiveDocument, Record, decode_record
 from cluster.shard.model.entries import Command, CommandKind
 from cluster.storage.history import StoredCommands
@@ -60,8 +61,8 @@ class UnshelveOrder(Struct, frozen=True, array_like=True):
 _encode = msgspec.msgpack.Encoder().encode
 _decode_fields = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 _FIELDS: Final = Record.__struct_fields__
-_decode_order = msgspec.msgpack.Decoder(ShelveOrder).decode
-_decode_return = msgspec.msgpack.Decoder(UnshelveOrder).decode
+_decode_order = of_msgpack(ShelveOrder, StorageDamaged, "a committed command does not decode")
+_decode_return = of_msgpack(UnshelveOrder, StorageDamaged, "a committed command does not decode")
 _RETURN_MARK: Final = 0x90 | len(UnshelveOrder.__struct_fields__)
 """The first byte of an encoded UnshelveOrder: an array with so many members. Records have more."""
 
@@ -101,10 +102,7 @@ def unshelve_command(document: DocumentId, body: bytes, code_hash: bytes, row: S
 
 def shelve(live: LiveDocument, command: Command, cluster: bytes) -> bool:
     """Keep only a stub, if the document is as the pack has it, and waits for nothing. Returns whether that is so."""
-    try:
-        order = _decode_order(command.payload)
-    except msgspec.DecodeError as error:
-        raise StorageDamaged(f"a committed command does not decode: {error}") from error
+    order = _decode_order(command.payload)
     if live.chain != order.chain or order.cluster != cluster or live.instance is None or live.frozen:
         return False
     if live.waiting != NOT_WAITING:
@@ -121,10 +119,7 @@ def brought_back(command: Command) -> tuple[bytes, StoredCommands | None]:
     """The record that UNSHELVE carries, and the last row of the history."""
     if command.payload[0] != _RETURN_MARK:
         return command.payload, None
-    try:
-        order = _decode_return(command.payload)
-    except msgspec.DecodeError as error:
-        raise StorageDamaged(f"a committed command does not decode: {error}") from error
+    order = _decode_return(command.payload)
     return order.record, StoredCommands(order.epoch, order.first_index, order.count, order.row)
 
 

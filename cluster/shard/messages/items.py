@@ -13,6 +13,8 @@ import msgspec
 from msgspec import Struct
 
 from cluster.documents.runtime import ItemId
+from cluster.errors import InvalidRequest
+from cluster.shard.model.decoders import of_msgpack
 
 HEARD_CHANNEL: Final = "-heard"
 WAITS_CHANNEL: Final = "-waits"
@@ -50,4 +52,4 @@ class Question(Struct, frozen=True, array_like=True):
 
 encode = msgspec.msgpack.Encoder().encode
 decode_memory = msgspec.msgpack.Decoder(Memory).decode
-decode_question = msgspec.msgpack.Decoder(Question).decode
+decode_question = of_msgpack(Question, InvalidRequest, "that asks for no item")

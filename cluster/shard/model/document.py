@@ -22,7 +22,6 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 from msgspec import Struct
 
-from cluster.decoding import UNDECODABLE
 from cluster.documents.execution.blobs import files_of
 from cluster.documents.handlers.alarms import waits_of
 from cluster.documents.handlers.outbox import ITEM_BYTES
@@ -31,6 +30,7 @@ from cluster.errors import StorageDamaged
 from cluster.ids import DocumentId, Position, Principal
 from cluster.session.forgotten_keys import DIGEST_BYTES
 from cluster.session.table import SessionTable, StoredTable
+from cluster.shard.model.decoders import of_msgpack
 from cluster.shard.model.deduplication import Heard, HeardItems
 from cluster.shard.model.entries import CHAIN_MARK_BYTES, Command
 from cluster.storage.records import NOT_WAITING, Waiting
@@ -103,8 +103,9 @@ class RecordHead(Struct, array_like=True, frozen=True, gc=False):
 
 
 _encoder = msgspec.msgpack.Encoder()
-_decoder = msgspec.msgpack.Decoder(Record)
-_head_decoder = msgspec.msgpack.Decoder(RecordHead)
+_decode_record = of_msgpack(Record, StorageDamaged, "a document record does not decode")
+decode_head = of_msgpack(RecordHead, StorageDamaged, "a document record does not decode")
+"""Reads the beginning of a record, for who reads very many."""
 _payload = attrgetter("payload")
 _header = attrgetter("kind", "channel", "principal")
 _code, _answer, _writes = attrgetter("code"), attrgetter("answer"), attrgetter("writes")
@@ -129,21 +130,10 @@ def _sorted(files: Mapping[str, int]) -> tuple[tuple[str, int], ...]:
 
 def decode_record(body: bytes) -> Record:
     """Read a record. Raises StorageDamaged."""
-    try:
-        record = _decoder.decode(body)
-    except UNDECODABLE as error:
-        raise StorageDamaged(f"a document record does not decode: {error}") from error
+    record = _decode_record(body)
     if record.format not in (RECORD_FORMAT, STUB_FORMAT):
         raise StorageDamaged(f"record format {record.format} is neither {RECORD_FORMAT} nor {STUB_FORMAT}")
     return record
-
-
-def decode_head(body: bytes) -> RecordHead:
-    """Read the beginning of a record, for who reads very many. Raises StorageDamaged."""
-    try:
-        return _head_decoder.decode(body)
-    except UNDECODABLE as error:
-        raise StorageDamaged(f"a document record does not decode: {error}") from error
 
 
 def packs_of(bodies: list[bytes]) -> set[str]:

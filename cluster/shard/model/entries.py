@@ -16,6 +16,7 @@ from cluster.documents.runtime import Limits
 from cluster.errors import StorageDamaged
 from cluster.ids import LogIndex
 from cluster.raft.messages import Configuration
+from cluster.shard.model.decoders import of_msgpack
 from cluster.shardmap.map import Split
 
 SEMANTICS = 3
@@ -206,12 +207,13 @@ _FIRST_ROW_MARK = 0x90 | len(FirstRow.__struct_fields__)
 """The first byte of an encoded FirstRow: an array with so many members."""
 
 _encoder = msgspec.msgpack.Encoder()
-_split_decoder = msgspec.msgpack.Decoder(SplitEntry)
-_place_decoder = msgspec.msgpack.Decoder(_RowPlace)
-_entry_decoder = msgspec.msgpack.Decoder(Entry)
-_time_decoder = msgspec.msgpack.Decoder(_EntryTime)
-_row_decoder = msgspec.msgpack.Decoder(HistoryRow)
-_first_row_decoder = msgspec.msgpack.Decoder(FirstRow)
+_decode_entry = of_msgpack(Entry, StorageDamaged, "a committed entry does not decode")
+_decode_time = of_msgpack(_EntryTime, StorageDamaged, "a committed entry does not decode")
+_decode_split = of_msgpack(SplitEntry, StorageDamaged, "a committed division does not decode")
+_decode_place = of_msgpack(_RowPlace, StorageDamaged, "a history row does not decode")
+decode_row = of_msgpack(HistoryRow, StorageDamaged, "a history row does not decode")
+decode_first_row = of_msgpack(FirstRow, StorageDamaged, "a history row does not decode")
+"""For the first history row of a document, with what it may have more than others."""
 
 
 def encode_entry(entry: Entry) -> bytes:
@@ -221,20 +223,14 @@ def encode_entry(entry: Entry) -> bytes:
 
 def decode_entry(payload: bytes) -> Entry:
     """Decode a committed payload. Raises StorageDamaged if it is not what a leader encoded."""
-    try:
-        entry = _entry_decoder.decode(payload)
-    except msgspec.DecodeError as error:
-        raise StorageDamaged(f"a committed entry does not decode: {error}") from error
+    entry = _decode_entry(payload)
     _check_semantics(entry.semantics)
     return entry
 
 
 def entry_time_ms(payload: bytes) -> int:
     """The time of a committed entry, without decoding its commands. Raises StorageDamaged."""
-    try:
-        return _time_decoder.decode(payload).now_ms
-    except msgspec.DecodeError as error:
-        raise StorageDamaged(f"a committed entry does not decode: {error}") from error
+    return _decode_time(payload).now_ms
 
 
 def encode_split(split: SplitEntry) -> bytes:
@@ -244,10 +240,7 @@ def encode_split(split: SplitEntry) -> bytes:
 
 def decode_split(payload: bytes) -> SplitEntry:
     """Decode an entry that splits its shard. Raises StorageDamaged."""
-    try:
-        split = _split_decoder.decode(payload[1:])
-    except msgspec.DecodeError as error:
-        raise StorageDamaged(f"a committed division does not decode: {error}") from error
+    split = _decode_split(payload[1:])
     _check_semantics(split.semantics)
     return split
 
@@ -264,39 +257,17 @@ def encode_row(row: HistoryRow) -> bytes:
 
 def row_index(body: bytes) -> LogIndex:
     """The entry that a history row comes from, without decoding the whole row. Raises StorageDamaged."""
-    try:
-        return LogIndex(_place_decoder.decode(body).log_index)
-    except msgspec.DecodeError as error:
-        raise StorageDamaged(f"a history row does not decode: {error}") from error
+    return LogIndex(_decode_place(body).log_index)
 
 
 def row_time_ms(body: bytes) -> int:
     """When the commands of a history row ran, without decoding them. Raises StorageDamaged."""
-    try:
-        return _place_decoder.decode(body).now_ms
-    except msgspec.DecodeError as error:
-        raise StorageDamaged(f"a history row does not decode: {error}") from error
-
-
-def decode_row(body: bytes) -> HistoryRow:
-    """Decode a history row. Raises StorageDamaged."""
-    try:
-        return _row_decoder.decode(body)
-    except msgspec.DecodeError as error:
-        raise StorageDamaged(f"a history row does not decode: {error}") from error
+    return _decode_place(body).now_ms
 
 
 def is_cut(body: bytes) -> bool:
     """Whether a history row is the first one because older ones were deleted. The usual row is told by its number of fields."""
     return body[0] == _FIRST_ROW_MARK and decode_first_row(body).record is not None
-
-
-def decode_first_row(body: bytes) -> FirstRow:
-    """Decode the first history row of a document with what it may have more than others. Raises StorageDamaged."""
-    try:
-        return _first_row_decoder.decode(body)
-    except msgspec.DecodeError as error:
-        raise StorageDamaged(f"a history row does not decode: {error}") from error
 
 
 def plain_row(body: bytes) -> bytes:

@@ -13,13 +13,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from heapq import merge
 
-import msgspec
 from msgspec import Raw, Struct
 from sortedcontainers import SortedList  # type: ignore[import-untyped]
 
-from cluster.decoding import UNDECODABLE
 from cluster.documents.runtime import Aggregated
 from cluster.errors import InvalidRequest
+from cluster.shard.model.decoders import of_json
 
 Place = tuple[int, str, bool]
 """The entry of a document's last change, its key, and whether it takes part."""
@@ -39,12 +38,8 @@ class Cursor(Struct, frozen=True, array_like=True):
     since: int = 0
 
 
-def cursor_of(payload: bytes) -> Cursor:
-    """The cursor that another node has sent. Raises InvalidRequest."""
-    try:
-        return msgspec.json.decode(payload, type=Cursor)
-    except UNDECODABLE as error:
-        raise InvalidRequest(f"this is no cursor: {error}") from None
+cursor_of = of_json(Cursor, InvalidRequest, "this is no cursor")
+"""Decodes the cursor that another node has sent."""
 
 
 class NextChanges(Struct, frozen=True, array_like=True):

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import msgspec
-
-from cluster.errors import DocumentFrozen, InvalidRequest, UnknownDocument
+from cluster.errors import DocumentFrozen, UnknownDocument
 from cluster.session.operations import Operation, Reply
 from cluster.shard.messages.items import HEARD_CHANNEL, Memory, Standing, decode_question, encode
 from cluster.shard.model.document import LiveDocument
@@ -19,10 +17,7 @@ def answer(live: LiveDocument | None, operation: Operation) -> Reply:
         raise DocumentFrozen(f"{live.id} is frozen: {live.frozen}", why=live.frozen)
     if operation.channel == HEARD_CHANNEL:
         return Reply(operation.id, payload=encode(_memory(live, operation)))
-    try:
-        question = decode_question(operation.payload)
-    except msgspec.DecodeError as error:
-        raise InvalidRequest(f"that asks for no item: {error}") from None
+    question = decode_question(operation.payload)
     return Reply(operation.id, payload=b"true" if live is not None and live.has_sent(question.item) else b"false")
 
 
