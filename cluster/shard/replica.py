@@ -553,9 +553,9 @@ class ShardReplica:
         """Operations that met damaged state were answered one by one. The damage concerns the whole replica, and so does code
         that this node cannot run.
         """
-        what = self.intake.take_damage()
-        if what:
-            self.found_unreadable(what, turn)
+        unreadable, self.cache.unreadable = self.cache.unreadable, ""
+        if unreadable:
+            self.found_unreadable(unreadable, turn)
         unfit, self.cache.unfit = self.cache.unfit, ""
         if unfit:
             self._halt(ApplyHalted(unfit), turn)

@@ -42,10 +42,9 @@ class Walk:
     """first: documents that come before those of the index.
 
     due_ms: when `take` has something to do; negative infinity for at once, infinity when all documents were looked at.
-    damaged: what could not be read.
     """
 
-    __slots__ = ("_again", "_cache", "_cursor", "_first", "_index", "_names", "damaged", "due_ms")
+    __slots__ = ("_again", "_cache", "_cursor", "_first", "_index", "_names", "due_ms")
 
     def __init__(
         self,
@@ -64,7 +63,6 @@ class Walk:
         self._again = False
         """Whether to begin again at the end."""
         self.due_ms = due_ms
-        self.damaged = ""
 
     def take(self, now_ms: float, pause_ms: float = 0.0) -> list[LiveDocument]:
         """The next documents. Those after them come when `pause_ms` have passed. Call it before the turn writes anything: the
@@ -86,7 +84,7 @@ class Walk:
             except StaleRoute:
                 pass  # it left with a split, and its new shard does this
             except StorageDamaged as error:
-                self.damaged = error.message
+                self._cache.unreadable = error.message
                 break
             else:
                 if live is not None:
@@ -102,7 +100,7 @@ class Walk:
         try:
             stored = self._index(self._cursor, AT_ONCE)
         except StorageDamaged as error:
-            self.damaged, self.due_ms = error.message, now_ms + LATER_MS
+            self._cache.unreadable, self.due_ms = error.message, now_ms + LATER_MS
             return
         if stored:
             self._cursor = stored[-1]
@@ -111,11 +109,6 @@ class Walk:
             self._cursor, self._again, self.due_ms = None, False, now_ms + LATER_MS
         else:
             self.due_ms = _NEVER
-
-    def take_damage(self) -> str:
-        """The reason why something could not be read since the last call; empty if nothing was damaged."""
-        damaged, self.damaged = self.damaged, ""
-        return damaged
 
     def again(self, now_ms: float) -> None:
         """Something waits in documents that were looked at. Go through all of them once more."""

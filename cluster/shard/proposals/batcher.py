@@ -177,7 +177,6 @@ class Batcher:
         "_refused",
         "_voters",
         "cache",
-        "damaged",
         "directory",
         "upgrades",
     )
@@ -201,8 +200,6 @@ class Batcher:
         self._voters = voters
         self.upgrades = Upgrades(directory, compiled)
         self._commands_max = commands_max
-        self.damaged = ""
-        """What could not be read while operations were checked. The replica takes it after each step."""
         self._principals: dict[str, None] = NO_ENTRIES
         self._channels: dict[str, None] = NO_ENTRIES
         self._creating: dict[tuple[str, str], bytes] = NO_ENTRIES
@@ -252,7 +249,7 @@ class Batcher:
             except (CodeMissing, StaleRoute):
                 continue  # its code is being fetched, and its next use lists it again; or it left the shard
             except StorageDamaged as error:
-                self.damaged = error.message
+                self.cache.unreadable = error.message
                 continue
             if live is not None and live.alive and (space, key) not in self.cache.held:
                 self.upgrades.code_of(live)
@@ -305,7 +302,7 @@ class Batcher:
                         like = self._checked(operation, command)
                         full = full or enough()
                 except StorageDamaged as error:
-                    self.damaged = error.message
+                    self.cache.unreadable = error.message
                     turn.reply(stream, Reply(operation.id, 0, 0, b"", failure_of(UNREADABLE)))
                     continue
                 except StorageError:
@@ -378,7 +375,7 @@ class Batcher:
                 told = self._for_strangers(operation, error)
                 return self._answered_before(operation) or Reply(operation.id, 0, 0, b"", failure_of(told))
         except StorageDamaged as error:
-            self.damaged = error.message
+            self.cache.unreadable = error.message
             return Reply(operation.id, 0, 0, b"", failure_of(UNREADABLE))
         except StorageError:
             raise  # the storage engine failed, so the node must stop

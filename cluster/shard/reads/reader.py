@@ -107,7 +107,6 @@ class Reader:
         "_records",
         "_voters",
         "connections",
-        "damaged",
         "term",
         "upgrades",
         "waiting_watches",
@@ -128,8 +127,6 @@ class Reader:
         self._fanout = fanout
         self.upgrades: Upgrades | None = None
         """The upgrades that documents wait for before they are read. `Intake` sets it; None while the old code answers."""
-        self.damaged = ""
-        """Says why something could not be read. The replica takes it after each step."""
         self.connections: Connections | None = None
         """Exists while some document wants to know its connections."""
         self.waiting_watches = WaitingWatches()
@@ -182,7 +179,7 @@ class Reader:
                     return
                 reply = read
         except StorageDamaged as error:
-            self.damaged = error.message
+            self._cache.unreadable = error.message
             reply = Reply(operation.id, 0, 0, b"", failure_of(UNREADABLE))
         except StorageError:
             raise  # the storage engine failed, so the node must stop; clients ask another node

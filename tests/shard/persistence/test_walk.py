@@ -78,10 +78,10 @@ def test_documents_that_left_with_a_split_are_passed_over(parts: Parts, monkeypa
     assert walk.due_ms == math.inf
 
 
-def test_damage_is_told_once_and_the_walk_goes_on_later(parts: Parts) -> None:
+def test_damage_is_noted_and_the_walk_goes_on_later(parts: Parts) -> None:
     def damaged(after: bytes, most: int) -> list[bytes]:
         raise StorageDamaged("a page of the index")
 
     walk = Walk(parts.cache, damaged, list)
     assert walk.take(0.0) == []
-    assert (walk.take_damage(), walk.take_damage(), walk.due_ms) == ("a page of the index", "", LATER_MS)
+    assert (parts.cache.unreadable, walk.due_ms) == ("a page of the index", LATER_MS)

@@ -319,7 +319,7 @@ def test_a_refusal_waits_for_a_document_that_cannot_be_loaded(error: ClusterErro
     refused, entries = parts.make_entries(parts.operation(Kind.CREATE, "a", payload=b"[", session=session_id(1), sequence=1))
     assert [reply.failure and reply.failure.retryable for reply in refused] == [True]
     assert entries == []
-    assert bool(parts.batcher.damaged) == isinstance(error, StorageDamaged)
+    assert bool(parts.cache.unreadable) == isinstance(error, StorageDamaged)
 
 
 def test_operations_wait_for_the_next_step_if_their_documents_take_long_to_load(monkeypatch: pytest.MonkeyPatch) -> None:
