@@ -27,9 +27,8 @@ from cluster.raft.effects import Persist
 from cluster.raft.messages import AppendEntries, AppendEntriesReply, HardState
 from cluster.session.failures import failure_of
 from cluster.session.operations import Operation, Reply
+from cluster.shard import refusals
 from cluster.shard.messages.turn import RaftItem, StreamKey, Turn
-from cluster.shard.proposals import batcher
-from cluster.shard.reads import reader
 from cluster.shard.replica import ShardReplica
 from cluster.simulate import driver
 from cluster.storage import keys, wal_recovery
@@ -227,9 +226,7 @@ def read_error_taken_for_no_record(patch: Patch) -> None:
 
 @mutant("clients are told of a damaged record instead of being served by another replica (once a bug of Moot)", DAMAGED_RECORDS)
 def rot_told_to_clients(patch: Patch) -> None:
-    error = StorageDamaged("a record does not open")
-    patch.set(reader, "UNREADABLE", error)
-    patch.set(batcher, "UNREADABLE", error)
+    patch.set(refusals, "UNREADABLE", StorageDamaged("a record does not open"))
 
 
 @mutant("a replica with a damaged state is not repaired from its peers", DAMAGED_RECORDS)

@@ -6,6 +6,7 @@ Read in this order:
     replica              the replica: step, apply, housekeeping
     health               what can be wrong with a replica, what it may still do, and what ends it
     intake               operations of clients, from their arrival until they are answered
+    refusals             answers to operations that do not run
     slewed_clock         the time of the shard: it never goes back and never stands still
     proposals/           commands on their way into the log
     apply/               committed entries become document states, answers and history

@@ -34,7 +34,7 @@ from cluster.pump.context import PumpContext
 from cluster.session.failures import failure_of
 from cluster.session.operations import Delta, Failure, Kind, Operation, Reply, code_name
 from cluster.shard.reads.fanout import CREDIT_DEFAULT_BYTES
-from cluster.shard.reads.reader import failure_for_clients
+from cluster.shard.refusals import failure_for_clients
 
 QUESTIONS_MAX: Final = 4_096
 QUESTIONS_OF_ONE_MAX: Final = 1_024

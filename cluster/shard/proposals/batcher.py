@@ -65,8 +65,8 @@ from cluster.shard.model.entries import (
 from cluster.shard.persistence.cache import TOUCHED_AT_ONCE, DocumentCache, Shelved
 from cluster.shard.proposals.uploaded_files import UploadedFiles, Voters
 from cluster.shard.reads.create_on_use import creation
-from cluster.shard.reads.reader import UNREADABLE, compared
 from cluster.shard.reads.waiting_watches import Waiting
+from cluster.shard.refusals import compared, failure_for_clients, refuse
 from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
 
 UPGRADE_BYTES = ENTRY_BYTES_MAX // TOUCHED_AT_ONCE
@@ -303,7 +303,7 @@ class Batcher:
                         full = full or enough()
                 except StorageDamaged as error:
                     self.cache.unreadable = error.message
-                    turn.reply(stream, Reply(operation.id, 0, 0, b"", failure_of(UNREADABLE)))
+                    refuse(stream, operation, error, turn)
                     continue
                 except StorageError:
                     raise  # the storage engine failed, so the node must stop
@@ -313,7 +313,7 @@ class Batcher:
                 except ClusterError as error:
                     full = full or self._decoded >= DECODED_AT_ONCE
                     if error.retryable:
-                        turn.reply(stream, Reply(operation.id, 0, 0, b"", failure_of(error)))
+                        refuse(stream, operation, error, turn)
                     elif isinstance(error, _OF_STATE) and (stream in runs or before != (len(entries), len(commands))):
                         waits.add(stream)  # the client's earlier commands may change the answer
                         made.left.append((stream, operations[place:]))
@@ -376,7 +376,7 @@ class Batcher:
                 return self._answered_before(operation) or Reply(operation.id, 0, 0, b"", failure_of(told))
         except StorageDamaged as error:
             self.cache.unreadable = error.message
-            return Reply(operation.id, 0, 0, b"", failure_of(UNREADABLE))
+            return Reply(operation.id, failure=failure_for_clients(error))
         except StorageError:
             raise  # the storage engine failed, so the node must stop
         except ClusterError as error:  # the document cannot be loaded now, and may know the first answer

@@ -21,7 +21,6 @@ from cluster.errors import (
     ClusterError,
     DocumentDeleted,
     InvalidRequest,
-    NotLeader,
     PermissionDenied,
     PositionRewound,
     StorageDamaged,
@@ -33,7 +32,7 @@ from cluster.errors import (
 )
 from cluster.ids import Position, Principal, check_key
 from cluster.session.failures import failure_of
-from cluster.session.operations import COMMAND_KINDS, TAKES_CROWDS, Consistency, Failure, Kind, Operation, Reply, code_name
+from cluster.session.operations import COMMAND_KINDS, TAKES_CROWDS, Consistency, Kind, Operation, Reply, code_name
 from cluster.shard.apply.answers import of_stranger
 from cluster.shard.apply.upgrades import Upgrades
 from cluster.shard.messages.items import ITEM_CHANNELS
@@ -49,6 +48,7 @@ from cluster.shard.reads.fanout import LARGE_BYTES, Fanout, report_nothing
 from cluster.shard.reads.subscribers import ReadCallback, Subscribers
 from cluster.shard.reads.totals import Totals
 from cluster.shard.reads.waiting_watches import Waiting, WaitingWatches
+from cluster.shard.refusals import compared, failure_for_clients
 from cluster.storage.records import RecordStore
 
 LIST_PAGE_MAX = 1000
@@ -61,14 +61,6 @@ LIST_BYTES_MAX = 4 * 1024 * 1024
 READS_WAITING_MAX = 65_536
 READS_AT_ONCE = 64
 """Reads that are answered before the time is looked at, unless one of them is of a large document."""
-
-UNREADABLE = Unavailable("this replica cannot read its state and leaves it to another", retry_after_ms=100)
-"""The answer to a client when a record cannot be read. Another replica can answer, so the client needs no details."""
-
-
-def compared() -> Unavailable:
-    """The answer to a client about a document whose replicas differ, until it is decided which of them is right."""
-    return Unavailable("the document is being compared with its other replicas", retry_after_ms=20)
 
 
 def _with_code(answer: bytes, code_hash: bytes) -> bytes:
@@ -180,7 +172,7 @@ class Reader:
                 reply = read
         except StorageDamaged as error:
             self._cache.unreadable = error.message
-            reply = Reply(operation.id, 0, 0, b"", failure_of(UNREADABLE))
+            reply = Reply(operation.id, failure=failure_for_clients(error))
         except StorageError:
             raise  # the storage engine failed, so the node must stop; clients ask another node
         except Shelved:
@@ -639,28 +631,3 @@ def _split(
         if taken < len(reads):
             later.append((index, reads[taken:]))
     return ready, later
-
-
-def refuse(reads: list[Waiting], leader: str, turn: Turn) -> None:
-    """Answer these reads with NotLeader."""
-    for stream, operation in reads:
-        turn.reply(stream, Reply(operation.id, 0, 0, b"", failure_of(NotLeader("this replica does not lead", leader=leader))))
-
-
-def failure_for_clients(error: ClusterError) -> Failure:
-    """How clients are told of an error. Damage is no concern of theirs: another node can answer. Raises the error again if the
-    storage engine failed, because the node must stop then.
-    """
-    if isinstance(error, StorageDamaged):
-        return failure_of(UNREADABLE)
-    if isinstance(error, StorageError):
-        raise error
-    return failure_of(error)
-
-
-def refuse_with(asked: list[tuple[StreamKey, list[Operation]]], error: ClusterError, turn: Turn) -> None:
-    """Answer all of these operations with `error`. See `failure_for_clients`."""
-    failure = failure_for_clients(error)
-    for stream, operations in asked:
-        for operation in operations:
-            turn.reply(stream, Reply(operation.id, 0, 0, b"", failure))

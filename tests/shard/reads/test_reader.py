@@ -13,6 +13,7 @@ from cluster.shard.model.entries import CommandKind
 from cluster.shard.reads import reader as reading
 from cluster.shard.reads.reader import Unanswered, WaitingReads
 from cluster.shard.reads.waiting_watches import WaitingWatches
+from cluster.shard.refusals import failure_for_clients
 from tests.pump.tally import TallyInstance
 from tests.pump.world import failure_of
 from tests.shard.parts import STREAM, Parts, with_tally
@@ -246,6 +247,6 @@ def test_many_reads_are_answered_some_at_a_time_and_each_once(monkeypatch: pytes
 
 
 def test_clients_hear_nothing_of_damage_and_a_failing_engine_ends_the_node() -> None:
-    assert reading.failure_for_clients(StorageDamaged("rot")).retryable
+    assert failure_for_clients(StorageDamaged("rot")).retryable
     with pytest.raises(StorageError):
-        reading.failure_for_clients(StorageError("input/output error"))
+        failure_for_clients(StorageError("input/output error"))
