@@ -11,17 +11,19 @@ from cluster.documents.canonical_json import encode, parse, parse_loosely
 from cluster.documents.execution.repairs import check_order
 from cluster.documents.handlers.outbox import decode_delivery
 from cluster.documents.runtime import (
+    ADDED_CHANNEL,
     ANSWER_CHANNEL,
     DELIVER_CHANNEL,
     ERASE_CHANNEL,
     FORK_CHANNEL,
+    HTTP_CHANNEL,
     MISSING_CHANNEL,
     REPAIR_CHANNEL,
     THAW_CHANNEL,
 )
 from cluster.documents.state.spellings import readable, respelled
 from cluster.errors import InvalidPayload, UnknownDocument
-from cluster.ids import DocumentId, check_key, check_space
+from cluster.ids import DocumentId, check_channel, check_key, check_space
 from cluster.session.operations import Operation
 from cluster.shard.apply import erasures, forks, thaws
 from cluster.shard.model.directory import Directory
@@ -69,9 +71,11 @@ class Leader(Protocol):
         """Before a large answer is decoded: raise AskClosed if the document has asked its sender nothing."""
         ...
 
-    def check_channel(self, channel: str) -> None:
-        """Raise InvalidName for what cannot be the name of a handler."""
-        ...
+
+def check_handler(channel: str) -> None:
+    """Raise InvalidName for what cannot be the name of a handler."""
+    if channel not in (HTTP_CHANNEL, ADDED_CHANNEL):
+        check_channel(channel)
 
 
 def creation(leader: Leader, operation: Operation) -> Draft:
@@ -81,7 +85,7 @@ def creation(leader: Leader, operation: Operation) -> Draft:
 
 def message(leader: Leader, operation: Operation) -> Draft:
     code_hash, channel = leader.code_of(operation), operation.channel
-    leader.check_channel(channel)
+    check_handler(channel)
     return Draft(channel, leader.check_payload(operation, channel, code_hash), code_hash)
 
 

@@ -20,7 +20,7 @@ from msgspec import Struct
 
 from cluster.documents.canonical_json import SMALL_BYTES
 from cluster.documents.execution.blobs import files_of
-from cluster.documents.runtime import ADDED_CHANNEL, HTTP_CHANNEL, Code
+from cluster.documents.runtime import ADDED_CHANNEL, Code
 from cluster.documents.state.blob import uploads_in
 from cluster.empty import NO_ENTRIES, NO_ITEMS
 from cluster.errors import (
@@ -39,7 +39,7 @@ from cluster.errors import (
     StorageError,
     UnknownDocument,
 )
-from cluster.ids import MOOT_AUTHORITY, DocumentId, Principal, check_channel, check_key, check_space
+from cluster.ids import MOOT_AUTHORITY, DocumentId, Principal, check_key, check_space
 from cluster.session.failures import failure_of
 from cluster.session.identity import IDENTITY_BYTES
 from cluster.session.operations import Failure, Kind, Operation, Reply
@@ -47,7 +47,7 @@ from cluster.session.table import Answer, Verdict
 from cluster.shard.apply import forks
 from cluster.shard.apply.answers import DENIED_BY, Origin, of_stranger, reply_to_verdict
 from cluster.shard.apply.applier import PRINCIPALS_KEPT_MAX, HandlerFailure
-from cluster.shard.apply.drafts import NO_PARAMETERS
+from cluster.shard.apply.drafts import NO_PARAMETERS, check_handler
 from cluster.shard.apply.kinds import ASKED, KINDS, Trait, kinds_with
 from cluster.shard.apply.upgrades import Upgrades
 from cluster.shard.messages.turn import NOBODY, StreamKey, Turn
@@ -165,7 +165,6 @@ class Batcher:
     """
 
     __slots__ = (
-        "_channels",
         "_commands_max",
         "_compilations",
         "_creating",
@@ -201,7 +200,6 @@ class Batcher:
         self.upgrades = Upgrades(directory, compiled)
         self._commands_max = commands_max
         self._principals: dict[str, None] = NO_ENTRIES
-        self._channels: dict[str, None] = NO_ENTRIES
         self._creating: dict[tuple[str, str], bytes] = NO_ENTRIES
         """Code of documents whose creation is in flight. Messages that follow the creation are checked against it."""
 
@@ -567,14 +565,6 @@ class Batcher:
             return None  # a space without a balance only gets answers that it is owed, so each message is checked
         return _Checked(operation, command.code_hash, self.directory.program(command.code_hash).check_sent)
 
-    def check_channel(self, channel: str) -> None:
-        """Check the name of a channel, and remember it so that it is checked once."""
-        if channel not in (HTTP_CHANNEL, ADDED_CHANNEL):
-            check_channel(channel)
-        if not self._channels or len(self._channels) >= PRINCIPALS_KEPT_MAX:
-            self._channels = {}
-        self._channels[channel] = None
-
     def _check(self, operation: Operation) -> None:
         """Check what apply relies on. The gateway checked it already, but a forwarded operation comes from another node's
         gateway.
@@ -615,7 +605,7 @@ class Batcher:
         if live is None or not live.epoch:
             sends = operation.kind == _SEND and operation.channel != ADDED_CHANNEL
             if sends and self.creates_missing(operation.space, operation.key):
-                self.check_channel(operation.channel)
+                check_handler(operation.channel)
                 code_hash = self.upgrades.code_for(operation.space, operation.key)
                 self.check_payload(operation, operation.channel, code_hash)
                 self._creates((operation.space, operation.key), code_hash)
