@@ -272,6 +272,19 @@ class LiveDocument:
         live.rested = True
         return live
 
+    def begin(self, program: Program, instance: Instance, code_hash: bytes, epoch: int, index: int) -> None:
+        """Begin an epoch with this code and state: the document is created, forked or thawed."""
+        self.program = program
+        self.instance = instance
+        self.code_hash = code_hash
+        self.epoch = epoch
+        self.index = index
+        self.frozen = ""
+        self.upgraded_index = 0
+        self.upgrade_failed = 0
+        self.code_revision = 0
+        self.clear_ring()
+
     def take_sent(self, record: Record) -> None:
         """Take over what a record says of others that sent something, and of what it had sent before it was deleted."""
         self.heard = HeardItems(record.heard, record.forgets) if record.heard or record.forgets else None
