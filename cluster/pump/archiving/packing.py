@@ -32,7 +32,7 @@ from cluster.pump.snapshot.rate_limit import TokenBucket
 from cluster.shard.apply.shelving import RECORD_BYTES_MAX, shelve_command
 from cluster.shard.archived import last_before
 from cluster.shard.model.document import RECORD_FORMAT, decode_head, decode_record, waiting_of
-from cluster.shard.model.entries import SEMANTICS_MIN
+from cluster.shard.model.entries import RULES
 from cluster.shard.persistence.last_rows import last_row
 from cluster.shard.replica import ShardReplica
 from cluster.shardmap.hashing import Interval
@@ -145,7 +145,7 @@ class Packer:
         """The next shard that may have cold documents which were not looked for yet."""
         if now_ms >= self._again_ms:
             self._again_ms = now_ms + min(PAUSE_MS_MAX, self._cold_ms / LOOKS)
-            self._queue = [] if self._context.directory.semantics == SEMANTICS_MIN else list(self._context.replicas)
+            self._queue = list(self._context.replicas) if RULES[self._context.directory.semantics].shelves else []
         before_ms = self._context.clocks.wall_ms(now_ms) - self._cold_ms
         while self._queue:
             replica = self._context.replicas.get(self._queue.pop())

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import enum
 from hashlib import blake2b
+from typing import NamedTuple
 
 import msgspec
 from msgspec import Struct
@@ -20,11 +21,32 @@ from cluster.shard.model.decoders import of_msgpack
 from cluster.shardmap.map import Split
 
 SEMANTICS = 3
-"""Version of the rules that apply follows. Version 2 keeps forgotten idempotency keys (`cluster.session.forgotten_keys`),
-limits the bytes of remembered answers, and shelves and erases documents. Version 3 remembers more sessions."""
+"""Version of the rules that apply follows: see `RULES`."""
 
 SEMANTICS_MIN = 1
 """The version of release 0.1. Leaders write it until no such node can come back: see `Decisions.semantics`."""
+
+
+class Rules(NamedTuple):
+    """What differs between the versions of the log.
+
+    keeps_keys: documents keep forgotten idempotency keys (`cluster.session.forgotten_keys`). limits_answers: the bytes of
+    remembered answers are limited. many_sessions: documents remember more sessions. shelves, erases: leaders may log that.
+    """
+
+    keeps_keys: bool = True
+    limits_answers: bool = True
+    many_sessions: bool = True
+    shelves: bool = True
+    erases: bool = True
+
+
+RULES = {
+    1: Rules(keeps_keys=False, limits_answers=False, many_sessions=False, shelves=False, erases=False),
+    2: Rules(many_sessions=False),
+    3: Rules(),
+}
+"""By version. A rule that holds in all that are left can go, with the branches that ask for it."""
 
 COMMANDS_MAX = 512
 """Commands in one entry. More are put into several entries, so that apply answers clients in pieces. Otherwise all of them
@@ -246,7 +268,7 @@ def decode_split(payload: bytes) -> SplitEntry:
 
 
 def _check_semantics(semantics: int) -> None:
-    if not SEMANTICS_MIN <= semantics <= SEMANTICS:
+    if semantics not in RULES:
         raise StorageDamaged(f"an entry has semantics {semantics}; this release runs {SEMANTICS_MIN} to {SEMANTICS}")
 
 
