@@ -13,7 +13,7 @@ import msgspec
 from msgspec import Struct
 
 from cluster.archive.names import BaseName, code_name
-from cluster.archive.objects import seal, unseal
+from cluster.archive.objects import check_place, seal, unseal
 from cluster.errors import ArchiveDamaged
 from cluster.ids import LogIndex, Term
 
@@ -64,7 +64,12 @@ def decode_with_rows(body: bytes, cluster: str, base: BaseName, number: int) -> 
     """Raises ArchiveDamaged."""
     name = base.records(number)
     place, frames = unseal(name, body, cluster, tuple[str, int])
-    _check_place(name, place, (base.folder, number))
+    check_place(name, place, (base.folder, number))
+    return records_in(name, frames)
+
+
+def records_in(name: str, frames: list[bytes]) -> tuple[Records, list[LastRow]]:
+    """What the frames of an object of a base hold, or those of a pack. Raises ArchiveDamaged."""
     try:
         return _decode_records(frames[0]), _decode_rows(frames[1]) if len(frames) > 1 else []
     except (msgspec.DecodeError, IndexError) as error:
@@ -79,7 +84,7 @@ def encode_end(cluster: str, semantics: int, base: BaseName, end: BaseEnd, files
 def decode_end(body: bytes, cluster: str, base: BaseName) -> BaseEnd:
     """Raises ArchiveDamaged."""
     (folder, end), _ = unseal(base.end, body, cluster, tuple[str, BaseEnd])
-    _check_place(base.end, folder, base.folder)
+    check_place(base.end, folder, base.folder)
     return end
 
 
@@ -100,9 +105,3 @@ def encode_code(cluster: str, bundle: bytes) -> bytes:
 def decode_code(body: bytes, cluster: str, code_hash: bytes) -> bytes:
     """Raises ArchiveDamaged. The caller checks the hash, as for bundles of other nodes."""
     return unseal(code_name(code_hash), body, cluster, bytes)[0]
-
-
-def _check_place(name: str, place: object, expected: object) -> None:
-    """An object that was copied to another name is not the one that belongs there."""
-    if place != expected:
-        raise ArchiveDamaged(f"{name} has the content of another object", object=name)

@@ -13,8 +13,7 @@ import re
 from typing import Final, NamedTuple
 
 from cluster.archive.names import FILES
-from cluster.archive.objects import seal, unseal
-from cluster.errors import ArchiveDamaged
+from cluster.archive.objects import check_place, seal, unseal
 
 _NAME: Final = re.compile(r"file/([0-9a-f]{64})/(\d{3,})-(\d{4}-\d\d-\d\d)")
 
@@ -56,6 +55,5 @@ def encode_piece(cluster: str, hash: str, number: int, piece: Piece) -> bytes:
 def decode_piece(name: str, body: bytes, cluster: str, hash: str, number: int) -> Piece:
     """Raises ArchiveDamaged, which names the object. Whoever has all pieces checks the hash."""
     (*place, size), parts = unseal(name, body, cluster, tuple[str, int, int], compressed=False)
-    if place != [hash, number]:
-        raise ArchiveDamaged(f"{name} has the content of another object", object=name)
+    check_place(name, place, [hash, number])
     return Piece(size, parts)

@@ -19,7 +19,7 @@ import msgspec
 
 from cluster.archive.erased import HASH_BYTES, hash_of
 from cluster.archive.names import HISTORY
-from cluster.archive.objects import seal, unseal
+from cluster.archive.objects import check_place, seal, unseal
 from cluster.errors import ArchiveDamaged
 from cluster.ids import DocumentId, NodeId
 
@@ -80,8 +80,7 @@ def encode_history(cluster: str, semantics: int, name: str, rows: Rows) -> bytes
 def decode_history(name: str, body: bytes, cluster: str) -> Rows:
     """Raises ArchiveDamaged, which names the object."""
     place, frames = unseal(name, body, cluster, str)
-    if place != name:
-        raise ArchiveDamaged(f"{name} has the content of another object", object=name)
+    check_place(name, place, name)
     try:
         return _decode(frames[0])
     except (msgspec.DecodeError, IndexError) as error:

@@ -122,6 +122,12 @@ def index_of(name: str, start: bytes, cluster: str, index: type[Index]) -> Index
         raise ArchiveDamaged(f"{name} cannot be read: {error}", object=name) from error
 
 
+def check_place(name: str, place: object, expected: object) -> None:
+    """Raises ArchiveDamaged for an object that was copied to another name: it is not the one that belongs there."""
+    if place != expected:
+        raise ArchiveDamaged(f"{name} has the content of another object", object=name)
+
+
 def semantics_of(body: bytes) -> int:
     """The newest rules of apply that the content of an object needs. `unseal` has taken it."""
     return _header(body).semantics

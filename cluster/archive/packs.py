@@ -11,13 +11,10 @@ from typing import NamedTuple
 
 import msgspec
 
-from cluster.archive.bases import LastRow, Records
-from cluster.archive.objects import seal, unseal
-from cluster.errors import ArchiveDamaged
+from cluster.archive.bases import LastRow, Records, records_in
+from cluster.archive.objects import check_place, seal, unseal
 
 _encode = msgspec.msgpack.Encoder().encode
-_decode_records = msgspec.msgpack.Decoder(Records).decode
-_decode_rows = msgspec.msgpack.Decoder(list[LastRow]).decode
 
 
 class Pack(NamedTuple):
@@ -35,9 +32,5 @@ def encode_pack(cluster: str, semantics: int, name: str, pack: Pack) -> bytes:
 def decode_pack(name: str, body: bytes, cluster: str) -> Pack:
     """Raises ArchiveDamaged."""
     place, frames = unseal(name, body, cluster, str)
-    if place != name:
-        raise ArchiveDamaged(f"{name} has the content of another object", object=name)
-    try:
-        return Pack(_decode_records(frames[0]), _decode_rows(frames[1]) if len(frames) > 1 else [])
-    except (msgspec.DecodeError, IndexError) as error:
-        raise ArchiveDamaged(f"{name} cannot be read: {error}", object=name) from error
+    check_place(name, place, name)
+    return Pack(*records_in(name, frames))
