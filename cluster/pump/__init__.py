@@ -26,4 +26,12 @@
 | `node_metadata.py` | what a node stores about itself, its replicas and its peers |
 | `frames.py`, `lanes.py` | the encoding of frames, and the three connections between two nodes |
 | `config.py` | intervals, timeouts and rates |
+
+A message takes this way through the node that leads its shard. Each step is a call of `Pump`.
+
+    submit      `clients/streams.py` finds its shard, and `clients/routes.py` the leader. `cluster.shard.intake` keeps it.
+    step        The intake has `cluster.shard.proposals.batcher` make an entry, and `cluster.shard.replica` gives that to Raft.
+                `outbox.py` hands out the write, and the frames for followers.
+    persisted   Raft learns that the entry is durable here. It commits the entry when a majority has it.
+    apply       `cluster.shard.apply.applier` runs the handler. `outbox.py` gives the answer to `clients/streams.py`.
 """
