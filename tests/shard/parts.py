@@ -3,6 +3,7 @@ viewers."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any, TypedDict, Unpack
 
 import msgspec
@@ -56,9 +57,7 @@ class Parts:
         self.engine = engine or MemoryEngine()
         self.bundles = BundleStore(self.engine)
         if with_code and self.bundles.get(TALLY) is None:
-            batch = Batch()
-            self.bundles.put(batch, TALLY, BUNDLE)
-            self.engine.write(batch)
+            self.store_code(BUNDLE)
         loader = TallyLoader()
         self.directory = Directory(self.bundles, loader, {SYSTEM_CODE: SystemProgram(loader, self.bundles)}, Files(self.engine))
         self.directory.absorb(Decisions(1, None, (Space("tally", TALLY, 1, "operator@moot", 0),)))
@@ -95,21 +94,36 @@ class Parts:
     def add(self, key: str, amount: int, **more: Unpack[Identity]) -> Command:
         return self.command(CommandKind.SEND, key, "add", b'{"amount":%d}' % amount, **more)
 
-    def upgrade(self, key: str, bundle: bytes) -> None:
-        """Give a document other code, in an entry of its own."""
+    def store_code(self, bundle: bytes) -> None:
         batch = Batch()
         self.bundles.put(batch, bundle_hash(bundle), bundle)
         self.engine.write(batch)
+
+    def upgrade(self, key: str, bundle: bytes) -> None:
+        """Give a document other code, in an entry of its own."""
+        self.store_code(bundle)
         order = msgspec.json.encode(UpgradeOrder(self.live(key).code_hash.hex(), 2))
         self.apply(self.command(CommandKind.UPGRADE, key, UPGRADE_CHANNEL, order, code_hash=bundle_hash(bundle)))
 
+    def commit(
+        self,
+        commands: Sequence[Command],
+        turn: Turn,
+        *,
+        seed: bytes = bytes(32),
+        semantics: int = SEMANTICS,
+        awaited: bool = True,
+    ) -> list[LiveDocument]:
+        """Apply the next entry, and write nothing. awaited: whether a client waits. Returns the documents that changed."""
+        self.index += 1
+        payload = encode_entry(Entry(semantics, self.now_ms, seed, list(commands)))
+        origins = [(STREAM, number) for number in range(len(commands))] if awaited else None
+        return self.applier.apply(LogIndex(self.index), payload, origins, turn, float(self.now_ms))
+
     def apply(self, *commands: Command, seed: bytes = bytes(32)) -> list[Reply]:
         """Commit one entry, write its effects and serve its viewers. Returns the replies."""
-        self.index += 1
         turn = Turn()
-        payload = encode_entry(Entry(SEMANTICS, self.now_ms, seed, list(commands)))
-        origins = [(STREAM, number) for number in range(len(commands))]
-        for live in self.applier.apply(LogIndex(self.index), payload, origins, turn, float(self.now_ms)):
+        for live in self.commit(commands, turn, seed=seed):
             self.fanout.changed(live)
         self.fanout.flush(turn)
         self.write(turn)
@@ -117,10 +131,8 @@ class Parts:
 
     def replay(self, *commands: Command, seed: bytes = bytes(32)) -> None:
         """Apply an entry that no client waits for, as after a restart."""
-        self.index += 1
         turn = Turn()
-        payload = encode_entry(Entry(SEMANTICS, self.now_ms, seed, list(commands)))
-        self.applier.apply(LogIndex(self.index), payload, None, turn, float(self.now_ms))
+        self.commit(commands, turn, seed=seed, awaited=False)
         self.engine.write(turn.batch)
 
     def write(self, turn: Turn) -> None:

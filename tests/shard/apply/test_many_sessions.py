@@ -8,10 +8,9 @@ from hashlib import blake2b
 
 import pytest
 
-from cluster.ids import LogIndex
 from cluster.session.operations import Reply
 from cluster.shard.messages.turn import Turn
-from cluster.shard.model.entries import SEMANTICS, Command, Entry, encode_entry
+from cluster.shard.model.entries import SEMANTICS, Command
 from tests.shard.parts import STREAM, Parts, with_tally
 
 USERS, REMEMBERED_BEFORE = 4_000, 1_024
@@ -26,14 +25,10 @@ def session(number: int) -> bytes:
 
 def commit(parts: Parts, commands: list[Command], semantics: int) -> list[Reply]:
     """Apply these commands in entries of these semantics."""
-    replies: list[Reply] = []
+    turn = Turn()
     for start in range(0, len(commands), PER_ENTRY):
-        some = commands[start : start + PER_ENTRY]
-        parts.index += 1
-        payload, turn = encode_entry(Entry(semantics, parts.now_ms, bytes(32), some)), Turn()
-        parts.applier.apply(LogIndex(parts.index), payload, [(STREAM, number) for number in range(len(some))], turn, 0.0)
-        replies += turn.replies[STREAM]
-    return replies
+        parts.commit(commands[start : start + PER_ENTRY], turn, semantics=semantics)
+    return turn.replies[STREAM]
 
 
 def sent(parts: Parts, numbers: Iterable[int], sequence: int) -> list[Command]:

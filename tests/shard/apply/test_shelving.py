@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from cluster.ids import LogIndex
 from cluster.shard.apply.shelving import shelve_command, unshelve_command
 from cluster.shard.messages.turn import Turn
 from cluster.shard.model.document import decode_record
-from cluster.shard.model.entries import SEMANTICS, Command, Entry, encode_entry
+from cluster.shard.model.entries import Command
 from cluster.shard.persistence.last_rows import last_row
 from tests.pump.tally import session_id
 from tests.shard.parts import TALLY, Parts
@@ -74,9 +73,7 @@ def test_a_document_that_leaves_and_comes_back_in_one_turn_keeps_its_whole_histo
     parts = created()
     turn = Turn()
     for command in (parts.add("a", 1), away, back):  # the disk has none of this yet
-        parts.index += 1
-        payload = encode_entry(Entry(SEMANTICS, parts.now_ms, bytes(32), [command]))
-        parts.applier.apply(LogIndex(parts.index), payload, None, turn, 0.0)
+        parts.commit([command], turn, awaited=False)
     parts.engine.write(turn.batch)
     assert parts.live("a").chain == live.chain
     kept = list(parts.history.read(live.id, 1, 1, 10))

@@ -11,12 +11,12 @@ from hypothesis import strategies as st
 
 from cluster.documents.runtime import Code, Outcome
 from cluster.errors import StorageDamaged
-from cluster.ids import DocumentId, LogIndex
+from cluster.ids import DocumentId
 from cluster.session import table
 from cluster.session.table import Answer
 from cluster.shard.messages.turn import Turn
 from cluster.shard.model.document import LiveDocument, Ran, decode_head, decode_record
-from cluster.shard.model.entries import SEMANTICS, SEMANTICS_MIN, CommandKind, Entry, encode_entry
+from cluster.shard.model.entries import SEMANTICS, SEMANTICS_MIN, CommandKind
 from tests.pump.tally import session_id
 from tests.shard.parts import Parts, with_tally
 
@@ -63,8 +63,7 @@ def test_replay_skips_entries_that_the_record_contains() -> None:
     parts.save_all()
     restarted = Parts(parts.engine)
     before = restarted.live("a").record()
-    payload = encode_entry(Entry(SEMANTICS, 1_000, bytes(32), [parts.create("a"), parts.add("a", 1)]))
-    assert restarted.applier.apply(LogIndex(1), payload, None, Turn(), 0.0) == []
+    assert restarted.commit([parts.create("a"), parts.add("a", 1)], Turn(), awaited=False) == []
     assert restarted.live("a").record() == before
 
 
@@ -76,12 +75,10 @@ def test_remembered_answers_are_limited_and_entries_of_the_first_release_keep_th
     monkeypatch.setattr(table, "ANSWERS_BYTES_MAX", bytes_max)
     parts = Parts()
     adds = [parts.add("a", 1_000, session=session_id(number)) for number in range(4)]
-    payload = encode_entry(Entry(semantics, 1_000, bytes(32), [parts.create("a"), *adds]))
-    parts.applier.apply(LogIndex(1), payload, None, Turn(), 0.0)
+    parts.commit([parts.create("a"), *adds], Turn(), semantics=semantics, awaited=False)
     record = parts.live("a").record()
     kept = [bool(session.answers) for session in decode_record(record).sessions.sessions]
     assert kept == ([True] * 4 if semantics == SEMANTICS_MIN else [False, False, False, True])
-    parts.index = 1
     parts.apply(adds[-1])
     assert parts.live("a").record() == record, "only a command that runs changes a document"
 

@@ -8,7 +8,7 @@ import pytest
 from cluster.ids import LogIndex, ShardId
 from cluster.shard.messages.turn import Turn
 from cluster.shard.model.document import decode_record
-from cluster.shard.model.entries import SEMANTICS, Entry, decode_first_row, decode_row, encode_entry, encode_row
+from cluster.shard.model.entries import decode_first_row, decode_row, encode_row
 from cluster.shard.persistence.old_history import OldHistory, first_record
 from cluster.shard.persistence.snapshot import StoredShard
 from cluster.shard.persistence.split_data import Heir, SplitLeftovers
@@ -78,9 +78,7 @@ def test_so_can_one_that_the_archive_gives_back_in_the_turn_in_which_it_is_used(
     parts.engine.write(batch)
     turn = Turn()
     for command in (back, parts.add("a", 1)):
-        parts.index += 1
-        payload = encode_entry(Entry(SEMANTICS, parts.now_ms, bytes(32), [command]))
-        parts.applier.apply(LogIndex(parts.index), payload, None, turn, float(parts.now_ms))
+        parts.commit([command], turn, awaited=False)
         parts.cache.save_all(turn.batch)
     parts.engine.write(turn.batch)
     assert numbers(parts) == before

@@ -27,7 +27,6 @@ from cluster.shard.proposals import batcher
 from cluster.shard.proposals.batcher import ENTRIES_AT_ONCE
 from cluster.shard.system.program import OPERATOR, SYSTEM_CODE, bundle_hash
 from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE, bootstrap
-from cluster.storage.engine import Batch
 from tests.pump.tally import BUNDLE, TallyInstance, TallyLoader, TallyProgram, session_id
 from tests.pump.world import failure_of
 from tests.shard.parts import STREAM, TALLY, Parts, with_tally
@@ -39,9 +38,7 @@ def ready() -> Parts:
 
 def deployed(parts: Parts, bundle: bytes) -> None:
     """Deploy other code."""
-    batch = Batch()
-    parts.bundles.put(batch, bundle_hash(bundle), bundle)
-    parts.engine.write(batch)
+    parts.store_code(bundle)
     timeline = (Deployment(TALLY, 1, "operator@moot", 0), Deployment(bundle_hash(bundle), 2, "operator@moot", 0))
     parts.directory.absorb(Decisions(2, None, (Space("tally", bundle_hash(bundle), 2, "operator@moot", 0, timeline),)))
 
