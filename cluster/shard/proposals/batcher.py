@@ -20,7 +20,7 @@ from msgspec import Struct
 
 from cluster.documents.canonical_json import SMALL_BYTES
 from cluster.documents.execution.blobs import files_of
-from cluster.documents.runtime import ADDED_CHANNEL, HTTP_CHANNEL, Code
+from cluster.documents.runtime import ADDED_CHANNEL, Code
 from cluster.documents.state.blob import uploads_in
 from cluster.empty import NO_ENTRIES, NO_ITEMS
 from cluster.errors import (
@@ -39,7 +39,7 @@ from cluster.errors import (
     StorageError,
     UnknownDocument,
 )
-from cluster.ids import MOOT_AUTHORITY, DocumentId, Principal, check_channel, check_key, check_space
+from cluster.ids import MOOT_AUTHORITY, DocumentId, Principal, check_key, check_space
 from cluster.session.failures import failure_of
 from cluster.session.identity import IDENTITY_BYTES
 from cluster.session.operations import Failure, Kind, Operation, Reply
@@ -47,7 +47,7 @@ from cluster.session.table import Answer, Verdict
 from cluster.shard.apply import forks
 from cluster.shard.apply.answers import DENIED_BY, Origin, of_stranger, reply_to_verdict
 from cluster.shard.apply.applier import PRINCIPALS_KEPT_MAX, HandlerFailure
-from cluster.shard.apply.drafts import NO_PARAMETERS
+from cluster.shard.apply.drafts import NO_PARAMETERS, check_handler
 from cluster.shard.apply.kinds import ASKED, KINDS, Trait, kinds_with
 from cluster.shard.apply.upgrades import Upgrades
 from cluster.shard.messages.turn import NOBODY, StreamKey, Turn
@@ -65,8 +65,8 @@ from cluster.shard.model.entries import (
 from cluster.shard.persistence.cache import TOUCHED_AT_ONCE, DocumentCache, Shelved
 from cluster.shard.proposals.uploaded_files import UploadedFiles, Voters
 from cluster.shard.reads.create_on_use import creation
-from cluster.shard.reads.reader import UNREADABLE, compared
 from cluster.shard.reads.waiting_watches import Waiting
+from cluster.shard.refusals import compared, failure_for_clients, refuse
 from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
 
 UPGRADE_BYTES = ENTRY_BYTES_MAX // TOUCHED_AT_ONCE
@@ -165,7 +165,6 @@ class Batcher:
     """
 
     __slots__ = (
-        "_channels",
         "_commands_max",
         "_compilations",
         "_creating",
@@ -177,7 +176,6 @@ class Batcher:
         "_refused",
         "_voters",
         "cache",
-        "damaged",
         "directory",
         "upgrades",
     )
@@ -201,10 +199,7 @@ class Batcher:
         self._voters = voters
         self.upgrades = Upgrades(directory, compiled)
         self._commands_max = commands_max
-        self.damaged = ""
-        """What could not be read while operations were checked. The replica takes it after each step."""
         self._principals: dict[str, None] = NO_ENTRIES
-        self._channels: dict[str, None] = NO_ENTRIES
         self._creating: dict[tuple[str, str], bytes] = NO_ENTRIES
         """Code of documents whose creation is in flight. Messages that follow the creation are checked against it."""
 
@@ -252,7 +247,7 @@ class Batcher:
             except (CodeMissing, StaleRoute):
                 continue  # its code is being fetched, and its next use lists it again; or it left the shard
             except StorageDamaged as error:
-                self.damaged = error.message
+                self.cache.unreadable = error.message
                 continue
             if live is not None and live.alive and (space, key) not in self.cache.held:
                 self.upgrades.code_of(live)
@@ -305,8 +300,8 @@ class Batcher:
                         like = self._checked(operation, command)
                         full = full or enough()
                 except StorageDamaged as error:
-                    self.damaged = error.message
-                    turn.reply(stream, Reply(operation.id, 0, 0, b"", failure_of(UNREADABLE)))
+                    self.cache.unreadable = error.message
+                    refuse(stream, operation, error, turn)
                     continue
                 except StorageError:
                     raise  # the storage engine failed, so the node must stop
@@ -316,7 +311,7 @@ class Batcher:
                 except ClusterError as error:
                     full = full or self._decoded >= DECODED_AT_ONCE
                     if error.retryable:
-                        turn.reply(stream, Reply(operation.id, 0, 0, b"", failure_of(error)))
+                        refuse(stream, operation, error, turn)
                     elif isinstance(error, _OF_STATE) and (stream in runs or before != (len(entries), len(commands))):
                         waits.add(stream)  # the client's earlier commands may change the answer
                         made.left.append((stream, operations[place:]))
@@ -378,8 +373,8 @@ class Batcher:
                 told = self._for_strangers(operation, error)
                 return self._answered_before(operation) or Reply(operation.id, 0, 0, b"", failure_of(told))
         except StorageDamaged as error:
-            self.damaged = error.message
-            return Reply(operation.id, 0, 0, b"", failure_of(UNREADABLE))
+            self.cache.unreadable = error.message
+            return Reply(operation.id, failure=failure_for_clients(error))
         except StorageError:
             raise  # the storage engine failed, so the node must stop
         except ClusterError as error:  # the document cannot be loaded now, and may know the first answer
@@ -570,14 +565,6 @@ class Batcher:
             return None  # a space without a balance only gets answers that it is owed, so each message is checked
         return _Checked(operation, command.code_hash, self.directory.program(command.code_hash).check_sent)
 
-    def check_channel(self, channel: str) -> None:
-        """Check the name of a channel, and remember it so that it is checked once."""
-        if channel not in (HTTP_CHANNEL, ADDED_CHANNEL):
-            check_channel(channel)
-        if not self._channels or len(self._channels) >= PRINCIPALS_KEPT_MAX:
-            self._channels = {}
-        self._channels[channel] = None
-
     def _check(self, operation: Operation) -> None:
         """Check what apply relies on. The gateway checked it already, but a forwarded operation comes from another node's
         gateway.
@@ -618,7 +605,7 @@ class Batcher:
         if live is None or not live.epoch:
             sends = operation.kind == _SEND and operation.channel != ADDED_CHANNEL
             if sends and self.creates_missing(operation.space, operation.key):
-                self.check_channel(operation.channel)
+                check_handler(operation.channel)
                 code_hash = self.upgrades.code_for(operation.space, operation.key)
                 self.check_payload(operation, operation.channel, code_hash)
                 self._creates((operation.space, operation.key), code_hash)

@@ -27,7 +27,6 @@ from cluster.shard.proposals import batcher
 from cluster.shard.proposals.batcher import ENTRIES_AT_ONCE
 from cluster.shard.system.program import OPERATOR, SYSTEM_CODE, bundle_hash
 from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE, bootstrap
-from cluster.storage.engine import Batch
 from tests.pump.tally import BUNDLE, TallyInstance, TallyLoader, TallyProgram, session_id
 from tests.pump.world import failure_of
 from tests.shard.parts import STREAM, TALLY, Parts, with_tally
@@ -39,9 +38,7 @@ def ready() -> Parts:
 
 def deployed(parts: Parts, bundle: bytes) -> None:
     """Deploy other code."""
-    batch = Batch()
-    parts.bundles.put(batch, bundle_hash(bundle), bundle)
-    parts.engine.write(batch)
+    parts.store_code(bundle)
     timeline = (Deployment(TALLY, 1, "operator@moot", 0), Deployment(bundle_hash(bundle), 2, "operator@moot", 0))
     parts.directory.absorb(Decisions(2, None, (Space("tally", bundle_hash(bundle), 2, "operator@moot", 0, timeline),)))
 
@@ -319,7 +316,7 @@ def test_a_refusal_waits_for_a_document_that_cannot_be_loaded(error: ClusterErro
     refused, entries = parts.make_entries(parts.operation(Kind.CREATE, "a", payload=b"[", session=session_id(1), sequence=1))
     assert [reply.failure and reply.failure.retryable for reply in refused] == [True]
     assert entries == []
-    assert bool(parts.batcher.damaged) == isinstance(error, StorageDamaged)
+    assert bool(parts.cache.unreadable) == isinstance(error, StorageDamaged)
 
 
 def test_operations_wait_for_the_next_step_if_their_documents_take_long_to_load(monkeypatch: pytest.MonkeyPatch) -> None:
