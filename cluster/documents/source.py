@@ -6,8 +6,11 @@ import ast
 import io
 import re
 import tokenize
-from typing import Final
+from collections.abc import Iterable
+from typing import Final, TypeGuard
 
+COMPREHENSIONS: Final = (ast.ListComp, ast.SetComp, ast.DictComp, ast.GeneratorExp)
+_Function = ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda
 _TYPE_STATEMENT: Final = re.compile(rb"^([ \t]*)type[ \t]+(\w+[ \t]*=)", re.MULTILINE)
 _BETWEEN: Final = frozenset({tokenize.INDENT, tokenize.DEDENT, tokenize.COMMENT, tokenize.NL, tokenize.ENCODING})
 """Tokens that may stand before a statement."""
@@ -65,6 +68,64 @@ def binding(node: ast.AST) -> str:
         case ast.alias():
             return node.asname or node.name.partition(".")[0]
     return ""
+
+
+def declared_by(statement: ast.stmt) -> list[str]:
+    """The members that a statement of a class declares."""
+    match statement:
+        case ast.FunctionDef(name=name) | ast.AnnAssign(target=ast.Name(id=name)):
+            return [name]
+        case ast.Assign(targets=targets):
+            return [target.id for target in targets if isinstance(target, ast.Name)]
+    return []
+
+
+def parameters_of(function: _Function) -> list[ast.arg]:
+    """All parameters of a function, in the order of its source."""
+    taken = function.args
+    return [each for each in (*taken.posonlyargs, *taken.args, taken.vararg, *taken.kwonlyargs, taken.kwarg) if each]
+
+
+def defaults_of(function: _Function) -> list[ast.expr]:
+    """The defaults of its parameters."""
+    return [each for each in (*function.args.defaults, *function.args.kw_defaults) if each]
+
+
+def classes_in(trees: Iterable[ast.Module]) -> list[ast.ClassDef]:
+    """The classes at the top of these modules."""
+    return [node for tree in trees for node in tree.body if isinstance(node, ast.ClassDef)]
+
+
+def bases_in(trees: Iterable[ast.Module]) -> dict[str, set[str]]:
+    """By the name of each of these classes, the names of its bases without their modules."""
+    return {node.name: {ast.unparse(base).rpartition(".")[2] for base in node.bases} for node in classes_in(trees)}
+
+
+def class_name(node: ast.expr) -> str:
+    """The name of a class without its module and its parameters."""
+    return ast.unparse(node).partition("[")[0].rpartition(".")[2]
+
+
+def root_of(node: ast.expr) -> str:
+    """The variable with which an expression begins, as in `before.rows[0].name`; empty if there is none."""
+    while isinstance(node, ast.Attribute | ast.Subscript):
+        node = node.value
+    return node.id if isinstance(node, ast.Name) else ""
+
+
+def is_of_self(node: ast.AST) -> TypeGuard[ast.Attribute]:
+    """Whether this is `self.name`."""
+    return isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name) and node.value.id == "self"
+
+
+def set_on_self(node: ast.AST) -> set[str]:
+    """The attributes of `self` to which code assigns."""
+    return {each.attr for each in walk(node) if is_of_self(each) and isinstance(each.ctx, ast.Store)}
+
+
+def is_special(name: str) -> bool:
+    """Whether a name is like `__dict__`."""
+    return name.startswith("__") and name.endswith("__")
 
 
 def plain_aliases(source: bytes) -> bytes:

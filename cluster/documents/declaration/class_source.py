@@ -6,7 +6,7 @@ import ast
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from cluster.documents.source import walk
+from cluster.documents.source import set_on_self
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,14 +22,8 @@ class ClassSource:
 def source_in(body: ast.ClassDef) -> ClassSource:
     """Read the statement of a class."""
     functions = {part.name: part for part in body.body if isinstance(part, ast.FunctionDef)}
-    return ClassSource(
-        frozenset(
-            node.attr
-            for node in walk(body)
-            if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store) and getattr(node.value, "id", "") == "self"
-        ),
-        {
-            name: sum(ast.unparse(one).startswith(("on.", "read.")) for one in function.decorator_list)
-            for name, function in functions.items()
-        },
-    )
+    decorators = {
+        name: sum(ast.unparse(one).startswith(("on.", "read.")) for one in function.decorator_list)
+        for name, function in functions.items()
+    }
+    return ClassSource(frozenset(set_on_self(body)), decorators)

@@ -19,7 +19,7 @@ from cluster.documents.declaration.class_source import ClassSource, source_in
 from cluster.documents.deploy import bundle as bundles
 from cluster.documents.deploy.immutable_records import Uses, uses_in
 from cluster.documents.deploy.importer import filename_of
-from cluster.documents.deploy.lint import Finding, document_family, document_mixins, findings_in, parse, private_names
+from cluster.documents.deploy.lint import Finding, document_family, findings_in, parse, private_names
 from cluster.documents.deploy.lint_rules import FRAMEWORK_PRIVATE, NAMED_TUPLE
 from cluster.documents.deploy.outline import outline
 from cluster.documents.deploy.patterns import refused_patterns
@@ -130,7 +130,7 @@ def analyse(data: bytes, origins: Mapping[str, str] = MappingProxyType({})) -> A
     if entry not in names:
         findings.append(Finding(bundle.entry, 1, "entry", f"the bundle has no module {entry!r}", "name one of its modules"))
         raise invalid(findings)
-    mixins = document_mixins(trees.values()) if newer else frozenset[str]()
+    mixins = document_family(trees.values())[1] if newer else frozenset[str]()
     uses = uses_in(trees.values()) if newer else None
     named = names_used(trees.values()) if newer else {}
     for name, path, _ in files if findings else ():

@@ -19,7 +19,7 @@ from typing import Final
 
 from cluster.documents.deploy.lint_rules import CHANGING
 from cluster.documents.deploy.unstored import Known, changes_before_storing, known_of
-from cluster.documents.source import Visitor, walk
+from cluster.documents.source import Visitor, is_of_self, root_of, walk
 from cluster.documents.state import FieldSpec, OrderedSet, Record, StateType
 from cluster.documents.state.dicts import Dict, DictType
 from cluster.documents.state.lists import List, ListType
@@ -99,13 +99,13 @@ class Uses(Visitor):
         self._makes, self._before = outer
 
     def visit_Attribute(self, node: ast.Attribute) -> None:
-        own = isinstance(node.value, ast.Name) and node.value.id == "self" and self._class
+        own = is_of_self(node) and self._class
         if id(node) in self._new:
             pass
         elif not isinstance(node.ctx, ast.Load):
             if not (own and self._makes):
                 self.changed[own or ""].add(node.attr)
-        elif not self._only_read() and not (self._before and _root_of(node) == self._before):
+        elif not self._only_read() and not (self._before and root_of(node) == self._before):
             self.handed_on[own or ""].add(node.attr)
         self.generic_visit(node)
 
@@ -126,13 +126,12 @@ class Uses(Visitor):
         for place, operator in enumerate(node.ops):
             values = operands[place : place + 2]
             if isinstance(operator, ast.Is | ast.IsNot) and not any(map(self._is_constant, values)):
-                fields = [value for value in values if isinstance(value, ast.Attribute) and _root_of(value) == "self"]
-                self.compared.append({(self._class, each.attr) for each in fields if isinstance(each.value, ast.Name)})
+                self.compared.append({(self._class, value.attr) for value in values if is_of_self(value)})
         self.generic_visit(node)
 
     def _is_constant(self, node: ast.expr) -> bool:
         """Whether it is a constant or a member of an Enum."""
-        return isinstance(node, ast.Constant) or (isinstance(node, ast.Attribute) and _root_of(node) in self._known.enums)
+        return isinstance(node, ast.Constant) or (isinstance(node, ast.Attribute) and root_of(node) in self._known.enums)
 
     def visit_Call(self, node: ast.Call) -> None:
         if ast.unparse(node.func).endswith("attrgetter"):
@@ -145,13 +144,6 @@ class Uses(Visitor):
         if node.patterns:
             self.matched.add(ast.unparse(node.cls).rpartition(".")[2])
         self.generic_visit(node)
-
-
-def _root_of(node: ast.expr) -> str:
-    """The variable with which an expression begins, as in `before.rows[0].name`."""
-    while isinstance(node, ast.Attribute | ast.Subscript):
-        node = node.value
-    return node.id if isinstance(node, ast.Name) else ""
 
 
 def uses_in(trees: Iterable[ast.Module]) -> Uses:

@@ -20,7 +20,7 @@ from cluster.documents.deploy import allowed_modules
 from cluster.documents.handlers import flows
 from cluster.documents.sandbox import author_builtins
 from cluster.documents.sandbox.author_types import PREFIX
-from cluster.documents.source import walk
+from cluster.documents.source import declared_by, walk
 
 if TYPE_CHECKING:
     from cluster.documents.deploy.analysis import Analysis
@@ -126,7 +126,7 @@ class BundleModules:
             found = self._lines[module] = {}
             for node in self._trees[module].body:
                 if isinstance(node, ast.ClassDef):
-                    lines = {name: part.lineno for part in reversed(node.body) for name in _declared_by(part)}
+                    lines = {name: part.lineno for part in reversed(node.body) for name in declared_by(part)}
                     found.setdefault(node.name, []).append((node.lineno, lines))
         return found
 
@@ -178,11 +178,3 @@ def _assigned_in(statement: ast.stmt) -> set[str]:
     """The names to which a statement assigns."""
     targets = statement.targets if isinstance(statement, ast.Assign) else [getattr(statement, "target", statement)]
     return {node.id for target in targets for node in walk(target) if isinstance(node, ast.Name)}
-
-
-def _declared_by(part: ast.stmt) -> list[str]:
-    """The members that a statement of a class declares."""
-    if isinstance(part, ast.FunctionDef):
-        return [part.name]
-    targets = part.targets if isinstance(part, ast.Assign) else [part.target] if isinstance(part, ast.AnnAssign) else []
-    return [target.id for target in targets if isinstance(target, ast.Name)]

@@ -18,7 +18,7 @@ import io
 import string
 import sys
 import tokenize
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final, TypeGuard
 
@@ -34,7 +34,20 @@ from cluster.documents.sandbox.instrument import GUARDED_TYPES, LOOKED_UP_METHOD
 from cluster.documents.sandbox.moments import unwritten
 from cluster.documents.sandbox.operators import NUMBER_BITS_MAX
 from cluster.documents.sandbox.text_encodings import ENCODINGS, ERRORS, encoding_of
-from cluster.documents.source import Visitor, children, parsed, walk
+from cluster.documents.source import (
+    Visitor,
+    bases_in,
+    children,
+    declared_by,
+    defaults_of,
+    is_of_self,
+    is_special,
+    parameters_of,
+    parsed,
+    root_of,
+    set_on_self,
+    walk,
+)
 from cluster.documents.state.table import INSTEAD
 
 FINDINGS_MAX: Final = 200
@@ -92,8 +105,7 @@ class Linter(Visitor):
     def visit(self, node: ast.AST) -> None:
         refused = lint_rules.STATEMENTS.get(type(node).__name__)
         if refused is not None and not (self._new and isinstance(node, lint_rules.NEWER_STATEMENTS)):
-            code, reason, replacement = refused
-            self.refuse(node, code, reason, replacement)
+            self.refuse(node, *refused)
             return
         if getattr(node, "type_params", None):
             self.refuse(node, "syntax", "type parameters are not part of the oldest supported Python", "use typing.TypeVar")
@@ -150,7 +162,7 @@ class Linter(Visitor):
         """Refuse names that nothing binds, each at its first use."""
         refused: set[str] = set()
         for node in unbound(tree, BUILTIN_NAMES | lint_rules.INTERPRETERS | lint_rules.BUILTINS.keys()):
-            if node.id not in refused and not _is_special(node.id):
+            if node.id not in refused and not is_special(node.id):
                 refused.add(node.id)
                 replacement = self._import_of(node.id) or "define it, or correct its spelling"
                 if node.id == "ctx":
@@ -187,7 +199,7 @@ class Linter(Visitor):
             self.refuse(node, code, f"{node.id} {reason}", replacement)
         elif node.id in lint_rules.INTERPRETERS and node.id not in self._bound and isinstance(node.ctx, ast.Load):
             self.refuse(node, "builtin", f"{node.id} is not available to documents", "do without")
-        elif _is_special(node.id):
+        elif is_special(node.id):
             self.refuse(node, "special-name", f"{node.id} belongs to the interpreter", "use another name")
         elif not isinstance(node.ctx, ast.Load):
             self._check_bound(node, node.id)
@@ -195,7 +207,7 @@ class Linter(Visitor):
     def _check_bound(self, node: ast.AST, name: str) -> None:
         if name in GUARDED_TYPES and self._scopes[-1:] != ["class"]:
             self.refuse(node, "shadowing", f"{name} is a built-in type and is counted by that name", "choose another name")
-        elif name.startswith("_moot") or _is_special(name):
+        elif name.startswith("_moot") or is_special(name):
             self.refuse(node, "special-name", f"{name} belongs to the interpreter", "use another name")
         elif name == "self" and self._scopes:
             self.refuse(node, "shadowing", "self is bound to the document", "choose another name")
@@ -213,7 +225,7 @@ class Linter(Visitor):
         if refused is not None and not (self._new and name in lint_rules.NEWER_ATTRIBUTES):
             code, reason, replacement = refused
             self.refuse(node, code, f".{name} {reason}", replacement)
-        elif _is_special(name):
+        elif is_special(name):
             if self._new and name in lint_rules.READABLE and isinstance(getattr(node, "ctx", None), ast.Load):
                 return
             on_super = isinstance(owner, ast.Call) and isinstance(owner.func, ast.Name) and owner.func.id == "super"
@@ -227,7 +239,7 @@ class Linter(Visitor):
     # Functions and classes
 
     def visit_FunctionDef(self, node: ast.FunctionDef) -> None:
-        if _is_special(node.name):
+        if is_special(node.name):
             known = node.name in lint_rules.SPECIAL_METHODS or (self._new and node.name in lint_rules.NEWER_METHODS)
             if self._scopes[-1:] != ["class"] or not known:
                 self.refuse(node, "special-name", f"{node.name} cannot be defined by a document", "use a named method")
@@ -235,29 +247,29 @@ class Linter(Visitor):
             self._check_bound(node, node.name)
             if node.name in lint_rules.FRAMEWORK_PRIVATE - self._private and self._scopes[-1:] == ["class"]:
                 self.refuse(node, "private-name", f"{node.name} is taken by the runtime", "choose another name")
-        arguments = node.args
-        for argument in [*arguments.posonlyargs, *arguments.args, *arguments.kwonlyargs, arguments.vararg, arguments.kwarg]:
-            if argument is not None and argument.arg != "self":
-                self._check_bound_argument(argument)
-        for default in [*arguments.defaults, *arguments.kw_defaults]:
-            if default is not None and self._is_mutable(default):
-                self.refuse(default, "mutable-default", "a default is shared by all calls", "use None, or a tuple")
-        for decorator in node.decorator_list:
-            self.visit(decorator)
-        for default in [*arguments.defaults, *arguments.kw_defaults]:
-            if default is not None:
-                self.visit(default)
-        self._annotations(node)
+        self._check_parameters(node)
+        for part in (*node.decorator_list, *(each.annotation for each in parameters_of(node)), node.returns):
+            if part is not None:
+                self.visit(part)
         self._check_generator(node)
         if not self._scopes or self._scopes == ["class"]:
             self._check_constants(node)
         if any(_is_read(decorator) for decorator in node.decorator_list):
             for inner in walk(node):
-                if _writes_self(inner):
+                if _is_written(inner) and root_of(inner) == "self":
                     self.refuse(inner, "write-in-read", f"{node.name} may only read", "write in a handler under @on")
         outer, self._hashing = self._hashing, self._new and _only_hashes(node)
         self._within("function", node.body)
         self._hashing = outer
+
+    def _check_parameters(self, node: ast.FunctionDef | ast.Lambda) -> None:
+        for parameter in parameters_of(node):
+            if parameter.arg in GUARDED_TYPES or is_special(parameter.arg) or parameter.arg.startswith("_moot"):
+                self.refuse(parameter, "shadowing", f"{parameter.arg} is taken by Python", "choose another name")
+        for default in defaults_of(node):
+            if self._is_mutable(default):
+                self.refuse(default, "mutable-default", "a default is shared by all calls", "use None, or a tuple")
+            self.visit(default)
 
     def _check_generator(self, node: ast.FunctionDef) -> None:
         """Refuse generator functions where nobody could take their items, or where code would run when they are forgotten."""
@@ -287,30 +299,11 @@ class Linter(Visitor):
                         inner, "module-mutable", f"all documents share {owner}", "keep it in an instance, or in a field"
                     )
 
-    def _check_bound_argument(self, argument: ast.arg) -> None:
-        if argument.arg in GUARDED_TYPES or _is_special(argument.arg) or argument.arg.startswith("_moot"):
-            self.refuse(argument, "shadowing", f"{argument.arg} is taken by Python", "choose another name")
-
-    def _annotations(self, node: ast.FunctionDef) -> None:
-        arguments = node.args
-        for argument in [*arguments.posonlyargs, *arguments.args, *arguments.kwonlyargs, arguments.vararg, arguments.kwarg]:
-            if argument is not None and argument.annotation is not None:
-                self.visit(argument.annotation)
-        if node.returns is not None:
-            self.visit(node.returns)
-
     def visit_Lambda(self, node: ast.Lambda) -> None:
         if self._new:
             for inner in yields(node):
                 self.refuse(inner, "generator", "a lambda cannot yield here", "write a def")
-        for argument in [*node.args.posonlyargs, *node.args.args, *node.args.kwonlyargs, node.args.vararg, node.args.kwarg]:
-            if argument is not None:
-                self._check_bound_argument(argument)
-        for default in [*node.args.defaults, *node.args.kw_defaults]:
-            if default is not None:
-                if self._is_mutable(default):
-                    self.refuse(default, "mutable-default", "a default is shared by all calls", "use None, or a tuple")
-                self.visit(default)
+        self._check_parameters(node)
         self.visit(node.body)
 
     def visit_ClassDef(self, node: ast.ClassDef) -> None:
@@ -358,7 +351,7 @@ class Linter(Visitor):
         """Refuse code that reads a Presence field. Presence is in no log, so such code would not be a function of the log."""
         hidden = _fields_of(node, "Presence")
         for inner in walk(node) if hidden else ():
-            if _is_field(inner, hidden):
+            if is_of_self(inner) and inner.attr in hidden:
                 reason = f"{inner.attr} is what connections show each other, and is in no log"
                 self.refuse(inner, "presence", reason, "let clients send what handlers should know")
 
@@ -366,7 +359,12 @@ class Linter(Visitor):
         """Refuse methods of lists, dictionaries and sets that a Table lacks."""
         tables = _fields_of(node, "Table") if self._new else ()
         for inner in walk(node) if tables else ():
-            if isinstance(inner, ast.Attribute) and inner.attr in INSTEAD and _is_field(inner.value, tables):
+            if (
+                isinstance(inner, ast.Attribute)
+                and inner.attr in INSTEAD
+                and is_of_self(inner.value)
+                and inner.value.attr in tables
+            ):
                 self.refuse(inner, "table-method", f"a Table has no method {inner.attr}", INSTEAD[inner.attr])
 
     def _within(self, scope: str, body: list[ast.stmt]) -> None:
@@ -440,7 +438,7 @@ class Linter(Visitor):
     def visit_Assign(self, node: ast.Assign) -> None:
         if self._new and self._scopes[-1:] == ["class"] and _declares_for_python(node):
             return
-        if self._scopes[-1:] == ["class"] and any(isinstance(one, ast.Name) and _is_special(one.id) for one in node.targets):
+        if self._scopes[-1:] == ["class"] and any(isinstance(one, ast.Name) and is_special(one.id) for one in node.targets):
             self.refuse(node, "special-name", "special methods are written as def", "use a named method")
             return
         self.generic_visit(node)
@@ -619,11 +617,11 @@ def private_names(trees: Iterable[ast.Module], semantics: int = SEMANTICS) -> fr
     for tree in trees:
         for node in walk(tree):
             if isinstance(node, ast.ClassDef):
-                found.update(_defined(node))
+                found.update(*map(declared_by, node.body))
                 fields.update(name for part in node.body if (name := assigned(part)))
-            elif isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store) and ast.unparse(node.value) == "self":
-                found.update([node.attr] if semantics >= 2 else [])
-    names = frozenset(name for name in found if name.startswith("_") and not name.startswith("_moot") and not _is_special(name))
+        if semantics >= 2:
+            found |= set_on_self(tree)
+    names = frozenset(name for name in found if name.startswith("_") and not name.startswith("_moot") and not is_special(name))
     if semantics < 2:
         return names - lint_rules.FRAMEWORK_PRIVATE
     return (
@@ -641,15 +639,9 @@ def _reaches_inside(template: ast.expr) -> bool:
         return False  # raised again where it is used
 
 
-def document_mixins(trees: Iterable[ast.Module]) -> frozenset[str]:
-    """The names of plain classes from which document classes derive, directly or through others."""
-    return document_family(trees)[1]
-
-
 def document_family(trees: Iterable[ast.Module]) -> tuple[frozenset[str], frozenset[str]]:
     """The names of document classes, and of the plain classes from which they derive, directly or through others."""
-    classes = [node for tree in trees for node in tree.body if isinstance(node, ast.ClassDef)]
-    bases = {node.name: {ast.unparse(base).rpartition(".")[2] for base in node.bases} for node in classes}
+    bases = bases_in(trees)
     documents, mixins = {"Document"}, set[str]()
     for _ in bases:  # at most as often as classes derive from each other
         known = len(documents), len(mixins)
@@ -681,7 +673,7 @@ def _declares_for_python(node: ast.Assign) -> bool:
     names = [target.id if isinstance(target, ast.Name) else "" for target in node.targets]
     if names == ["__slots__"]:
         parts = node.value.elts if isinstance(node.value, ast.Tuple | ast.List) else [node.value]
-        return all(isinstance(part, ast.Constant) and not _is_special(str(part.value)) for part in parts)
+        return all(isinstance(part, ast.Constant) and not is_special(str(part.value)) for part in parts)
     return isinstance(node.value, ast.Name) and {*names, node.value.id} <= lint_rules.SPECIAL_METHODS
 
 
@@ -715,16 +707,6 @@ def _changed(node: ast.AST) -> str:
     elif isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute) and node.func.attr in lint_rules.CHANGING:
         owner = node.func.value
     return owner.id if isinstance(owner, ast.Name) else ""
-
-
-def _defined(node: ast.ClassDef) -> Iterator[str]:
-    for statement in node.body:
-        if isinstance(statement, ast.FunctionDef):
-            yield statement.name
-        elif isinstance(statement, ast.AnnAssign) and isinstance(statement.target, ast.Name):
-            yield statement.target.id
-        elif isinstance(statement, ast.Assign):
-            yield from (target.id for target in statement.targets if isinstance(target, ast.Name))
 
 
 def _extent(tree: ast.AST) -> tuple[int, int]:
@@ -775,13 +757,8 @@ def _is_read(decorator: ast.expr) -> bool:
     return isinstance(decorator, ast.Attribute) and isinstance(decorator.value, ast.Name) and decorator.value.id == "read"
 
 
-def _writes_self(node: ast.AST) -> bool:
-    if not isinstance(node, ast.Attribute | ast.Subscript) or isinstance(node.ctx, ast.Load):
-        return False
-    owner: ast.expr = node
-    while isinstance(owner, ast.Attribute | ast.Subscript):
-        owner = owner.value
-    return isinstance(owner, ast.Name) and owner.id == "self"
+def _is_written(node: ast.AST) -> TypeGuard[ast.Attribute | ast.Subscript]:
+    return isinstance(node, ast.Attribute | ast.Subscript) and not isinstance(node.ctx, ast.Load)
 
 
 def _fields_of(node: ast.ClassDef, kind: str) -> frozenset[str]:
@@ -789,15 +766,6 @@ def _fields_of(node: ast.ClassDef, kind: str) -> frozenset[str]:
     declared = [part for part in node.body if isinstance(part, ast.AnnAssign) and isinstance(part.target, ast.Name)]
     named = {part.target.id: ast.unparse(part.annotation).strip("'\"") for part in declared}  # type: ignore[union-attr]
     return frozenset(name for name, annotation in named.items() if annotation.startswith(f"{kind}["))
-
-
-def _is_field(node: ast.AST, fields: Collection[str]) -> TypeGuard[ast.Attribute]:
-    """Whether it is `self.name`, for one of these names."""
-    return isinstance(node, ast.Attribute) and node.attr in fields and ast.unparse(node.value) == "self"
-
-
-def _is_special(name: str) -> bool:
-    return name.startswith("__") and name.endswith("__")
 
 
 def _listed(names: Iterable[str]) -> str:

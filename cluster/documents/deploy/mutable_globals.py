@@ -30,6 +30,7 @@ from cluster.documents.sandbox.costs import SCALAR_TYPES
 from cluster.documents.sandbox.formatting import is_authored
 from cluster.documents.sandbox.ordered_sets import FrozenSet
 from cluster.documents.sandbox.standard_library import CachedProperty
+from cluster.documents.source import is_special
 from cluster.documents.state import BlobReference, FieldOptions, Record, Refused, Window
 
 LEVELS_MAX: Final = 16
@@ -68,7 +69,7 @@ _REBINDING: Final = frozenset((dis.opmap["STORE_DEREF"], dis.opmap["DELETE_DEREF
 def changeable(module: types.ModuleType) -> Iterator[str]:
     """The names of a module that hold something that could change. Names inside of its classes are dotted."""
     for name, value in vars(module).items():
-        if _is_special(name):
+        if is_special(name):
             continue
         if isinstance(value, type) and value.__module__ == module.__name__:
             yield from (f"{name}.{inner}" for inner in _changeable_in(value))
@@ -84,7 +85,7 @@ def _changeable_in(cls: type) -> Iterator[str]:
     copied = issubclass(cls, Document | Record) or (METER.semantics >= 2 and _is_mixed_in(cls))
     declared = {*inspect.get_annotations(cls), "_declared", "_record_type"} if copied else frozenset[str]()
     for name, value in vars(cls).items():
-        if _is_special(name) and not isinstance(value, types.FunctionType):
+        if is_special(name) and not isinstance(value, types.FunctionType):
             continue
         if name.startswith(("_moot", "_abc")) or (issubclass(cls, Enum) and (name.startswith("_") or name in cls.__members__)):
             continue
@@ -93,7 +94,7 @@ def _changeable_in(cls: type) -> Iterator[str]:
         if name in declared:
             continue
         kept = issubclass(cls, Document | Record | Refused) and (METER.semantics < 2 or is_authored(value))
-        generated = _is_special(name) and not kept  # by @dataclass
+        generated = is_special(name) and not kept  # by @dataclass
         if not generated and not is_constant(value):
             yield name
 
@@ -181,7 +182,3 @@ def _content(cell: types.CellType) -> Any:
         return cell.cell_contents
     except ValueError:
         return None
-
-
-def _is_special(name: str) -> bool:
-    return name.startswith("__") and name.endswith("__")

@@ -11,10 +11,9 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from cluster.documents.sandbox.instrument import is_script
-from cluster.documents.source import binding, children, walk
+from cluster.documents.source import COMPREHENSIONS, binding, children, defaults_of, walk
 
-_COMPREHENSIONS: Final = (ast.ListComp, ast.SetComp, ast.DictComp, ast.GeneratorExp)
-_SCOPES: Final = (ast.FunctionDef, ast.Lambda, ast.ClassDef, *_COMPREHENSIONS)
+_SCOPES: Final = (ast.FunctionDef, ast.Lambda, ast.ClassDef, *COMPREHENSIONS)
 _NONE: Final = frozenset[str]()
 
 
@@ -59,14 +58,13 @@ def _unbound(nodes: Iterable[ast.AST], bound: frozenset[str], members: frozenset
             if isinstance(node.ctx, ast.Load) and node.id not in bound and node.id not in members:
                 yield node
         elif isinstance(node, ast.FunctionDef | ast.Lambda):
-            defaults = [default for default in (*node.args.defaults, *node.args.kw_defaults) if default is not None]
-            yield from _unbound([*getattr(node, "decorator_list", ()), *defaults], bound, members)
+            yield from _unbound([*getattr(node, "decorator_list", ()), *defaults_of(node)], bound, members)
             body: list[ast.AST] = [*node.body] if isinstance(node, ast.FunctionDef) else [node.body]
             yield from _unbound(body, bound | _bound([node.args, *body]), _NONE)
         elif isinstance(node, ast.ClassDef):
             yield from _unbound([*node.decorator_list, *node.bases, *node.keywords], bound, members)
             yield from _unbound(node.body, bound, _bound(node.body))
-        elif isinstance(node, _COMPREHENSIONS):
+        elif isinstance(node, COMPREHENSIONS):
             yield from _unbound(children(node), bound | _bound(node.generators), members)
         elif isinstance(node, ast.AnnAssign):
             yield from _unbound([node.target, *([node.value] if node.value else [])], bound, members)

@@ -11,8 +11,9 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping
 
 from cluster.documents.deploy.lint import Finding
+from cluster.documents.deploy.used_names import reached
 from cluster.documents.sandbox.instrument import LOOKED_UP_METHODS
-from cluster.documents.source import walk
+from cluster.documents.source import class_name, classes_in, set_on_self, walk
 
 
 def refused_patterns(trees: Mapping[str, ast.Module]) -> list[Finding]:
@@ -20,7 +21,7 @@ def refused_patterns(trees: Mapping[str, ast.Module]) -> list[Finding]:
     patterns = [(path, node) for path, tree in trees.items() for node in walk(tree) if isinstance(node, ast.MatchClass)]
     if not patterns:
         return []
-    members = _members([node for tree in trees.values() for node in tree.body if isinstance(node, ast.ClassDef)])
+    members = _members(classes_in(trees.values()))
     return [
         Finding(
             path,
@@ -31,7 +32,7 @@ def refused_patterns(trees: Mapping[str, ast.Module]) -> list[Finding]:
         )
         for path, node in patterns
         for name in node.kwd_attrs
-        if name in LOOKED_UP_METHODS and name not in members.get(_last_name(node.cls), ())
+        if name in LOOKED_UP_METHODS and name not in members.get(class_name(node.cls), ())
     ]
 
 
@@ -40,14 +41,14 @@ def _members(classes: list[ast.ClassDef]) -> dict[str, set[str]]:
     bases: defaultdict[str, set[str]] = defaultdict(set)
     members: defaultdict[str, set[str]] = defaultdict(set)
     for node in classes:
-        bases[node.name].update(map(_last_name, node.bases))
-        members[node.name].update(_declared(node))
-    enumerations = {"Enum", "IntEnum", "StrEnum"}
-    for _ in classes:  # at most as often as classes derive from each other
-        enumerations |= {name for name, above in bases.items() if above & enumerations}
-        for name, above in bases.items():
-            members[name].update(*(members[base] for base in above & bases.keys()))
-    return {name: found for name, found in members.items() if name not in enumerations}
+        bases[node.name].update(map(class_name, node.bases))
+        members[node.name].update(_declared(node), set_on_self(node))
+    lineages = {name: reached(bases, [name]) for name in bases}
+    return {
+        name: set[str]().union(*(members[each] for each in lineage))
+        for name, lineage in lineages.items()
+        if lineage.isdisjoint({"Enum", "IntEnum", "StrEnum"})
+    }
 
 
 def _declared(node: ast.ClassDef) -> Iterator[str]:
@@ -56,10 +57,3 @@ def _declared(node: ast.ClassDef) -> Iterator[str]:
             yield inner.target.id
         elif isinstance(inner, ast.FunctionDef):
             yield inner.name
-        elif isinstance(inner, ast.Attribute) and isinstance(inner.ctx, ast.Store) and ast.unparse(inner.value) == "self":
-            yield inner.attr
-
-
-def _last_name(node: ast.expr) -> str:
-    """The name of a class without its module and its parameters."""
-    return ast.unparse(node).partition("[")[0].rpartition(".")[2]

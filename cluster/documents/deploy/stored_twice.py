@@ -15,7 +15,7 @@ from typing import Final, Literal, NamedTuple
 
 from cluster.documents.deploy.immutable_records import READING
 from cluster.documents.deploy.lint_rules import CHANGING
-from cluster.documents.source import children, walk
+from cluster.documents.source import children, is_of_self, walk
 from cluster.documents.state import FieldSpec, Record, StateType
 from cluster.documents.state.dicts import DictType
 from cluster.documents.state.lists import ListType
@@ -55,7 +55,7 @@ def stored_again(handler: ast.FunctionDef, methods: Mapping[str, ast.FunctionDef
     if everything is None:
         return
     above = {id(child): node for node in everything for child in children(node)}
-    uses = [(node.attr, _reads(node, above)) for node in everything if _is_field(node) and isinstance(node, ast.Attribute)]
+    uses = [(node.attr, _reads(node, above)) for node in everything if is_of_self(node)]
     changed = Counter(name for name, reads in uses if not reads)
     yield from (each for each in found if not changed[each.source] and changed[each.target] == 1)
 
@@ -89,10 +89,6 @@ def stored_twice(
                 yield each
 
 
-def _is_field(node: ast.AST) -> bool:
-    return isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name) and node.value.id == "self"
-
-
 def _with_called(nodes: list[ast.AST], methods: Mapping[str, ast.FunctionDef]) -> list[ast.AST] | None:
     """These nodes and those of all methods that they call. None if other code of the author may get the document."""
     found, called = list(nodes), set[str]()
@@ -102,12 +98,12 @@ def _with_called(nodes: list[ast.AST], methods: Mapping[str, ast.FunctionDef]) -
             return None
         if isinstance(node, ast.Name) and node.id in ("self", "super") and id(node) not in read:
             return None
-        if isinstance(node, ast.Call) and _is_field(node.func) and getattr(node.func, "attr", "") not in methods:
+        if isinstance(node, ast.Call) and is_of_self(node.func) and node.func.attr not in methods:
             return None
-        if isinstance(node, ast.Attribute) and _is_field(node) and node.attr in methods and node.attr not in called:
+        if is_of_self(node) and node.attr in methods and node.attr not in called:
             called.add(node.attr)
             more = [inner for statement in methods[node.attr].body for inner in walk(statement)]
-            if any(isinstance(inner, ast.Return) and inner.value is not None and _is_field(inner.value) for inner in more):
+            if any(isinstance(inner, ast.Return) and inner.value is not None and is_of_self(inner.value) for inner in more):
                 return None  # whoever calls it may change the field
             read |= {id(inner.value) for inner in more if isinstance(inner, ast.Attribute)}
             found += more
@@ -132,12 +128,12 @@ def stores(node: ast.AST) -> Iterator[tuple[str, ast.expr]]:
     if isinstance(node, ast.Assign) and len(node.targets) == 1:
         target = node.targets[0]
         owner = target.value if isinstance(target, ast.Subscript) else target
-        if _is_field(owner) and isinstance(owner, ast.Attribute):
+        if is_of_self(owner):
             yield owner.attr, node.value
     elif isinstance(node, ast.Expr) and isinstance(node.value, ast.Call) and isinstance(node.value.func, ast.Attribute):
         called, given = node.value.func, node.value.args
         place = _STORING.get(called.attr, len(given))
-        if place < len(given) and _is_field(called.value) and isinstance(called.value, ast.Attribute):
+        if place < len(given) and is_of_self(called.value):
             yield called.value.attr, given[place]
 
 
@@ -155,9 +151,9 @@ def _held(nodes: list[ast.AST]) -> dict[str, tuple[str, _Part]]:
 
 def _origin(value: ast.expr) -> tuple[str, _Part] | None:
     """The field that an expression names, and what of it."""
-    if isinstance(value, ast.Subscript) and not isinstance(value.slice, ast.Slice) and isinstance(value.value, ast.Attribute):
-        return (value.value.attr, "item") if _is_field(value.value) else None
-    return (value.attr, "whole") if isinstance(value, ast.Attribute) and _is_field(value) else None
+    if isinstance(value, ast.Subscript) and not isinstance(value.slice, ast.Slice) and is_of_self(value.value):
+        return value.value.attr, "item"
+    return (value.attr, "whole") if is_of_self(value) else None
 
 
 def _items_of(value: ast.expr) -> tuple[str, _Part] | None:
@@ -170,7 +166,7 @@ def _items_of(value: ast.expr) -> tuple[str, _Part] | None:
             part = "item"
         case _:
             return None
-    return (field.attr, part) if isinstance(field, ast.Attribute) and _is_field(field) else None
+    return (field.attr, part) if is_of_self(field) else None
 
 
 def item_of(kind: StateType) -> StateType | None:

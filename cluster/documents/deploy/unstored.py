@@ -18,7 +18,8 @@ from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
 from cluster.documents.deploy.lint_rules import CHANGING
-from cluster.documents.source import children, walk
+from cluster.documents.deploy.used_names import reached
+from cluster.documents.source import children, class_name, walk
 
 _Path = tuple[str, ...]
 _Position = tuple[int, int]
@@ -71,8 +72,9 @@ def known_of(nodes: Iterable[ast.AST]) -> Known:
         elif isinstance(node, ast.ClassDef):
             classes[node.name] = node
     telling, makers, enums = set(), set(_COPYING), set()
+    bases = {name: set(map(class_name, node.bases)) for name, node in classes.items()}
     for name in classes:
-        lineage = _lineage(name, classes)
+        lineage = reached(bases, [name])
         methods = [
             part for base in lineage if base in classes for part in classes[base].body if isinstance(part, ast.FunctionDef)
         ]
@@ -83,17 +85,6 @@ def known_of(nodes: Iterable[ast.AST]) -> Known:
         if not any(each.name in ("__init__", "__new__") for each in methods):
             makers.add(name)
     return Known(*map(frozenset, (functions, telling, mentioned, makers - assigned - functions, enums - assigned)))
-
-
-def _lineage(name: str, classes: dict[str, ast.ClassDef]) -> set[str]:
-    """The names of a class and all its bases."""
-    found, pending = set[str](), [name]
-    while pending:
-        base = pending.pop()
-        if base not in found and base in classes:
-            pending += [ast.unparse(each).partition("[")[0].rpartition(".")[2] for each in classes[base].bases]
-        found.add(base)
-    return found
 
 
 def _tells_self(function: ast.FunctionDef) -> bool:

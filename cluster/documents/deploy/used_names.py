@@ -28,7 +28,7 @@ def names_used(trees: Iterable[ast.Module]) -> dict[str, set[str]]:
     return uses
 
 
-def reached(uses: Mapping[str, Set[str]], names: Iterable[str], beyond: Set[str]) -> set[str]:
+def reached(uses: Mapping[str, Set[str]], names: Iterable[str], beyond: Set[str] = frozenset()) -> set[str]:
     """Everything that these names use, directly or through others. beyond: names that are not followed."""
     found: set[str] = set()
     pending = set(names)

@@ -4,6 +4,7 @@
     flows.py             turns an `async def` into a function that can be entered at each await
     flow_syntax.py       makes each await a statement of its own
     flow_variables.py    finds what a flow keeps while it waits
+    inserted_code.py     makes and places the code that these insert
     author_builtins.py   the builtins that author code sees
     author_types.py      what authors know types as
     constants.py         lists, dictionaries and sets of modules and classes, which cannot change

@@ -19,6 +19,7 @@ import re
 from collections.abc import Callable, Iterator, Set
 from typing import Final, NamedTuple
 
+from cluster.documents.sandbox.inserted_code import assign, call, load
 from cluster.documents.source import binding, children
 
 FUNCTIONS: Final = (ast.FunctionDef, ast.AsyncFunctionDef, ast.Lambda)
@@ -83,21 +84,6 @@ def own(node: ast.AST) -> Iterator[ast.AST]:
     if not isinstance(node, FUNCTIONS):
         for child in children(node):
             yield from own(child)
-
-
-def load(name: str) -> ast.Name:
-    """An expression that reads a variable."""
-    return ast.Name(name, ast.Load())
-
-
-def assign(name: str, value: ast.expr) -> ast.Assign:
-    """`name = value`."""
-    return ast.Assign([ast.Name(name, ast.Store())], value)
-
-
-def call(name: str, *arguments: ast.expr) -> ast.Call:
-    """A call of a function that only rewritten code can name."""
-    return ast.Call(load(f"@{name}"), list(arguments), [])
 
 
 def _waits(node: ast.AST) -> bool:

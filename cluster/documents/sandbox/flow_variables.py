@@ -14,11 +14,10 @@ from collections.abc import Iterator, Sequence, Set
 from typing import Final, NamedTuple
 
 from cluster.documents.sandbox.flow_syntax import FUNCTIONS, Choice, Refuse, Step, own
-from cluster.documents.source import binding, children, walk
+from cluster.documents.source import COMPREHENSIONS, binding, children, defaults_of, walk
 
 _Names = frozenset[str]
 _NONE: Final[_Names] = frozenset()
-_COMPREHENSIONS: Final = (ast.ListComp, ast.SetComp, ast.DictComp, ast.GeneratorExp)
 
 
 def find_kept(body: Sequence[ast.stmt], parameters: Sequence[str], lists: Set[str], refuse: Refuse) -> None:
@@ -39,7 +38,7 @@ def _bindings(parts: Sequence[ast.AST]) -> Iterator[tuple[str, ast.AST]]:
             yield node.target, node
         elif name := binding(node):
             yield name, node
-        if isinstance(node, _COMPREHENSIONS):  # only `:=` sets a variable outside of these
+        if isinstance(node, COMPREHENSIONS):  # only `:=` sets a variable outside of these
             yield from ((binding(each.target), each) for each in own(node) if isinstance(each, ast.NamedExpr))
         elif not isinstance(node, (ast.ClassDef, *FUNCTIONS)):
             yield from _bindings(children(node))
@@ -59,8 +58,7 @@ def _read(node: ast.AST) -> _Names:
             parts = [*node.body] if isinstance(node, ast.FunctionDef) else [node.body]
             kept = {name for part in parts for each in walk(part) if isinstance(each, ast.Nonlocal) for name in each.names}
             inside = {name for name, _ in _bindings([node.args, *parts])}
-            defaults = [each for each in (*node.args.defaults, *node.args.kw_defaults) if each is not None]
-            return (_all(parts) - inside) | kept | _all(defaults) | _all(getattr(node, "decorator_list", []))
+            return (_all(parts) - inside) | kept | _all(defaults_of(node)) | _all(getattr(node, "decorator_list", []))
         case ast.ListComp() | ast.SetComp() | ast.DictComp() | ast.GeneratorExp():
             first = node.generators[0].iter  # it is evaluated outside
             inside = {name for generator in node.generators for name, _ in _bindings([generator.target])}

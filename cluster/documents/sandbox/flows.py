@@ -27,10 +27,11 @@ import copy
 from collections.abc import Iterable, Iterator, Sequence, Set
 from typing import Any, Final, NamedTuple
 
-from cluster.documents.sandbox.flow_syntax import Choice, FlowSyntax, Refuse, Site, Step, assign, call, load, own
+from cluster.documents.sandbox.flow_syntax import Choice, FlowSyntax, Refuse, Site, Step, own
 from cluster.documents.sandbox.flow_variables import find_kept
-from cluster.documents.sandbox.instrument import place_below, yields
-from cluster.documents.source import children, walk
+from cluster.documents.sandbox.inserted_code import arguments, assign, call, load, place_below, store
+from cluster.documents.sandbox.instrument import yields
+from cluster.documents.source import bases_in, children, classes_in, parameters_of, walk
 
 AGAIN: Final = " again"
 """Ends the name of the handler that runs a part of a flow again."""
@@ -71,15 +72,14 @@ def plain(tree: ast.Module) -> ast.Module:
 
 def flows_in(trees: Iterable[ast.Module]) -> frozenset[str]:
     """The names of all flows in these modules. A name that is also that of a plain method is left out."""
-    methods = [part for tree in trees for each in tree.body if isinstance(each, ast.ClassDef) for part in each.body]
+    methods = [part for each in classes_in(trees) for part in each.body]
     waiting = {part.name for part in methods if isinstance(part, ast.AsyncFunctionDef)}
     return frozenset(waiting - {part.name for part in methods if isinstance(part, ast.FunctionDef)})
 
 
 def records_in(trees: Iterable[ast.Module]) -> frozenset[str]:
     """The names of the records that these modules define."""
-    classes = [each for tree in trees for each in tree.body if isinstance(each, ast.ClassDef)]
-    bases = {each.name: {ast.unparse(base).rpartition(".")[2] for base in each.bases} for each in classes}
+    bases = bases_in(trees)
     found = {"Record"}
     while new := {name for name, above in bases.items() if above & found} - found:
         found |= new
@@ -143,9 +143,6 @@ class _Flow:
         self._flows = flows
         self._lists = lists
         self._refuse = refuse
-        taken = function.args
-        every = [*taken.posonlyargs, *taken.args, taken.vararg, *taken.kwonlyargs, taken.kwarg]
-        self._parameters = [each.arg for each in every if each is not None]
 
     def _is_possible(self) -> bool:
         function, name, refuse = self._function, self._function.name, self._refuse
@@ -170,40 +167,36 @@ class _Flow:
         if not self._is_possible():
             return []
         function, name = self._function, self._function.name
-        owner, ctx, *given = self._parameters
+        owner, ctx, *given = [each.arg for each in parameters_of(function)]
         syntax = FlowSyntax(function, self._flows, self._refuse)
         documented = ast.get_docstring(function, clean=False) is not None
         syntax.rewrite(function.body[documented:])
         find_kept(syntax.body, given, self._lists, self._refuse)
         steps: Any = tuple([(each.number, each.name, each.lineno, each.text, each.named, each.kept) for each in syntax.steps])
-        taken = ast.arguments([], [ast.arg(each) for each in (owner, ctx, "@at", "@flow", *given)], None, [], [], None, [])
+        taken = arguments(owner, ctx, "@at", "@flow", *given)
         taken.defaults = [ast.Constant(None) for _ in given]
         body = _Entered(syntax.body).block(syntax.body) or [ast.Pass()]
         machine = ast.FunctionDef(f"{name}{MACHINE}", taken, body, [call("steps", ast.Constant(steps))], None)
-        arguments = ast.Dict([ast.Constant(each) for each in given], [load(each) for each in given])
-        start = ast.Return(call("call", load(ctx), ast.Constant(name), arguments))
+        by_name = ast.Dict([ast.Constant(each) for each in given], [load(each) for each in given])
+        start = ast.Return(call("call", load(ctx), ast.Constant(name), by_name))
         public = ast.FunctionDef(name, function.args, [*function.body[:documented], start], [], function.returns)
         again = ast.Return(call("again", load("self"), load("ctx")))
-        retry = ast.FunctionDef(f"{name}{AGAIN}", _arguments("self", "ctx"), [again], [load("@handles")], None)
+        retry = ast.FunctionDef(f"{name}{AGAIN}", arguments("self", "ctx"), [again], [load("@handles")], None)
         found: list[ast.stmt] = [public, machine, retry, *map(_handler, syntax.sites)]
         for each in found:
             place_below(each, function.lineno, function.col_offset)
         return found
 
 
-def _arguments(*names: str) -> ast.arguments:
-    return ast.arguments([], [ast.arg(each) for each in names], None, [], [], None, [])
-
-
 def _handler(site: Site) -> ast.stmt:
     """The handler that continues a flow at one of its steps."""
     names = ("self", "ctx") if site.kind == "pause" else ("self", "ctx", "value")
-    taken = _arguments(*names)
+    taken = arguments(*names)
     decorator: ast.expr = load("@handles")
     if site.said is not None and site.kind == "ask":  # as texts, because the names may be those of later classes
         taken.args[-1].annotation = ast.Constant(ast.unparse(site.said))
     elif site.said is not None:
-        decorator = call("hears", ast.Lambda(_arguments(), copy.deepcopy(site.said)))
+        decorator = call("hears", ast.Lambda(arguments(), copy.deepcopy(site.said)))
     resume = ast.Return(call("resume", *map(load, names)))
     return ast.copy_location(ast.FunctionDef(site.name, taken, [resume], [decorator], None), site.at)
 
@@ -294,7 +287,7 @@ def _await(step: Step) -> list[ast.stmt]:
     """Begin to wait, or go on with what has come."""
     back: list[ast.stmt] = [assign("@at", ast.Constant(0))]
     if step.kept:
-        names = ast.Tuple([ast.Name(each, ast.Store()) for each in step.kept], ast.Store())
+        names = ast.Tuple([store(each) for each in step.kept], ast.Store())
         back.append(ast.Assign([names], call("restored", load("@flow"))))
         back += [ast.If(call("unset", load(each)), [ast.Delete([ast.Name(each, ast.Del())])], []) for each in step.unsure]
     suspend = ast.Return(call("suspend", load("@flow"), ast.Constant(step.name), call("locals")))

@@ -37,7 +37,6 @@ SPEC = re.compile(r"(?:.?[<>=^])?[-+ ]?z?#?0?(\d*)[_,]?(?:\.(\d+))?([bcdeEfFgGos
 """How texts and numbers are written."""
 _OURS: Final = f"{PACKAGE}."
 _PERCENT = re.compile(r"%(?:\((\w*)\))?([-#0 +]*)(\d*)(?:\.(\d+))?([diouxXeEfFgGcrsa%])")
-_DIGITS_MAX: Final = 1_000_000
 _FIELD = re.compile(r"\w*\Z")
 _PLAIN: Final = frozenset({str, int, float, bool})
 _SHOWN_BY_PYTHON: Final = frozenset(

@@ -9,7 +9,7 @@
 
 Inserted statements and conditions count the steps. Calls are not wrapped, so `super()` and tracebacks stay as they are.
 Operations whose cost follows their input become calls of functions in this folder, which charge before they work. Inserted
-names contain `@`, so no author can write them.
+names contain `@` (see inserted_code.py).
 
 Invariant: the charge for a block follows from the author's source alone: its statements, calls, operators and display
 elements, counted before anything is rewritten. This file does not decide what may be written: deploy/lint.py has refused
@@ -22,7 +22,8 @@ import ast
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, TypeVar
 
-from cluster.documents.source import children, walk
+from cluster.documents.sandbox.inserted_code import arguments, assign, call, load, place_at, place_below, store
+from cluster.documents.source import COMPREHENSIONS, children, parameters_of, walk
 
 GUARDED_TYPES: Final = frozenset(
     {"int", "str", "bytes", "list", "tuple", "dict", "set", "frozenset", "float", "range", "enumerate", "zip", "map", "filter"}
@@ -73,7 +74,7 @@ _GUARDED_OPERATORS: Final[dict[type[ast.operator], str]] = {
 _CLASS_LEVEL: Final = ("ClassVar", "typing.ClassVar", "Final", "typing.Final")
 """Annotations of what a class holds. Others declare fields."""
 _COUNTED: Final = (ast.stmt, ast.Call, ast.BinOp, ast.Compare, ast.Subscript, ast.FormattedValue, ast.keyword)
-_SEPARATE: Final = (ast.FunctionDef, ast.Lambda, ast.ListComp, ast.SetComp, ast.DictComp, ast.GeneratorExp)
+_SEPARATE: Final = (ast.FunctionDef, ast.Lambda, *COMPREHENSIONS)
 
 STORING_METHODS: Final = frozenset({"append", "insert", "put", "setdefault"})
 """Methods that may put a list or dictionary of the author into the state."""
@@ -90,7 +91,7 @@ def instrument(tree: ast.Module, renamed: frozenset[str] = frozenset(), mixins: 
     """
     tree.body = [statement for statement in tree.body if not is_script(statement)]
     _Instrumentation(renamed, mixins).visit(tree)
-    _place_all(tree)
+    place_below(tree, 1, 0)
     return tree
 
 
@@ -110,9 +111,7 @@ def yields(node: ast.AST) -> Iterator[ast.AST]:
 
 def local_names(function: ast.FunctionDef) -> frozenset[str]:
     """The names that belong to a function itself."""
-    arguments = function.args
-    parameters = [*arguments.posonlyargs, *arguments.args, *arguments.kwonlyargs, arguments.vararg, arguments.kwarg]
-    found = {each.arg for each in parameters if each is not None}
+    found = {each.arg for each in parameters_of(function)}
     outer: set[str] = set()
     pending: list[ast.AST] = [*function.body]
     while pending:
@@ -172,33 +171,25 @@ def weight(nodes: Sequence[ast.AST]) -> int:
     return total
 
 
-def _name(name: str) -> ast.Name:
-    return ast.Name(id=f"@{name}", ctx=ast.Load())
-
-
-def _store(name: str) -> ast.Name:
-    return ast.Name(id=f"@{name}", ctx=ast.Store())
-
-
-def _call(name: str, *arguments: ast.expr) -> ast.Call:
-    return ast.Call(func=_name(name), args=list(arguments), keywords=[])
-
-
 def _constant(value: ast.expr) -> ast.expr:
-    return value if isinstance(value, ast.Constant) else _call("constant", value)
+    return value if isinstance(value, ast.Constant) else call("constant", value)
 
 
-def _meter(attribute: str, *, store: bool = False) -> ast.Attribute:
-    return ast.Attribute(value=_name("meter"), attr=attribute, ctx=ast.Store() if store else ast.Load())
+def _meter(attribute: str, *, target: bool = False) -> ast.Attribute:
+    return ast.Attribute(value=load("@meter"), attr=attribute, ctx=ast.Store() if target else ast.Load())
 
 
 def _minus(local: str, attribute: str, amount: int) -> ast.stmt:
     less = ast.BinOp(left=_meter(attribute), op=ast.Sub(), right=ast.Constant(amount))
-    return ast.Assign(targets=[_store(local), _meter(attribute, store=True)], value=less)
+    return ast.Assign(targets=[store(local), _meter(attribute, target=True)], value=less)
+
+
+def _calls_left(value: ast.expr) -> ast.stmt:
+    return ast.Assign(targets=[_meter("calls_left", target=True)], value=value)
 
 
 def _negative(local: str) -> ast.expr:
-    return ast.Compare(left=_name(local), ops=[ast.Lt()], comparators=[ast.Constant(0)])
+    return ast.Compare(left=load(local), ops=[ast.Lt()], comparators=[ast.Constant(0)])
 
 
 def _give_up(condition: ast.expr) -> ast.stmt:
@@ -207,12 +198,12 @@ def _give_up(condition: ast.expr) -> ast.stmt:
 
 
 def _tick(steps: int) -> list[ast.stmt]:
-    return [_minus("n", "steps_left", steps), _give_up(_negative("n"))]
+    return [_minus("@n", "steps_left", steps), _give_up(_negative("@n"))]
 
 
 def _spread(target: ast.expr, items: ast.expr) -> ast.expr:
     """What a loop goes through. `for first, *rest in rows` copies a part of each row."""
-    return _call("spread", items) if any(isinstance(inner, ast.Starred) for inner in walk(target)) else items
+    return call("spread", items) if any(isinstance(inner, ast.Starred) for inner in walk(target)) else items
 
 
 def _both(first: ast.expr, second: ast.expr) -> ast.expr:
@@ -232,51 +223,6 @@ def _is_type(node: ast.expr) -> bool:
     if isinstance(node, ast.Subscript):
         return _is_type(node.value)
     return isinstance(node, ast.BinOp) and isinstance(node.op, ast.BitOr) and (_is_type(node.left) or _is_type(node.right))
-
-
-# Positions of inserted code
-
-
-def _place_all(tree: ast.Module) -> None:
-    """Give every node without a position that of its parent's beginning.
-
-    Inserted code is at the beginning of the code that it was inserted for: debuggers, coverage and tracebacks then show the
-    author's lines. It ends there too, because the interpreter places an attribute where its expression ends, and coverage
-    would show lines that did not run.
-    """
-    place_below(tree, 1, 0)
-
-
-def _place_within(node: ast.stmt, statements: list[ast.stmt]) -> None:
-    """Give new nodes inside of these statements a position: the beginning of the statement, or of `node` for a new
-    statement.
-    """
-    for statement in statements:
-        place_below(statement, node.lineno, node.col_offset)
-
-
-def _place_at(node: ast.stmt | ast.ExceptHandler, statements: list[ast.stmt]) -> list[ast.stmt]:
-    """Place statements that were made for a node where it begins. The author's own nodes keep their position."""
-    for statement in statements:
-        for inner in walk(statement):
-            if "lineno" in inner._attributes and not hasattr(inner, "lineno"):
-                _put(inner, node.lineno, node.col_offset)
-    return statements
-
-
-def place_below(node: ast.AST, line: int, column: int) -> None:
-    """Give a node and all below it that have no position that of the nearest one above."""
-    if "lineno" in node._attributes:
-        if not hasattr(node, "lineno"):
-            _put(node, line, column)
-        line, column = node.lineno, node.col_offset  # type: ignore[attr-defined]
-    for child in children(node):
-        place_below(child, line, column)
-
-
-def _put(node: ast.AST, line: int, column: int) -> None:
-    node.lineno = node.end_lineno = line  # type: ignore[attr-defined]
-    node.col_offset = node.end_col_offset = column  # type: ignore[attr-defined]
 
 
 class _Instrumentation(ast.NodeTransformer):
@@ -301,7 +247,7 @@ class _Instrumentation(ast.NodeTransformer):
         node.body = self._block(node.body)
         self._in_class = False
         if node.name in self._mixins:  # or a document would have attributes that are not declared
-            node.body.append(ast.Assign(targets=[ast.Name("__slots__", ast.Store())], value=ast.Tuple([], ast.Load())))
+            node.body.append(assign("__slots__", ast.Tuple([], ast.Load())))
         node.decorator_list = [self._expression(item) for item in node.decorator_list]
         for option in node.keywords:
             option.value = self._expression(option.value)
@@ -324,20 +270,18 @@ class _Instrumentation(ast.NodeTransformer):
         documented = ast.get_docstring(node, clean=False) is not None
         head, body = (node.body[:1], node.body[1:]) if documented else ([], node.body)
         body = self._block(body) or [ast.Pass()]
-        _place_within(node, body)
-        if generates:  # its steps are counted as calls by the iterator that it becomes (see iteration.py)
-            depth: ast.stmt = ast.Assign(targets=[_store("d")], value=_meter("calls_left"))
-            node.body = [*head, *_place_at(node, [*_tick(steps), depth]), *body]
-            node.decorator_list.append(_name("generator"))
-            self._in_document, self._in_method, self._locals = outer
-            return node
-        used_up = ast.BoolOp(op=ast.Or(), values=[_negative("n"), _negative("d")])
-        entry = [_minus("n", "steps_left", steps), _minus("d", "calls_left", 1), _give_up(used_up)]
-        restore = ast.BinOp(left=_name("d"), op=ast.Add(), right=ast.Constant(1))
-        leave: list[ast.stmt] = [ast.Assign(targets=[_meter("calls_left", store=True)], value=restore)]
-        counted = ast.Try(body=body, handlers=[], orelse=[], finalbody=leave)
-        node.body = [*head, *_place_at(node, [*entry, counted])]
+        for statement in body:
+            place_below(statement, node.lineno, node.col_offset)
         self._in_document, self._in_method, self._locals = outer
+        if generates:  # its steps are counted as calls by the iterator that it becomes (see iteration.py)
+            node.body = [*head, *place_at(node, [*_tick(steps), assign("@d", _meter("calls_left"))]), *body]
+            node.decorator_list.append(load("@generator"))
+            return node
+        used_up = ast.BoolOp(op=ast.Or(), values=[_negative("@n"), _negative("@d")])
+        entry = [_minus("@n", "steps_left", steps), _minus("@d", "calls_left", 1), _give_up(used_up)]
+        leave = _calls_left(ast.BinOp(left=load("@d"), op=ast.Add(), right=ast.Constant(1)))
+        counted = ast.Try(body=body, handlers=[], orelse=[], finalbody=[leave])
+        node.body = [*head, *place_at(node, [*entry, counted])]
         return node
 
     def visit_Lambda(self, node: ast.Lambda) -> ast.AST:
@@ -346,15 +290,15 @@ class _Instrumentation(ast.NodeTransformer):
         self._defaults(node.args)
         body = self._expression(node.body)
         if calls:
-            node.body = _call("leave", _call("enter", ast.Constant(steps)), body)
+            node.body = call("leave", call("enter", ast.Constant(steps)), body)
         else:
-            node.body = ast.IfExp(test=_call("step", ast.Constant(steps)), body=body, orelse=ast.Constant(None))
+            node.body = ast.IfExp(test=call("step", ast.Constant(steps)), body=body, orelse=ast.Constant(None))
         return node
 
     def visit_Yield(self, node: ast.Yield | ast.YieldFrom) -> ast.AST:
         """Whoever takes the next item may be at another depth than the last time."""
         self.generic_visit(node)
-        depth = ast.NamedExpr(target=_store("d"), value=_meter("calls_left"))
+        depth = ast.NamedExpr(target=store("@d"), value=_meter("calls_left"))
         both = ast.Tuple(elts=[node, depth], ctx=ast.Load())
         return ast.copy_location(ast.Subscript(value=both, slice=ast.Constant(0), ctx=ast.Load()), node)
 
@@ -363,9 +307,9 @@ class _Instrumentation(ast.NodeTransformer):
     def _attribute(self, name: str) -> str:
         return f"@{name}" if name in self._renamed else name
 
-    def _defaults(self, arguments: ast.arguments) -> None:
-        arguments.defaults = [self._expression(item) for item in arguments.defaults]
-        arguments.kw_defaults = [item and self._expression(item) for item in arguments.kw_defaults]
+    def _defaults(self, taken: ast.arguments) -> None:
+        taken.defaults = [self._expression(item) for item in taken.defaults]
+        taken.kw_defaults = [item and self._expression(item) for item in taken.kw_defaults]
 
     def _block(self, statements: list[ast.stmt]) -> list[ast.stmt]:
         done: list[ast.stmt] = []
@@ -385,34 +329,32 @@ class _Instrumentation(ast.NodeTransformer):
         steps = 1 + weight(node.body)
         node.target = self._expression(node.target)
         node.iter = _spread(node.target, self._expression(node.iter))
-        node.body = [*_place_at(node, _tick(steps)), *self._block(node.body)]
+        node.body = [*place_at(node, _tick(steps)), *self._block(node.body)]
         node.orelse = self._block(node.orelse)
         return node
 
     def visit_While(self, node: ast.While) -> ast.AST:
         steps = 1 + weight([node.test, *node.body])
         node.test = self._expression(node.test)
-        node.body = [*_place_at(node, _tick(steps)), *self._block(node.body)]
+        node.body = [*place_at(node, _tick(steps)), *self._block(node.body)]
         node.orelse = self._block(node.orelse)
         return node
 
     def visit_With(self, node: ast.With) -> list[ast.stmt]:
         for item in node.items:
-            item.context_expr = _call("managed", self._expression(item.context_expr))
+            item.context_expr = call("managed", self._expression(item.context_expr))
             item.optional_vars = item.optional_vars and self._expression(item.optional_vars)
         node.body = self._block(node.body)
-        restore: ast.stmt = ast.Assign(targets=[_meter("calls_left", store=True)], value=_name("d"))
-        return [node, *_place_at(node, [restore])]
+        return [node, *place_at(node, [_calls_left(load("@d"))])]
 
     def visit_ExceptHandler(self, node: ast.ExceptHandler) -> ast.AST:
-        restore: ast.stmt = ast.Assign(targets=[_meter("calls_left", store=True)], value=_name("d"))
-        node.body = [*_place_at(node, [ast.Expr(_call("caught")), restore]), *self._block(node.body)]
+        node.body = [*place_at(node, [ast.Expr(call("caught")), _calls_left(load("@d"))]), *self._block(node.body)]
         return node
 
     def visit_Raise(self, node: ast.Raise) -> ast.AST:
         self.generic_visit(node)
         if node.exc is not None:
-            node.exc = _call("raised", node.exc)
+            node.exc = call("raised", node.exc)
         return node
 
     def visit_ImportFrom(self, node: ast.ImportFrom) -> ast.AST | list[ast.stmt]:
@@ -421,11 +363,8 @@ class _Instrumentation(ast.NodeTransformer):
         if not renamed:
             return node
         node.names = [alias for alias in node.names if alias not in renamed]
-        aliases: list[ast.stmt] = [
-            ast.Assign(targets=[ast.Name(str(alias.asname), ast.Store())], value=_call("constant", _name(alias.name)))
-            for alias in renamed
-        ]
-        return _place_at(node, [*([node] if node.names else []), *aliases])
+        aliases = [assign(str(alias.asname), call("constant", load(f"@{alias.name}"))) for alias in renamed]
+        return place_at(node, [*([node] if node.names else []), *aliases])
 
     def visit_AnnAssign(self, node: ast.AnnAssign) -> ast.AST:
         node.target = self._expression(node.target)
@@ -437,12 +376,8 @@ class _Instrumentation(ast.NodeTransformer):
 
     def _kept(self, statement: ast.Assign | ast.Expr, names: Iterable[str]) -> ast.AST | list[ast.stmt]:
         """A statement, after which these names stand for what the state has of the author's lists and dictionaries."""
-        kept: list[ast.stmt] = [
-            ast.Assign(targets=[ast.Name(name, ast.Store())], value=_call("kept", ast.Name(name, ast.Load())))
-            for name in dict.fromkeys(names)
-            if name in self._locals
-        ]
-        return [statement, *_place_at(statement, kept)] if kept else statement
+        kept: list[ast.stmt] = [assign(name, call("kept", load(name))) for name in dict.fromkeys(names) if name in self._locals]
+        return [statement, *place_at(statement, kept)] if kept else statement
 
     def visit_Expr(self, node: ast.Expr) -> ast.AST | list[ast.stmt]:
         names = list(handed_over(node))
@@ -453,7 +388,7 @@ class _Instrumentation(ast.NodeTransformer):
         names = list(handed_over(node))
         self.generic_visit(node)
         if any(isinstance(inner, ast.Starred) for target in node.targets for inner in walk(target)):
-            node.value = _call("unpacked", node.value)
+            node.value = call("unpacked", node.value)
         if not self._in_method:
             node.value = _constant(node.value)
         return self._kept(node, names)
@@ -466,11 +401,11 @@ class _Instrumentation(ast.NodeTransformer):
         )
         node.subject = self._expression(node.subject)
         if spreads:
-            node.subject = _call("charge_copy", node.subject)
+            node.subject = call("charge_copy", node.subject)
         for case in node.cases:
             for inner in walk(case.pattern):
                 if isinstance(inner, ast.MatchClass) and isinstance(inner.cls, ast.Name) and inner.cls.id in PATTERN_TYPES:
-                    inner.cls = ast.copy_location(_name(f"{inner.cls.id} pattern"), inner.cls)
+                    inner.cls = ast.copy_location(load(f"@{inner.cls.id} pattern"), inner.cls)
             case.guard = case.guard and self._expression(case.guard)
             case.body = self._block(case.body)
         return node
@@ -485,47 +420,47 @@ class _Instrumentation(ast.NodeTransformer):
             return node
         target = node.target
         if isinstance(target, ast.Name):
-            now = _call(f"i{guard}", ast.Name(id=target.id, ctx=ast.Load()), value)
+            now = call(f"i{guard}", load(target.id), value)
             return ast.copy_location(ast.Assign(targets=[target], value=now), node)
         self._temporaries += 1
-        place = f"t{self._temporaries}"
-        first: list[ast.stmt] = [ast.Assign(targets=[_store(place)], value=self._owner(target))]
+        place = f"@t{self._temporaries}"
+        first: list[ast.stmt] = [assign(place, self._owner(target))]
         before: ast.expr
         after: ast.expr
         if isinstance(target, ast.Attribute):
-            before = ast.Attribute(value=_name(place), attr=self._attribute(target.attr), ctx=ast.Load())
-            after = ast.Attribute(value=_name(place), attr=self._attribute(target.attr), ctx=ast.Store())
+            before = ast.Attribute(value=load(place), attr=self._attribute(target.attr), ctx=ast.Load())
+            after = ast.Attribute(value=load(place), attr=self._attribute(target.attr), ctx=ast.Store())
         else:
-            first.append(ast.Assign(targets=[_store(f"{place}k")], value=self._key(target.slice)))
-            before = ast.Subscript(value=_name(place), slice=_name(f"{place}k"), ctx=ast.Load())
-            after = ast.Subscript(value=_name(place), slice=_name(f"{place}k"), ctx=ast.Store())
-        last = ast.Assign(targets=[after], value=_call(f"i{guard}", before, value))
-        return _place_at(node, [*first, last])
+            first.append(assign(f"{place}k", self._key(target.slice)))
+            before = ast.Subscript(value=load(place), slice=load(f"{place}k"), ctx=ast.Load())
+            after = ast.Subscript(value=load(place), slice=load(f"{place}k"), ctx=ast.Store())
+        last = ast.Assign(targets=[after], value=call(f"i{guard}", before, value))
+        return place_at(node, [*first, last])
 
     def _owner(self, target: ast.Attribute | ast.Subscript) -> ast.expr:
         value = self._expression(target.value)
         if isinstance(target, ast.Subscript) or (self._in_document and isinstance(value, ast.Name) and value.id == "self"):
             return value
-        return _call("assignable", value)
+        return call("assignable", value)
 
     # Expressions
 
     def visit_Name(self, node: ast.Name) -> ast.AST:
         if isinstance(node.ctx, ast.Load) and node.id in GUARDED_TYPES:
-            return ast.copy_location(_name(node.id), node)
+            return ast.copy_location(load(f"@{node.id}"), node)
         return node
 
     def visit_Attribute(self, node: ast.Attribute) -> ast.AST:
         node.attr = self._attribute(node.attr)
         if node.attr == "__class__":
-            return ast.copy_location(_call("type", self._expression(node.value)), node)
+            return ast.copy_location(call("type", self._expression(node.value)), node)
         if isinstance(node.ctx, ast.Store | ast.Del):
             node.value = self._owner(node)
             return node
         if not self._names_type(node.value):
             node.value = self._expression(node.value)
         if node.attr in LOOKED_UP_METHODS or node.attr in IMPORTING_METHODS or node.attr in CHANGED_METHODS:
-            return ast.copy_location(_call("method", node.value, ast.Constant(node.attr)), node)
+            return ast.copy_location(call("method", node.value, ast.Constant(node.attr)), node)
         return node
 
     def visit_Call(self, node: ast.Call) -> ast.AST:
@@ -537,13 +472,13 @@ class _Instrumentation(ast.NodeTransformer):
         for option in node.keywords:
             option.value = self._expression(option.value)
             if option.arg is None:
-                option.value = _call("unpacked_mapping", option.value)
+                option.value = call("unpacked_mapping", option.value)
         if isinstance(function, ast.Attribute) and function.attr in KEYED_METHODS and self._is_plain(node, function):
             function.value = self._expression(function.value)
             if function.attr == "pop" and len(node.args) == 1:
-                function.value = _call("charge_shift", function.value)
+                function.value = call("charge_shift", function.value)
             if node.args and not isinstance(node.args[0], ast.Constant):
-                node.args[0] = _call("charge_hash", node.args[0])
+                node.args[0] = call("charge_hash", node.args[0])
             return node
         node.func = self._expression(function)
         return node
@@ -563,7 +498,7 @@ class _Instrumentation(ast.NodeTransformer):
     def visit_Starred(self, node: ast.Starred) -> ast.AST:
         self.generic_visit(node)
         if isinstance(node.ctx, ast.Load):
-            node.value = _call("unpacked", node.value)
+            node.value = call("unpacked", node.value)
         return node
 
     def visit_BinOp(self, node: ast.BinOp) -> ast.AST:
@@ -571,18 +506,16 @@ class _Instrumentation(ast.NodeTransformer):
             return node
         guard = _GUARDED_OPERATORS.get(type(node.op))
         numbers = _is_number(node.left), _is_number(node.right)
-        if guard in ("add", "sub"):
+        if guard in ("add", "sub", "or", "and", "xor"):
             guarded = not any(numbers)
         elif guard == "mod":
             guarded = not numbers[0]
-        elif guard in ("or", "and", "xor"):
-            guarded = not any(numbers)
         else:
             guarded = guard is not None
         self.generic_visit(node)
         if not guarded:
             return node
-        return ast.copy_location(_call(str(guard), node.left, node.right), node)
+        return ast.copy_location(call(str(guard), node.left, node.right), node)
 
     def visit_Compare(self, node: ast.Compare) -> ast.AST:
         operands = [node.left, *node.comparators]
@@ -595,7 +528,7 @@ class _Instrumentation(ast.NodeTransformer):
             and isinstance(node.ops[0], ast.Is | ast.IsNot)
             and not any(isinstance(item, ast.Constant) for item in operands)
         ):
-            found: ast.expr = _call("is_same", *(self._expression(item) for item in operands))
+            found: ast.expr = call("is_same", *(self._expression(item) for item in operands))
             if isinstance(node.ops[0], ast.IsNot):
                 found = ast.UnaryOp(op=ast.Not(), operand=found)
             return ast.copy_location(found, node)
@@ -605,7 +538,7 @@ class _Instrumentation(ast.NodeTransformer):
             if isinstance(operator, ast.Is | ast.IsNot) or isinstance(left, ast.Constant):
                 continue
             if not isinstance(right, ast.Constant):
-                operands[place] = _call("charge_compare", left)
+                operands[place] = call("charge_compare", left)
         node.left, node.comparators = operands[0], operands[1:]
         return node
 
@@ -617,22 +550,22 @@ class _Instrumentation(ast.NodeTransformer):
         if isinstance(middle, ast.Constant | ast.Name):
             return _both(ast.Compare(node.left, node.ops[:1], [middle]), self._pairs(ast.Compare(middle, node.ops[1:], later)))
         self._temporaries += 1
-        name = f"t{self._temporaries}"
-        rest = self._pairs(ast.Compare(_name(name), node.ops[1:], later))
+        name = f"@t{self._temporaries}"
+        rest = self._pairs(ast.Compare(load(name), node.ops[1:], later))
         if not self._in_iterable:
-            return _both(ast.Compare(node.left, node.ops[:1], [ast.NamedExpr(target=_store(name), value=middle)]), rest)
-        first = ast.Compare(_name(f"{name}l"), node.ops[:1], [_name(name)])  # Python has no `:=` there
-        parameters = [ast.arg(f"@{name}l"), ast.arg(f"@{name}")]
-        taken = ast.arguments(posonlyargs=[], args=parameters, kwonlyargs=[], kw_defaults=[], defaults=[])
-        return ast.Call(func=ast.Lambda(args=taken, body=_both(first, rest)), args=[node.left, middle], keywords=[])
+            return _both(ast.Compare(node.left, node.ops[:1], [ast.NamedExpr(target=store(name), value=middle)]), rest)
+        first = ast.Compare(load(f"{name}l"), node.ops[:1], [load(name)])  # Python has no `:=` there
+        return ast.Call(
+            func=ast.Lambda(args=arguments(f"{name}l", name), body=_both(first, rest)), args=[node.left, middle], keywords=[]
+        )
 
     def _membership(self, node: ast.Compare) -> ast.AST:
         assert len(node.ops) == 1, "refused before: a chain that tests membership"
         item, container = self._expression(node.left), node.comparators[0]
         if isinstance(container, ast.Set | ast.Tuple) and all(isinstance(one, ast.Constant) for one in container.elts):
-            node.left = _call("charge_hash", item)
+            node.left = call("charge_hash", item)
             return node
-        found: ast.expr = _call("contains", item, self._expression(container))
+        found: ast.expr = call("contains", item, self._expression(container))
         if isinstance(node.ops[0], ast.NotIn):
             found = ast.UnaryOp(op=ast.Not(), operand=found)
         return ast.copy_location(found, node)
@@ -642,36 +575,33 @@ class _Instrumentation(ast.NodeTransformer):
             return node
         value = self._expression(node.value)
         if isinstance(node.slice, ast.Slice):
-            bounds = [self._expression(item) if item else ast.Constant(None) for item in self._bounds(node.slice)]
+            given = node.slice.lower, node.slice.upper, node.slice.step
+            bounds = [self._expression(item) if item else ast.Constant(None) for item in given]
             if isinstance(node.ctx, ast.Load):
-                return ast.copy_location(_call("sliced", value, *bounds), node)
-            node.value = _call("charge_copy", value)
+                return ast.copy_location(call("sliced", value, *bounds), node)
+            node.value = call("charge_copy", value)
             self.generic_visit(node.slice)
             return node
-        node.value = _call("charge_shift", value) if isinstance(node.ctx, ast.Del) else value
+        node.value = call("charge_shift", value) if isinstance(node.ctx, ast.Del) else value
         node.slice = self._key(node.slice)
         return node
-
-    @staticmethod
-    def _bounds(node: ast.Slice) -> list[ast.expr | None]:
-        return [node.lower, node.upper, node.step]
 
     def _key(self, node: ast.expr) -> ast.expr:
         if _is_number(node) or isinstance(node, ast.Constant):
             return node
-        return _call("charge_hash", self._expression(node))
+        return call("charge_hash", self._expression(node))
 
     def visit_Set(self, node: ast.Set) -> ast.AST:
         self.generic_visit(node)
-        return ast.copy_location(_call("set", ast.Tuple(elts=node.elts, ctx=ast.Load())), node)
+        return ast.copy_location(call("set", ast.Tuple(elts=node.elts, ctx=ast.Load())), node)
 
     def visit_Dict(self, node: ast.Dict) -> ast.AST:
         self.generic_visit(node)
         for place, key in enumerate(node.keys):
             if key is None:
-                node.values[place] = _call("unpacked_mapping", node.values[place])
+                node.values[place] = call("unpacked_mapping", node.values[place])
             elif not isinstance(key, ast.Constant):
-                node.keys[place] = _call("charge_hash", key)
+                node.keys[place] = call("charge_hash", key)
         return node
 
     def visit_JoinedStr(self, node: ast.JoinedStr) -> ast.AST:
@@ -679,7 +609,7 @@ class _Instrumentation(ast.NodeTransformer):
             if isinstance(part, ast.FormattedValue):
                 conversion = chr(part.conversion) if part.conversion > 0 else ""
                 spec = self._expression(part.format_spec) if part.format_spec else ast.Constant("")
-                shown = _call("format", self._expression(part.value), ast.Constant(conversion), spec)
+                shown = call("format", self._expression(part.value), ast.Constant(conversion), spec)
                 node.values[place] = ast.FormattedValue(value=shown, conversion=-1, format_spec=None)
         return node
 
@@ -693,7 +623,7 @@ class _Instrumentation(ast.NodeTransformer):
             outer, self._in_iterable = self._in_iterable, True
             generator.iter = _spread(generator.target, self._expression(generator.iter))
             self._in_iterable = outer
-            generator.ifs = [_call("step", ast.Constant(steps)), *(self._expression(test) for test in generator.ifs)]
+            generator.ifs = [call("step", ast.Constant(steps)), *(self._expression(test) for test in generator.ifs)]
 
     def visit_ListComp(self, node: ast.ListComp) -> ast.AST:
         self._comprehension(node, [node.elt])
@@ -703,15 +633,15 @@ class _Instrumentation(ast.NodeTransformer):
     def visit_SetComp(self, node: ast.SetComp) -> ast.AST:
         self._comprehension(node, [node.elt])
         listed = ast.ListComp(elt=self._expression(node.elt), generators=node.generators)
-        return ast.copy_location(_call("set", listed), node)
+        return ast.copy_location(call("set", listed), node)
 
     def visit_DictComp(self, node: ast.DictComp) -> ast.AST:
         self._comprehension(node, [node.key, node.value])
-        node.key = _call("charge_hash", self._expression(node.key))
+        node.key = call("charge_hash", self._expression(node.key))
         node.value = self._expression(node.value)
         return node
 
     def visit_GeneratorExp(self, node: ast.GeneratorExp) -> ast.AST:
         self._comprehension(node, [node.elt])
         node.elt = self._expression(node.elt)
-        return ast.copy_location(_call("lazy", node), node)
+        return ast.copy_location(call("lazy", node), node)
