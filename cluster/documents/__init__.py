@@ -18,6 +18,9 @@ it knows no class of this package but those of that file. Read it first.
     refusal.py          refusals as clients and tests get them
     canonical_json.py   JSON: strict when read, one spelling when written
 
+A class comes to its first command through deploy/, whose list has the order, declaration/class_reader.py, execution/program.py
+and `run` in execution/instance.py.
+
 Invariant: an outcome is a function of (code, state before, invocation). It is the same on every supported Python and in every
 process. The sandbox counts author code and keeps it deterministic. It does not confine it: authors are trusted not to attack
 the interpreter.

@@ -8,18 +8,18 @@ from __future__ import annotations
 
 import ast
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
 from itertools import chain
 from types import CodeType, MappingProxyType
-from typing import Final
+from typing import NamedTuple
 
 from cluster.documents.declaration.class_source import ClassSource, source_in
 from cluster.documents.deploy import bundle as bundles
+from cluster.documents.deploy.findings import Finding, invalid
 from cluster.documents.deploy.immutable_records import Uses, uses_in
-from cluster.documents.deploy.importer import filename_of
-from cluster.documents.deploy.lint import Finding, document_family, findings_in, parse, private_names
+from cluster.documents.deploy.lint import document_family, findings_in, parse, private_names
 from cluster.documents.deploy.lint_rules import FRAMEWORK_PRIVATE, NAMED_TUPLE
 from cluster.documents.deploy.outline import outline
 from cluster.documents.deploy.patterns import refused_patterns
@@ -28,15 +28,18 @@ from cluster.documents.deploy.stored_twice import StoredAgain, stored_again
 from cluster.documents.deploy.subclasses import StoredNew, stored_new
 from cluster.documents.deploy.used_names import names_used, only_after_sends
 from cluster.documents.http.static_files import StaticFile, static_files
-from cluster.documents.sandbox.author_types import PREFIX, as_named
+from cluster.documents.sandbox.author_types import PREFIX
 from cluster.documents.sandbox.flows import flows_in, lower, plain, records_in
 from cluster.documents.sandbox.instrument import instrument
-from cluster.documents.source import parsed
-from cluster.errors import InvalidBundle
+from cluster.documents.source import classes_in, parsed
 
-FINDINGS_SHOWN_MAX: Final = 100
-_Place = tuple[str, str]
-"""A module, and the name of a class in it."""
+
+class WrittenClass(NamedTuple):
+    """What the source says of a class: for class_reader.py, for stored_twice.py and for subclasses.py."""
+
+    source: ClassSource = ClassSource()
+    stored_again: tuple[StoredAgain, ...] = ()
+    stored_new: tuple[StoredNew, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,8 +53,8 @@ class Analysis:
     code: what is executed, by module, or the error with which that begins.
     named: what the definitions of the modules use, by their names.
     after_sends: handlers that no worker is asked for. waits: whether it has flows.
-    uses, classes, stored, stored_new: what the code does with attributes, what it says of each class at the top of a module,
-    what the handlers of these store again, and what their functions make and store; only for code with newer rules.
+    uses, classes: what the code does with attributes, and what it says of each class at the top of a module, by the names of
+    both; only for code with newer rules.
     """
 
     bundle: bundles.Bundle
@@ -67,35 +70,24 @@ class Analysis:
     waits: bool
     static_files: dict[str, StaticFile]
     uses: Uses | None
-    classes: Mapping[_Place, ClassSource]
-    stored: Mapping[_Place, list[StoredAgain]]
-    stored_new: Mapping[_Place, list[StoredNew]]
+    classes: Mapping[tuple[str, str], WrittenClass]
 
-    def source_of(self, cls: type) -> ClassSource:
-        """What the source says of a class of the bundle."""
-        return self.classes.get(_place_of(cls), ClassSource())
-
-    def stored_in(self, cls: type) -> list[StoredAgain]:
-        """What the handlers of a class store again. Nothing for classes of ours."""
-        return self.stored.get(_place_of(cls), [])
-
-    def stored_new_in(self, cls: type) -> list[StoredNew]:
-        """The same for what its functions make and store."""
-        return self.stored_new.get(_place_of(cls), [])
+    def written(self, cls: type) -> WrittenClass:
+        """What the source says of a class of the bundle. Nothing for classes of ours."""
+        namespace, _, module = cls.__module__.partition(".")
+        return self.classes.get((module if namespace.startswith(PREFIX) else "", cls.__name__), WrittenClass())
 
 
-def _place_of(cls: type) -> _Place:
-    namespace, _, module = cls.__module__.partition(".")
-    return module if namespace.startswith(PREFIX) else "", cls.__name__
+def namespace_of(code_hash: bytes) -> str:
+    """The prefix of a bundle's modules in sys.modules."""
+    return f"{PREFIX}{code_hash.hex()[:24]}"
 
 
-def invalid(findings: list[Finding]) -> InvalidBundle:
-    """The error that lists findings by file and line. Of very many it shows the first."""
-    ordered = sorted(findings)
-    lines = [str(finding) for finding in ordered[:FINDINGS_SHOWN_MAX]]
-    if len(ordered) > len(lines):
-        lines.append(f"and {len(ordered) - len(lines)} more")
-    return InvalidBundle(as_named("\n".join(lines)), findings=len(ordered), first=ordered[0].code)
+def filename_of(path: str, code_hash: bytes, origins: Mapping[str, str]) -> str:
+    """The name of a file in tracebacks: the author's own file if it is on this machine, else its path below the name of the
+    code.
+    """
+    return origins.get(path) or f"{namespace_of(code_hash)}/{path}"
 
 
 def analyse(data: bytes, origins: Mapping[str, str] = MappingProxyType({})) -> Analysis:
@@ -108,7 +100,7 @@ def analyse(data: bytes, origins: Mapping[str, str] = MappingProxyType({})) -> A
     flows: dict[str, ast.Module] = {}
     findings: list[Finding] = []
     files = list(bundle.modules())
-    names = frozenset(name for name, _, _ in files)
+    paths = {name: path for name, path, _ in files}
     for name, path, source in files:
         tree, found = parse(path, source, bundle.format)
         findings += found
@@ -118,30 +110,27 @@ def analyse(data: bytes, origins: Mapping[str, str] = MappingProxyType({})) -> A
                 flows[name], trees[name] = tree, plain(parsed(source, path))
     private = private_names(trees.values(), bundle.format)
     decorators = decorators_in(trees.values())
+    lint = partial(findings_in, modules=frozenset(paths), private=private, decorators=decorators, semantics=bundle.format)
     for name, path, _ in files:
         if name in trees:
-            findings += findings_in(trees[name], path, names, private, decorators, bundle.format)
+            findings += lint(trees[name], path)
     if flows:
-        findings += _lowered(flows, trees, {name: path for name, path, _ in files})
+        findings += _lowered(flows, trees, paths)
     newer = bundle.format >= 2
     if newer:
         findings += refused_patterns({path: trees[name] for name, path, _ in files if name in trees})
     entry, _, wanted = bundle.entry.partition(":")
-    if entry not in names:
+    if entry not in paths:
         findings.append(Finding(bundle.entry, 1, "entry", f"the bundle has no module {entry!r}", "name one of its modules"))
         raise invalid(findings)
     mixins = document_family(trees.values())[1] if newer else frozenset[str]()
     uses = uses_in(trees.values()) if newer else None
     named = names_used(trees.values()) if newer else {}
     for name, path, _ in files if findings else ():
-        again = partial(findings_in, path=path, modules=names, private=private, decorators=decorators, semantics=bundle.format)
-        if name not in trees or not outline(trees[name], _lines(findings, path), again):
+        lines = {finding.line for finding in findings if finding.file == path}
+        if name not in trees or not outline(trees[name], lines, partial(lint, path=path)):
             raise invalid(findings)
     sources = {name: plain(parsed(source)) if name in flows else parsed(source) for name, _, source in files if newer}
-    written = dict(chain(*(_classes(name, tree) for name, tree in sources.items())))
-    functions = [part for body in written.values() for part in body.body if isinstance(part, ast.FunctionDef)]
-    times = Counter(function.name for function in functions)
-    methods = {function.name: function for function in functions if times[function.name] == 1}
     renamed = private & FRAMEWORK_PRIVATE - NAMED_TUPLE
     run = trees if findings else trees | flows
     code = {name: _code(run[name], filename_of(path, code_hash, origins), renamed, mixins) for name, path, _ in files}
@@ -159,15 +148,24 @@ def analyse(data: bytes, origins: Mapping[str, str] = MappingProxyType({})) -> A
         waits=bool(flows),
         static_files=static_files(bundle.files, entry.partition(".")[0]),
         uses=uses,
-        classes={place: source_in(body) for place, body in written.items()},
-        stored={
-            place: [*chain(*(stored_again(handler, methods) for handler in _handlers(body)))] for place, body in written.items()
-        },
-        stored_new={
-            place: [*chain(*(stored_new(part) for part in body.body if isinstance(part, ast.FunctionDef)))]
-            for place, body in written.items()
-        },
+        classes=_written(sources),
     )
+
+
+def _written(sources: Mapping[str, ast.Module]) -> dict[tuple[str, str], WrittenClass]:
+    """See Analysis.classes. Of several classes with one name in a module, the first counts."""
+    bodies = {(module, body.name): body for module, tree in sources.items() for body in reversed(classes_in([tree]))}
+    functions = {place: [part for part in body.body if isinstance(part, ast.FunctionDef)] for place, body in bodies.items()}
+    times = Counter(function.name for function in chain(*functions.values()))
+    methods = {function.name: function for function in chain(*functions.values()) if times[function.name] == 1}
+    return {
+        place: WrittenClass(
+            source_in(body),
+            tuple(line for function in functions[place] for line in stored_again(function, methods)),
+            tuple(line for function in functions[place] for line in stored_new(function)),
+        )
+        for place, body in bodies.items()
+    }
 
 
 def _lowered(flows: Mapping[str, ast.Module], trees: Mapping[str, ast.Module], paths: Mapping[str, str]) -> Iterator[Finding]:
@@ -176,23 +174,6 @@ def _lowered(flows: Mapping[str, ast.Module], trees: Mapping[str, ast.Module], p
     documents, records = frozenset[str]().union(*document_family(trees.values())), records_in(trees.values())
     for name, tree in flows.items():
         yield from (Finding(paths[name], *found) for found in lower(tree, names, documents, records))
-
-
-def _classes(module: str, tree: ast.Module) -> Iterator[tuple[_Place, ast.ClassDef]]:
-    """The classes at the top of a module, the last one first: of several with one name, a dictionary keeps the first."""
-    for part in reversed(tree.body):
-        if isinstance(part, ast.ClassDef):
-            yield (module, part.name), part
-
-
-def _handlers(body: ast.ClassDef) -> Iterator[ast.FunctionDef]:
-    for part in body.body:
-        if isinstance(part, ast.FunctionDef) and any(ast.unparse(one).startswith("on.") for one in part.decorator_list):
-            yield part
-
-
-def _lines(findings: Iterable[Finding], path: str) -> frozenset[int]:
-    return frozenset(finding.line for finding in findings if finding.file == path)
 
 
 def _code(tree: ast.Module, filename: str, renamed: frozenset[str], mixins: frozenset[str]) -> CodeType | Exception:

@@ -4,7 +4,7 @@ Each module is executed once in a process, under a name that contains the hash o
 and its source in linecache, so tracebacks, breakpoints and coverage show the author's lines. `import` inside of a bundle
 finds the bundle's own modules and those of allowed_modules.py.
 
-This file only executes. loader.py then checks that everything that the modules hold is immutable.
+This file only executes. class_check.py then checks that everything that the modules hold is immutable.
 """
 
 from __future__ import annotations
@@ -12,36 +12,22 @@ from __future__ import annotations
 import ast
 import linecache
 import sys
-from collections.abc import Mapping
 from types import CodeType, ModuleType
-from typing import TYPE_CHECKING, Any
+from typing import Any, TypeVar
 
 from cluster.documents.deploy import allowed_modules
+from cluster.documents.deploy.analysis import Analysis, filename_of, namespace_of
 from cluster.documents.handlers import flows
 from cluster.documents.sandbox import author_builtins
-from cluster.documents.sandbox.author_types import PREFIX
 from cluster.documents.source import declared_by, walk
 
-if TYPE_CHECKING:
-    from cluster.documents.deploy.analysis import Analysis
-
-
-def namespace_of(code_hash: bytes) -> str:
-    """The prefix of a bundle's modules in sys.modules."""
-    return f"{PREFIX}{code_hash.hex()[:24]}"
-
-
-def filename_of(path: str, code_hash: bytes, origins: Mapping[str, str]) -> str:
-    """The name of a file in tracebacks: the author's own file if it is on this machine, else its path below the name of the
-    code.
-    """
-    return origins.get(path) or f"{namespace_of(code_hash)}/{path}"
+ClassT = TypeVar("ClassT")
 
 
 class BundleModules:
     """The modules of one bundle, executed on first use.
 
-    files: paths in the bundle, by the names that tracebacks use.
+    files: paths in the bundle, by the names that tracebacks use. paths: the same by the names of the modules.
     """
 
     def __init__(self, analysis: Analysis) -> None:
@@ -50,7 +36,8 @@ class BundleModules:
         self.namespace = namespace_of(code_hash)
         self.modules: dict[str, ModuleType] = {}
         self._sources = {name: (path, source) for name, path, source in bundle.modules()}
-        self._filenames = {path: filename_of(path, code_hash, self._origins) for path, _ in self._sources.values()}
+        self.paths = {name: path for name, (path, _) in self._sources.items()}
+        self._filenames = {path: filename_of(path, code_hash, self._origins) for path in self.paths.values()}
         self.files = {filename: path for path, filename in self._filenames.items()}
         self._trees = analysis.trees
         self._code = analysis.code
@@ -87,13 +74,14 @@ class BundleModules:
             raise
         return module
 
-    def line_of_class(self, path: str, name: str) -> int:
-        """The line at which a file of the bundle defines a class at its top level, or 1."""
-        for module, (of, _) in self._sources.items():
-            for node in self._trees[module].body if of == path else ():
-                if isinstance(node, ast.ClassDef) and node.name == name:
-                    return node.lineno
-        return 1
+    def classes(self, base: type[ClassT]) -> tuple[type[ClassT], ...]:
+        """The bundle's own classes that derive from `base`, by name."""
+        found = {cls.__name__: cls for module in self.modules.values() for cls in defined_in(module, base).values()}
+        return tuple(found[name] for name in sorted(found))
+
+    def line_of_class(self, module: str, name: str) -> int:
+        """The line at which a module defines a class at its top level, or 1."""
+        return next((first for first, _ in self._lines_of(module).get(name, ())), 1)
 
     def line_of(self, module: str, name: str) -> int:
         """The line at which a module defines a name. A dotted one is that of a member of a class."""
@@ -112,7 +100,7 @@ class BundleModules:
         found: tuple[str, int] | None = None
         for kind in owner.__mro__:
             name = kind.__module__.removeprefix(f"{self.namespace}.")
-            path, _ = self._sources.get(name, ("", b""))
+            path = self.paths.get(name, "")
             for first, members in self._lines_of(name).get(kind.__name__, ()) if path else ():
                 if member in members:
                     return path, members[member]
@@ -134,7 +122,7 @@ class BundleModules:
         """Remove everything that was registered."""
         for name in [self.namespace, *(module.__name__ for module in self.modules.values())]:
             sys.modules.pop(name, None)
-        for path, _ in self._sources.values():
+        for path in self.paths.values():
             if path in self._origins:
                 continue  # the author's own file: linecache can read it again
             linecache.cache.pop(self._filenames[path], None)
@@ -172,6 +160,15 @@ class BundleModules:
             raise ImportError("a relative import leaves the bundle")
         kept = package[: len(package) - (level - 1)]
         return ".".join([*kept, name] if name else kept)
+
+
+def defined_in(module: ModuleType, base: type[ClassT]) -> dict[str, type[ClassT]]:
+    """The classes of a module that derive from `base`, without those that it imports."""
+    return {
+        name: value
+        for name, value in vars(module).items()
+        if isinstance(value, type) and issubclass(value, base) and value.__module__ == module.__name__
+    }
 
 
 def _assigned_in(statement: ast.stmt) -> set[str]:

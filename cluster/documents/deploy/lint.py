@@ -19,13 +19,12 @@ import string
 import sys
 import tokenize
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass
 from typing import Final, TypeGuard
 
 from cluster.documents.deploy import allowed_modules, lint_rules
+from cluster.documents.deploy.findings import Finding
 from cluster.documents.deploy.names import imported_modules, unbound
 from cluster.documents.deploy.registries import run_when_loading
-from cluster.documents.deploy.spelling import spelt_for
 from cluster.documents.meter import SEMANTICS
 from cluster.documents.sandbox.author_builtins import BUILTIN_NAMES
 from cluster.documents.sandbox.date_formats import unread
@@ -55,20 +54,6 @@ MEMBERS_MAX: Final = 1_000
 """Fields and functions of one class."""
 NESTING_MAX: Final = 100
 NODES_MAX: Final = 200_000
-
-
-@dataclass(frozen=True, slots=True, order=True)
-class Finding:
-    """One reason not to deploy."""
-
-    file: str
-    line: int
-    code: str
-    reason: str
-    replacement: str
-
-    def __str__(self) -> str:
-        return f"{self.file}:{self.line}: {self.code}: {spelt_for(self.file, f'{self.reason}; {self.replacement}')}"
 
 
 class Linter(Visitor):

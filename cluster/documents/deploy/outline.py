@@ -11,7 +11,7 @@ from __future__ import annotations
 import ast
 from collections.abc import Callable, Collection, Sequence
 
-from cluster.documents.deploy.lint import Finding
+from cluster.documents.deploy.findings import Finding
 from cluster.documents.source import walk
 
 

@@ -10,7 +10,7 @@ import ast
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 
-from cluster.documents.deploy.lint import Finding
+from cluster.documents.deploy.findings import Finding
 from cluster.documents.deploy.used_names import reached
 from cluster.documents.sandbox.instrument import LOOKED_UP_METHODS
 from cluster.documents.source import class_name, classes_in, set_on_self, walk

@@ -13,6 +13,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, Literal, NamedTuple
 
+from cluster.documents.deploy.findings import Finding
 from cluster.documents.deploy.immutable_records import READING
 from cluster.documents.deploy.lint_rules import CHANGING
 from cluster.documents.source import children, is_of_self, walk
@@ -46,9 +47,12 @@ class StoredAgain(NamedTuple):
 
 def stored_again(handler: ast.FunctionDef, methods: Mapping[str, ast.FunctionDef]) -> Iterator[StoredAgain]:
     """The lines of a handler that store something again. What they store may be a value, and the names may be of no fields.
+    Nothing for a function that is no handler.
 
     methods: what `self.tidy()` may call, by names that the bundle has once.
     """
+    if not any(ast.unparse(one).startswith("on.") for one in handler.decorator_list):
+        return
     nodes = [inner for statement in handler.body for inner in walk(statement)]
     found = list(_stored_from(nodes))
     everything = _with_called(nodes, methods) if found else None
@@ -74,9 +78,9 @@ def _stored_from(nodes: list[ast.AST]) -> Iterator[StoredAgain]:
 
 
 def stored_twice(
-    found: Iterable[StoredAgain], fields: Mapping[str, FieldSpec], records: Iterable[type[Record]]
-) -> Iterator[StoredAgain]:
-    """Those that store an object which may change. records: those of the bundle."""
+    path: str, found: Iterable[StoredAgain], fields: Mapping[str, FieldSpec], records: Iterable[type[Record]]
+) -> Iterator[Finding]:
+    """Findings about those lines of a file that store an object which may change. records: those of the bundle."""
     keeping = {
         record.__name__ for record in records if record.__init__ is Record.__init__ and not hasattr(record, "__post_init__")
     }
@@ -86,7 +90,9 @@ def stored_twice(
             gives_keys = each.part == "looped" and isinstance(whole, DictType)
             kind = whole if each.part == "whole" else None if gives_keys else item_of(whole)
             if kind is not None and _may_change(kind):
-                yield each
+                reason = f"this leaves one object in {each.source} and in {each.target}, which would be two after the handler"
+                instead = "keep its key or position in one of them, or store a copy: copy.deepcopy(...)"
+                yield Finding(path, each.line, "stored-twice", reason, instead)
 
 
 def _with_called(nodes: list[ast.AST], methods: Mapping[str, ast.FunctionDef]) -> list[ast.AST] | None:

@@ -10,6 +10,7 @@ import ast
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
+from cluster.documents.deploy.findings import Finding
 from cluster.documents.deploy.stored_twice import item_of, stores
 from cluster.documents.source import walk
 from cluster.documents.state import FieldSpec
@@ -35,10 +36,10 @@ def stored_new(function: ast.FunctionDef) -> Iterator[StoredNew]:
 
 
 def stored_subclasses(
-    found: Iterable[StoredNew], fields: Mapping[str, FieldSpec], names: Mapping[str, object]
-) -> Iterator[tuple[StoredNew, str]]:
-    """Those that store a record in a field of another one from which it derives, each with the name of that one. names: those
-    of the module in which the functions are.
+    path: str, found: Iterable[StoredNew], fields: Mapping[str, FieldSpec], names: Mapping[str, object]
+) -> Iterator[Finding]:
+    """Findings about those lines of a file that store a record in a field of a class from which it derives. names: those of
+    its module.
     """
     for each in found:
         made = names.get(each.called)
@@ -47,4 +48,7 @@ def stored_subclasses(
             kind = item_of(kind) or kind
             kind = kind.inner if isinstance(kind, OptionalType) else kind
             if isinstance(kind, RecordType) and kind.record in made.__mro__[1:]:
-                yield each, kind.name
+                new, held = each.called, kind.name
+                reason = f"{each.target} holds {held}, and {new} derives from it: a field holds no subclasses"
+                instead = f"put what {new} has into {held}, with an Enum that tells the kinds, or keep a field for each class"
+                yield Finding(path, each.line, "subclass", reason, instead)

@@ -20,8 +20,7 @@ from cluster.documents.declaration.compatibility import (
     misnamed,
     unread,
 )
-from cluster.documents.deploy.analysis import invalid
-from cluster.documents.deploy.lint import Finding
+from cluster.documents.deploy.findings import Finding, invalid
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.runtime import Program
 from cluster.documents.state.conversion import renamed

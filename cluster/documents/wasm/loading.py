@@ -22,10 +22,9 @@ import msgspec
 from cluster.documents.declaration.class_reader import read_class
 from cluster.documents.declaration.class_source import ClassSource
 from cluster.documents.declaration.declaration import Declaration, InvalidDeclaration
-from cluster.documents.deploy.analysis import invalid
+from cluster.documents.deploy.analysis import filename_of, namespace_of
 from cluster.documents.deploy.bundle import Bundle
-from cluster.documents.deploy.importer import filename_of, namespace_of
-from cluster.documents.deploy.lint import Finding
+from cluster.documents.deploy.findings import Finding, invalid
 from cluster.documents.state import Record
 from cluster.documents.wasm.document_class import DocumentClasses, Place
 from cluster.documents.wasm.guest import Guest, Program, UnfitModule, compile_module

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.documents.deploy.lint import Finding
+from cluster.documents.deploy.findings import Finding
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,141 @@
+"""Checks the values and classes that the modules of a bundle hold when they are executed. lint.py has checked the source."""
+
+from __future__ import annotations
+
+import inspect
+import sys
+from collections.abc import Iterator
+
+from cluster.documents.declaration.declaration import Declaration
+from cluster.documents.declaration.document import is_policy
+from cluster.documents.declaration.refusals import constructor_of
+from cluster.documents.deploy.analysis import Analysis
+from cluster.documents.deploy.findings import Finding
+from cluster.documents.deploy.immutable_records import mark_unchanging
+from cluster.documents.deploy.importer import BundleModules, defined_in
+from cluster.documents.deploy.mutable_globals import changeable
+from cluster.documents.deploy.stored_twice import stored_twice
+from cluster.documents.deploy.subclasses import stored_subclasses
+from cluster.documents.meter import METER
+from cluster.documents.sandbox.author_types import PREFIX
+from cluster.documents.sandbox.constants import is_sealed
+from cluster.documents.state import Event, Record, Refused
+from cluster.documents.state.annotations import told_of
+from cluster.documents.state.record import record_type_of
+from cluster.documents.views.record_redaction import redactor_of
+
+
+def unsuitable_in(modules: BundleModules, analysis: Analysis) -> list[Finding]:
+    """Findings about what the modules hold: values that could change, and records that state cannot hold or views cannot
+    hide.
+    """
+    findings = []
+    for name, path in modules.paths.items():
+        module = modules.modules[name]
+        for held in changeable(module):
+            reason = f"{held} is shared by all documents and could change"
+            instead = "use plain lists and dictionaries, a frozen dataclass, or a field"
+            findings.append(Finding(path, modules.line_of(name, held), "module-mutable", reason, instead))
+        for cls in defined_in(module, object).values():
+            if issubclass(cls, Record):
+                findings += _unsuitable_record(modules, cls)
+            elif issubclass(cls, Refused):
+                findings += _unsuitable_refusal(modules, cls)
+    return [*findings, *_changed_constants(modules, analysis)]
+
+
+def unstorable_in(modules: BundleModules, analysis: Analysis, declaration: Declaration) -> list[Finding]:
+    """Findings about what the document class stores: an object in two places, or a record in a field of its base class.
+
+    Records that never change may be in several places. They are marked as that here.
+    """
+    if analysis.uses is None:
+        return []
+    findings: list[Finding] = []
+    fields, records = declaration.fields, modules.classes(Record)
+    mark_unchanging(analysis.uses, records, declaration.cls, fields)
+    for kind in declaration.cls.__mro__:
+        written, (path, _) = analysis.written(kind), modules.place_of(kind, "")
+        findings += stored_twice(path, written.stored_again, fields, records)
+        findings += stored_subclasses(path, written.stored_new, fields, vars(sys.modules[kind.__module__]))
+    return findings
+
+
+def _changed_constants(modules: BundleModules, analysis: Analysis) -> Iterator[Finding]:
+    """Findings about classes whose methods set attributes, though all documents share an object of theirs."""
+    changed = analysis.uses.changed if analysis.uses is not None else {}
+    for kind in modules.classes(object):
+        method = next((base.__name__ for base in kind.__mro__ if base.__name__ in changed), "") if is_sealed(kind) else ""
+        if method:
+            names = ", ".join(sorted(changed[method]))
+            reason = f"all documents share an object of {kind.__name__}, and its methods set {names}"
+            instead = "make the object in a handler, or keep what changes in a field"
+            yield Finding(*modules.place_of(kind, ""), "module-mutable", reason, instead)
+
+
+def _unsuitable_refusal(modules: BundleModules, refusal: type[Refused]) -> list[Finding]:
+    """Findings about fields of a refusal that its constructor does not take, and about parameters that callers cannot get."""
+    if METER.semantics < 2:
+        return []
+    constructor = constructor_of(refusal)
+    if constructor is None:
+        reason, instead = (
+            f"the constructor of {refusal.__name__} does not take",
+            f"write @dataclass above class {refusal.__name__}",
+        )
+        names = [name for name in inspect.get_annotations(refusal) if name not in vars(refusal)]
+        return [Finding(*modules.place_of(refusal, name), "annotation", f"{reason} {name}", instead) for name in names]
+    lost = [one.name for one in constructor.parameters if one.type is None and _is_authored_class(one.annotation)]
+    lost += [f"**{constructor.loose}"] if constructor.loose else []
+    reason, instead = f"{refusal.__name__} cannot bring its caller", "take what callers need of it, each under a name"
+    place = modules.place_of(refusal, "__init__")
+    return [Finding(*place, "annotation", f"{reason} {name}", instead) for name in lost]
+
+
+def _is_authored_class(annotation: object) -> bool:
+    return isinstance(annotation, type) and annotation.__module__.startswith(PREFIX)
+
+
+def _unsuitable_record(modules: BundleModules, record: type[Record]) -> list[Finding]:
+    """Findings about a record: types that state cannot hold, visibility that is not decided by a policy of the record, and a
+    constructor that sets nothing up.
+    """
+    try:
+        options = record_type_of(record).options
+    except (TypeError, ValueError) as error:
+        name = str(error).partition(":")[0].rpartition(".")[2]
+        reason, instead = told_of(error)
+        return [Finding(*modules.place_of(record, name), "annotation", f"field {reason}", instead)]
+    findings = []
+    constructor = vars(record).get("__init__")
+    if METER.semantics >= 2 and "__dataclass_fields__" in vars(record):
+        reason, replacement = _needless_dataclass(record)
+        findings.append(Finding(*modules.place_of(record, ""), "construct", reason, replacement))
+    elif METER.semantics >= 2 and constructor and "__init__" not in constructor.__code__.co_names:
+        reason = f"the __init__ of {record.__name__} does not call super().__init__(), which sets the fields"
+        place = modules.place_of(record, "__init__")
+        findings.append(Finding(*place, "construct", reason, "call it with the fields, or write a __post_init__ instead"))
+    for name, option in options.items():
+        what, place = f"{record.__name__}.{name}", modules.place_of(record, name)
+        policy = option.visibility
+        if callable(policy) and (not is_policy(policy) or len(inspect.signature(policy).parameters) != 2):
+            replacement = "write a @read.policy of the record that takes (self, who: Principal)"
+            findings.append(Finding(*place, "policy", f"{what} is visible by something else", replacement))
+        if option.window is not None or option.add is not None or option.key is not None or option.index:
+            findings.append(Finding(*place, "annotation", f"{what} has an option of a document's field", "leave it out"))
+    if issubclass(record, Event) and redactor_of(record_type_of(record)) is not None:
+        reason = f"{record.__name__} hides something of itself, and who hears of an event hears all of it"
+        findings.append(
+            Finding(*modules.place_of(record, ""), "event", reason, "say with emit(..., to=policy) who hears of it")
+        )
+    return findings
+
+
+def _needless_dataclass(record: type[Record]) -> tuple[str, str]:
+    """Why a record is no dataclass, and what to write instead."""
+    options, name = record.__dataclass_params__, record.__name__  # type: ignore[attr-defined]
+    if options.frozen:
+        return f"{name} is a Record, which can change", "leave out @dataclass, or keep it, and do not derive it from Record"
+    if options.order:
+        return f"{name} is a Record, and these have no order", "leave out @dataclass, and sort by a key, or write an __lt__"
+    return f"{name} is a Record, which has all that @dataclass gives", "leave out @dataclass"
