@@ -17,6 +17,7 @@ from __future__ import annotations
 import decimal
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple, NoReturn
 
 from cluster.ids import let_principals_equal_text
@@ -64,6 +65,7 @@ class Stored(NamedTuple):
     kept: Any
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class Meter:
     """The counters of the running command.
 
@@ -83,49 +85,26 @@ class Meter:
     decimals_fixed: whether the fixed decimal context is in force anyway (see `FixedDecimals`).
     """
 
-    __slots__ = (
-        "_outer_decimals",
-        "_outer_semantics",
-        "calls_left",
-        "decimals_fixed",
-        "emitted",
-        "fault",
-        "kept",
-        "limit",
-        "loads",
-        "on_print",
-        "printable_left",
-        "printed",
-        "refusal",
-        "semantics",
-        "sends",
-        "steps_allowed",
-        "steps_left",
-        "steps_used",
-        "stored",
-        "uploads",
-    )
-
-    def __init__(self) -> None:
-        self.steps_left = _UNMETERED
-        self.calls_left = _UNMETERED
-        self.steps_allowed = _UNMETERED
-        self.semantics = self._outer_semantics = SEMANTICS
-        self.limit = ""
-        self.steps_used = 0
-        self._outer_decimals = decimal.getcontext()
-        self.decimals_fixed = False
-        self.loads = False
-        self.uploads = False
-        self.refusal: Exception | None = None
-        self.fault: BaseException | None = None
-        self.printed: list[str] = []
-        self.printable_left = 0
-        self.on_print: Callable[[str], None] | None = None
-        self.emitted: list[Any] = []
-        self.stored: dict[int, Stored] = {}
-        self.sends = False
-        self.kept: dict[tuple[int, Any], tuple[Any, Any]] = {}
+    steps_left: int = _UNMETERED
+    calls_left: int = _UNMETERED
+    steps_allowed: int = _UNMETERED
+    semantics: int = SEMANTICS
+    _outer_semantics: int = SEMANTICS
+    limit: str = ""
+    steps_used: int = 0
+    _outer_decimals: decimal.Context = field(default_factory=decimal.getcontext)
+    decimals_fixed: bool = False
+    loads: bool = False
+    uploads: bool = False
+    refusal: Exception | None = None
+    fault: BaseException | None = None
+    printed: list[str] = field(default_factory=list)
+    printable_left: int = 0
+    on_print: Callable[[str], None] | None = None
+    emitted: list[Any] = field(default_factory=list)
+    stored: dict[int, Stored] = field(default_factory=dict)
+    sends: bool = False
+    kept: dict[tuple[int, Any], tuple[Any, Any]] = field(default_factory=dict)
 
     @property
     def runs(self) -> bool:

@@ -168,6 +168,7 @@ class Aggregate:
         cls._moot_source = source
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class AggregateDeclaration:
     """An aggregate as it was read. See runtime.Aggregated.
 
@@ -175,46 +176,33 @@ class AggregateDeclaration:
     what they are ordered by.
     """
 
-    __slots__ = ("_gate", "_kinds", "_name", "_show", "export", "indexes", "measures")
-
-    def __init__(
-        self,
-        cls: type[Aggregate],
-        export: str,
-        gate: Callable[..., bool],
-        kinds: dict[str, StateType],
-        measures: dict[str, Callable[[], Measure]],
-        indexes: dict[str, Order],
-        show: Show,
-        semantics: int,
-    ) -> None:
-        self.export = export
-        self._show = show
-        self._kinds = kinds
-        self.measures = measures
-        self.indexes = indexes
-        self._gate = StatelessGate(gate, cls(), semantics)
-        self._name = cls.__name__
+    name: str
+    export: str
+    gate: StatelessGate
+    kinds: dict[str, StateType]
+    measures: dict[str, Callable[[], Measure]]
+    indexes: dict[str, Order]
+    show: Show
 
     def admits(self, who: Principal) -> bool:
         """See runtime.Aggregated."""
-        return self._gate.admits(who)
+        return self.gate.admits(who)
 
     @property
     def lists_all(self) -> bool:
         """See runtime.Aggregated."""
         everybodys = (order for order in self.indexes.values() if not order.people)
-        return any(not any(isinstance(self._kinds[by], OptionalType) for by in order.fields) for order in everybodys)
+        return any(not any(isinstance(self.kinds[by], OptionalType) for by in order.fields) for order in everybodys)
 
     def steps_read(self) -> int:
         """See runtime.Aggregated."""
-        return self._gate.steps_read()
+        return self.gate.steps_read()
 
     def given(self, shown: bytes | None) -> bytes | None:
         """See runtime.Aggregated."""
         try:
             value = canonical_json.decode(shown or b"{}").get(self.export)
-            return None if value is None else canonical_json.encode(self._show(value))
+            return None if value is None else canonical_json.encode(self.show(value))
         except (LookupError, TypeError, ValueError, InvalidName):  # older code has made it
             return None
 
@@ -223,13 +211,13 @@ class AggregateDeclaration:
         indexes = {name: Index(order) for name, order in self.indexes.items()}
         measures = {name: make() for name, make in self.measures.items()}
         shows = bool(indexes) or any(type(each) is Top for each in measures.values())
-        return AggregateTotal(self.export, self._kinds, measures, indexes, self._show if shows else whole)
+        return AggregateTotal(self.export, self.kinds, measures, indexes, self.show if shows else whole)
 
     def page(self, index: str, asked: bytes) -> MergedPage:
         """See runtime.Aggregated."""
         if index not in self.indexes:
-            name, known = self._name, ", ".join(self.indexes) or "none at all"
-            raise InvalidRequest(f"{name} has no index {index[:64]!r}, but {known}")
+            known = ", ".join(self.indexes) or "none at all"
+            raise InvalidRequest(f"{self.name} has no index {index[:64]!r}, but {known}")
         return MergedPage(self.indexes[index], asked)
 
 
@@ -269,8 +257,8 @@ def read_aggregates(
             except ValueError as error:
                 refuse((each, measured), "aggregate", f"{name}.{measured}: {error}", "name a field that the export has for it")
         if gate is not None and export is not None:
-            show = partial(public_part, export.type)
-            found[name] = AggregateDeclaration(each, export.name, gate, kinds, measures, indexes, show, semantics)
+            asked, show = StatelessGate(gate, each(), semantics), partial(public_part, export.type)
+            found[name] = AggregateDeclaration(name, export.name, asked, kinds, measures, indexes, show)
     if len(found) > AGGREGATES_MAX:
         refuse(cls, "aggregate", f"there are more than {AGGREGATES_MAX} aggregates", "put several measures into one")
     return found

@@ -90,7 +90,7 @@ class _ClassReader:
     """Collects the declaration of one class, and everything that is wrong with it."""
 
     def __init__(self, cls: type[Document], semantics: int, source_of: Callable[[type], ClassSource]) -> None:
-        self.declaration = Declaration(cls, semantics)
+        self.declaration = Declaration(cls, cls._moot_version, semantics)
         self.findings: list[tuple[object, str, str, str]] = []
         self._cls = cls
         self._source_of = source_of

@@ -6,7 +6,7 @@ Invariant: it does not change after `read_class` has returned it.
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
 from cluster.documents.declaration.aggregates import AggregateDeclaration
@@ -48,98 +48,59 @@ class Hook:
     takes_before: bool
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class Declaration:
     """Everything that a document class declares."""
 
-    __slots__ = (
-        "after_sends",
-        "aggregates",
-        "alarms",
-        "answers",
-        "blobs",
-        "channels",
-        "class_policies",
-        "classes",
-        "cls",
-        "connect",
-        "construct",
-        "counted",
-        "delete",
-        "disconnect",
-        "documents",
-        "engine",
-        "events",
-        "exports",
-        "fields",
-        "flows",
-        "foreign",
-        "gate",
-        "guarded",
-        "links",
-        "listing",
-        "missing",
-        "presence",
-        "public",
-        "record_upgrades",
-        "refusals",
-        "routes",
-        "semantics",
-        "sources",
-        "upgrades",
-        "version",
-        "views",
-    )
-
-    def __init__(self, cls: type[Document], semantics: int) -> None:
-        self.cls = cls
-        self.semantics = semantics
-        """The rules of its code (see meter.py)."""
-        self.engine = ""
-        """See runtime.Program."""
-        self.version = cls._moot_version
-        self.fields: dict[str, FieldSpec] = {}
-        self.channels: dict[str, Channel] = {}
-        self.alarms: dict[str, Channel] = {}
-        self.answers: dict[str, Answering] = {}
-        self.after_sends: frozenset[str] = frozenset()
-        """Those of them that only hear what came of a `ctx.send`. No worker answers them."""
-        self.blobs = BlobFields({})
-        self.construct: Channel | None = None
-        self.missing: Channel | None = None
-        """Construction without parameters, if whoever comes first creates the document."""
-        self.delete: Channel | None = None
-        self.connect: Channel | None = None
-        self.disconnect: Channel | None = None
-        """Both or none: what a class lacks of the two does nothing."""
-        self.gate: Callable[..., bool] | None = None
-        self.listing: StatelessGate | None = None
-        """Says who may list all documents, besides owners and operators."""
-        self.public: tuple[str, ...] = ()
-        self.guarded: tuple[Guarded, ...] = ()
-        self.views: tuple[View, ...] = ()
-        self.exports: tuple[Export, ...] = ()
-        self.aggregates: dict[str, AggregateDeclaration] = {}
-        self.counted: tuple[Export, ...] = ()
-        """The exports that aggregates add up."""
-        self.links: tuple[Linked, ...] = ()
-        self.sources: tuple[Source, ...] = ()
-        self.class_policies: tuple[Callable[..., bool], ...] = ()
-        self.refusals: tuple[type[Refused], ...] = ()
-        """Those of the whole bundle, and so are events."""
-        self.foreign: frozenset[str] = frozenset()
-        """Names of refusals and events that only other documents of the bundle use."""
-        self.documents: tuple[type[Document], ...] = ()
-        """The document classes of the bundle, each of which can have its own space. Bases and dependencies are left out."""
-        self.routes = Routes()
-        self.events: tuple[type[Event], ...] = ()
-        self.presence: PresenceField | None = None
-        self.flows: dict[str, FlowDeclaration] = {}
-        self.classes: dict[str, type] = {}
-        """Those of the code by name, if it has flows: their variables may be of them."""
-        self.upgrades: dict[int, Hook] = {}
-        """By the version that they start from."""
-        self.record_upgrades: dict[tuple[int, type[Record]], Callable[..., Record]] = {}
-        """Hooks for records, by the version that they start from and the class that they return."""
+    cls: type[Document]
+    version: int
+    semantics: int
+    """The rules of its code (see meter.py)."""
+    engine: str = ""
+    """See runtime.Program."""
+    fields: dict[str, FieldSpec] = field(default_factory=dict)
+    channels: dict[str, Channel] = field(default_factory=dict)
+    alarms: dict[str, Channel] = field(default_factory=dict)
+    answers: dict[str, Answering] = field(default_factory=dict)
+    after_sends: frozenset[str] = frozenset()
+    """Those of them that only hear what came of a `ctx.send`. No worker answers them."""
+    blobs: BlobFields = field(default_factory=lambda: BlobFields({}))
+    construct: Channel | None = None
+    missing: Channel | None = None
+    """Construction without parameters, if whoever comes first creates the document."""
+    delete: Channel | None = None
+    connect: Channel | None = None
+    disconnect: Channel | None = None
+    """Both or none: what a class lacks of the two does nothing."""
+    gate: Callable[..., bool] | None = None
+    listing: StatelessGate | None = None
+    """Says who may list all documents, besides owners and operators."""
+    public: tuple[str, ...] = ()
+    guarded: tuple[Guarded, ...] = ()
+    views: tuple[View, ...] = ()
+    exports: tuple[Export, ...] = ()
+    aggregates: dict[str, AggregateDeclaration] = field(default_factory=dict)
+    counted: tuple[Export, ...] = ()
+    """The exports that aggregates add up."""
+    links: tuple[Linked, ...] = ()
+    sources: tuple[Source, ...] = ()
+    class_policies: tuple[Callable[..., bool], ...] = ()
+    refusals: tuple[type[Refused], ...] = ()
+    """Those of the whole bundle, and so are events."""
+    foreign: frozenset[str] = frozenset()
+    """Names of refusals and events that only other documents of the bundle use."""
+    documents: tuple[type[Document], ...] = ()
+    """The document classes of the bundle, each of which can have its own space. Bases and dependencies are left out."""
+    routes: Routes = field(default_factory=Routes)
+    events: tuple[type[Event], ...] = ()
+    presence: PresenceField | None = None
+    flows: dict[str, FlowDeclaration] = field(default_factory=dict)
+    classes: dict[str, type] = field(default_factory=dict)
+    """Those of the code by name, if it has flows: their variables may be of them."""
+    upgrades: dict[int, Hook] = field(default_factory=dict)
+    """By the version that they start from."""
+    record_upgrades: dict[tuple[int, type[Record]], Callable[..., Record]] = field(default_factory=dict)
+    """Hooks for records, by the version that they start from and the class that they return."""
 
     @property
     def handlers(self) -> frozenset[str]:
