@@ -277,7 +277,7 @@ def _gate_of(cls: type[Aggregate], refuse: Callable[[object, str, str, str], Non
 
 def _check_public(declared: Declared, exported: StateType) -> None:
     """Raises ValueError if a measure would tell a field that is not public, and its author does not say so."""
-    kind, by = _given(exported), declared.by
+    kind, by = exported.without_none, declared.by
     if isinstance(kind, MembersType) and by in kind.fields and not (declared.disclose or is_public(kind, by)):
         told = f"{declared.kind} cannot use {by}: it is not public, and whoever asks again and again could find out its values"
         raise ValueError(f"{told}. If everybody who may ask may know them, write disclose=True")
@@ -306,16 +306,16 @@ def _order(name: str, declared: DeclaredIndex, exported: StateType, kinds: dict[
     fields: dict[str, StateType] = {}
     for by in declared.by:
         kinds[by] = _kind_of(Declared("index", by), exported, _SORTED)
-        if not is_public(_given(exported), by):
+        if not is_public(exported.without_none, by):
             raise ValueError(f"index cannot use {by}: it is not public, and whoever asks for pages could find out its value")
-        fields[by] = kind = _given(kinds[by])
+        fields[by] = kind = kinds[by].without_none
         if isinstance(kind, LiteralType) and len({type(option) for option in kind.options.values()}) > 1:
             raise ValueError(f"index cannot use {kind.name}: values of different types have no order")
     if len(fields) < len(declared.by):
         raise ValueError("index names a field twice")
     if declared.of:
         kinds[declared.of] = _kind_of(Declared("index", declared.of), exported, (StateType,))
-        people = _given(kinds[declared.of])
+        people = kinds[declared.of].without_none
         if not isinstance(people.item if isinstance(people, _SEVERAL) else people, PrincipalType):
             raise ValueError(f"of={declared.of!r} needs a Principal, or a list or set of them, not {people.name}")
     return Order(name, fields, declared.of, partial(public_part, exported))
@@ -325,22 +325,17 @@ def _amount(declared: Declared, exported: StateType, kinds: dict[str, StateType]
     if declared.kind == "count":
         return Amount()
     kind = kinds[declared.by] = _kind_of(declared, exported, _SUMMED)
-    return DecimalAmount(declared.by) if isinstance(_given(kind), DecimalType) else Amount(declared.by)
+    return DecimalAmount(declared.by) if isinstance(kind.without_none, DecimalType) else Amount(declared.by)
 
 
 def _kind_of(declared: Declared, exported: StateType, allowed: tuple[type[StateType], ...]) -> StateType:
     """The type of the field that a measure names. It may be optional."""
-    kind = _given(exported)
+    kind = exported.without_none
     if declared.by:
         if not isinstance(kind, MembersType) or declared.by not in kind.fields:
             raise ValueError(f"{kind.name} has no field {declared.by}")
         kind = kind.fields[declared.by]
-    if not isinstance(_given(kind), allowed):
-        instead = ": use Decimal, whose sums are exact" if isinstance(_given(kind), FloatType) else ""
+    if not isinstance(kind.without_none, allowed):
+        instead = ": use Decimal, whose sums are exact" if isinstance(kind.without_none, FloatType) else ""
         raise ValueError(f"{declared.kind} cannot use {kind.name}{instead}")
     return kind
-
-
-def _given(kind: StateType) -> StateType:
-    """The type of a value that is not None."""
-    return kind.inner if isinstance(kind, OptionalType) else kind

@@ -346,7 +346,7 @@ def place_after(place: list[Any], old: Declaration, new: Declaration, sources: d
         return place
     found, before, after = [name], old.fields[place[0]].type, new.fields[name].type
     for step in place[1:]:
-        before, after = (kind.inner if isinstance(kind, OptionalType) else kind for kind in (before, after))
+        before, after = before.without_none, after.without_none
         if isinstance(before, RecordType) and isinstance(after, RecordType):
             now = next((each for each in after.fields if source_of(before, after, each) == step), step)
             before, after, step = before.fields[step], after.fields.get(now, after), now
@@ -422,7 +422,7 @@ def _unreadable(old: StateType, new: StateType, wire: bool, seen: set[tuple[int,
         return ""
     seen.add((id(old), id(new)))
     if isinstance(new, OptionalType):
-        return _unreadable(old.inner if isinstance(old, OptionalType) else old, new.inner, wire, seen, texts)
+        return _unreadable(old.without_none, new.inner, wire, seen, texts)
     if isinstance(old, RecordType) and isinstance(new, RecordType):
         return _members_unreadable(old, new, wire, seen, texts)
     if wire and isinstance(old, MembersType) and isinstance(new, MembersType):

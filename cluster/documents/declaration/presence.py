@@ -120,12 +120,7 @@ def read_presence(name: str, annotation: Any, value: object, refuse: Refuse) -> 
         refuse("presence", f"{name} is visible by something else than a policy", "write a @read.policy that takes (self, who)")
     elif policy is None and options.visibility != "public":
         refuse("presence", f"nobody would see {name}", "write field.public() or field.visible(policy)")
-    if (options.default, options.key, options.window, options.add, options.was) != (
-        ABSENT,
-        None,
-        None,
-        None,
-        None,
-    ) or options.index:
+    of_state = (options.default, options.key, options.window, options.add, options.was)
+    if of_state != (ABSENT, None, None, None, None) or options.index:
         refuse("presence", f"{name} has an option of a field of the state", "leave it out")
     return PresenceField(name, record, policy)

@@ -25,7 +25,6 @@ from cluster.documents.state.dicts import Dict, DictType
 from cluster.documents.state.lists import List, ListType
 from cluster.documents.state.record import RecordType, record_type_of
 from cluster.documents.state.sets import OrderedSetType
-from cluster.documents.state.types import OptionalType
 
 _MAKING: Final = ("__init__", "__post_init__")
 """Methods that run while a record is made."""
@@ -174,8 +173,7 @@ def mark_unchanging(uses: Uses, records: Iterable[type[Record]], cls: type, fiel
 
 def _stays(kind: StateType, uses: Uses, seen: set[StateType]) -> bool:
     """Whether values of a type that is in a record never change, if nobody hands them on."""
-    if isinstance(kind, OptionalType):
-        kind = kind.inner
+    kind = kind.without_none
     if kind.leaf or kind in seen:
         return True
     seen.add(kind)
@@ -183,20 +181,16 @@ def _stays(kind: StateType, uses: Uses, seen: set[StateType]) -> bool:
         changed = _names(uses.changed, kind)
         return changed.isdisjoint(kind.fields) and all(_holds_constants(kind, name, uses, seen) for name in kind.parts)
     item = kind.value if isinstance(kind, DictType) else kind.item if isinstance(kind, ListType | OrderedSetType) else None
-    return item is not None and (item.leaf or (_is_record(item) and _stays(item, uses, seen)))
+    return item is not None and (item.leaf or (isinstance(item.without_none, RecordType) and _stays(item, uses, seen)))
 
 
 def _holds_constants(record: RecordType, name: str, uses: Uses, seen: set[StateType]) -> bool:
     """Whether what a field of a record holds never changes. The field itself may be assigned."""
     kind = record.fields[name]
     handed_on = name in _names(uses.handed_on, record) or record.name in uses.matched
-    return (_is_record(kind) or not handed_on) and _stays(kind, uses, seen)
+    return (isinstance(kind.without_none, RecordType) or not handed_on) and _stays(kind, uses, seen)
 
 
 def _names(uses: Mapping[str, set[str]], record: RecordType) -> set[str]:
     """The attributes in these uses that may be those of a record."""
     return set[str]().union(*(uses.get(name, ()) for name in ("", *(base.__name__ for base in record.record.__mro__))))
-
-
-def _is_record(kind: StateType) -> bool:
-    return isinstance(kind.inner if isinstance(kind, OptionalType) else kind, RecordType)

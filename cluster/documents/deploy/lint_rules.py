@@ -196,7 +196,7 @@ def _private_of(*classes: type) -> frozenset[str]:
 
 FRAMEWORK_PRIVATE: Final = _private_of(
     Command, Dict, Document, Lazy, List, OrderedSet, PlainSet, Principal, Random, Record, Refused, StateRoot, Table, Tally, Text
-) | {"_depth", "_now_ms", "_path", "_seed"}  # nodes of 0.1.0 have these too
+) | {"_carried", "_depth", "_now_ms", "_path", "_seed"}  # nodes of 0.1.0 have these too
 """Private names of the objects that authors hold. No bundle may define or use them.
 
 A new name in this set refuses bundles that were deployed before and define it. So new ones begin with `_moot`, which no author

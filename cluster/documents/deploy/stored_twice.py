@@ -22,7 +22,6 @@ from cluster.documents.state.dicts import DictType
 from cluster.documents.state.lists import ListType
 from cluster.documents.state.record import RecordType
 from cluster.documents.state.table import TableType
-from cluster.documents.state.types import OptionalType
 
 _STORING: Final = {"append": 0, "put": 0, "insert": 1}
 """Methods that store an argument, and which."""
@@ -183,6 +182,5 @@ def item_of(kind: StateType) -> StateType | None:
 
 
 def _may_change(kind: StateType) -> bool:
-    if isinstance(kind, OptionalType):
-        kind = kind.inner
+    kind = kind.without_none
     return not kind.leaf and not (isinstance(kind, RecordType) and kind.record._moot_unchanging)

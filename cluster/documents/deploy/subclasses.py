@@ -15,7 +15,6 @@ from cluster.documents.deploy.stored_twice import item_of, stores
 from cluster.documents.source import walk
 from cluster.documents.state import FieldSpec
 from cluster.documents.state.record import RecordType
-from cluster.documents.state.types import OptionalType
 
 
 class StoredNew(NamedTuple):
@@ -45,8 +44,7 @@ def stored_subclasses(
         made = names.get(each.called)
         if isinstance(made, type) and each.target in fields:
             kind = fields[each.target].type
-            kind = item_of(kind) or kind
-            kind = kind.inner if isinstance(kind, OptionalType) else kind
+            kind = (item_of(kind) or kind).without_none
             if isinstance(kind, RecordType) and kind.record in made.__mro__[1:]:
                 new, held = each.called, kind.name
                 reason = f"{each.target} holds {held}, and {new} derives from it: a field holds no subclasses"

@@ -14,7 +14,6 @@ from dataclasses import dataclass
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.runtime import Program
 from cluster.documents.state.scalars import PrincipalType
-from cluster.documents.state.types import OptionalType, StateType
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,14 +41,10 @@ def chosen_viewers(program: Program) -> list[ChosenViewer]:
         for view in program.declaration.views
         if not view.per_viewer
         for one in view.parameters
-        if _is_principal(one.type) and not _is_named(view.function, one.name)
+        if isinstance(one.type.without_none, PrincipalType) and not _is_named(view.function, one.name)
     ]
 
 
 def _is_named(function: Callable[..., object], parameter: str) -> bool:
     """Whether a parameter is behind a `*`."""
     return inspect.signature(function).parameters[parameter].kind is inspect.Parameter.KEYWORD_ONLY
-
-
-def _is_principal(kind: StateType) -> bool:
-    return isinstance(kind.inner if isinstance(kind, OptionalType) else kind, PrincipalType)

@@ -25,7 +25,7 @@ from cluster.documents.sandbox.messages import AUTHORED
 from cluster.documents.state import Blob, Refused, StateType, state_type
 from cluster.documents.state.dicts import DictType
 from cluster.documents.state.errors import known_as
-from cluster.documents.state.types import MembersType, OptionalType
+from cluster.documents.state.types import MembersType
 from cluster.errors import InvalidName, InvalidPayload, TooLarge
 
 T = TypeVar("T")
@@ -213,8 +213,7 @@ def _is_plain(kind: Any) -> bool:
 
 def _misfit(kind: StateType, value: Any) -> str:
     """The field that does not fit, as `data.amount`; empty if it is none alone."""
-    if isinstance(kind, OptionalType):
-        kind = kind.inner
+    kind = kind.without_none
     if not isinstance(kind, MembersType | DictType) or not isinstance(value, dict):
         return ""
     if isinstance(kind, MembersType):

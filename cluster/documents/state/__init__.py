@@ -61,8 +61,8 @@ does every container method on a handle of an earlier command. `journal.splices_
 run again when a command wrote one of them (`changes.fields`). `journal.charge` may be set to a callable(int): it is told the
 size of work that follows the size of a container before the work is done, and may raise.
 
-Dump and load. `root.dump() -> bytes`; `root.load(data, upgrade=False)` raises ValueError when data is not a dump of this
-schema; with upgrade=True fields that are gone are dropped, new ones take their default and `FieldSpec.was` is followed.
+Dump and load. `root.dump() -> bytes`; `root.load(data)` raises ValueError when data is not a dump of this schema.
+With `sources=` it takes that of another version: fields that are gone are dropped, and new ones take their default.
 `root.missing() -> list[str]`, `root.size_bytes() -> int`, `root.to_json(name)`, `root.names()`.
 
 Field options. What `field.public(...)` and its like return is a `FieldOptions`; Record understands it as a class attribute

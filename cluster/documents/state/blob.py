@@ -17,7 +17,6 @@ is immutable. It does not know which documents refer to it: execution/blobs.py d
 from __future__ import annotations
 
 import base64
-import binascii
 import hashlib
 import re
 from collections.abc import Iterable, Iterator
@@ -26,6 +25,7 @@ from typing import Any, Final
 
 from cluster.documents.meter import METER, charge_items
 from cluster.documents.state.node import Node
+from cluster.documents.state.scalars import BytesType
 from cluster.documents.state.types import Schema, StateType, expected
 from cluster.errors import TooLarge
 
@@ -53,6 +53,7 @@ PLAYED: Final = frozenset(
 BLOB_FORMAT: Final = "blob"
 """The `format` of a blob in JSON Schema."""
 
+_BYTES: Final = BytesType("bytes")
 _TOKEN = r"[a-z0-9][a-z0-9!#$&^_.+-]*"
 _MEDIA_TYPE: Final = re.compile(rf"{_TOKEN}/{_TOKEN}(; ?{_TOKEN}=[A-Za-z0-9!#$&^_.+-]+)*\Z", re.ASCII)
 _HASH: Final = re.compile(rf"[0-9a-f]{{{HASH_DIGITS}}}\Z", re.ASCII)
@@ -259,16 +260,9 @@ class BlobType(StateType):
         if not {"data"} <= value.keys() <= {"data", "media_type"}:
             raise ValueError('a blob is sent as {"data": base64, "media_type": text}, or as what its upload has answered')
         text = value["data"]
-        if type(text) is not str:
-            raise expected("base64 text", text)
-        if len(text) > 4 * (BLOB_BYTES_MAX + 2) // 3 + 4:
+        if type(text) is str and len(text) > 4 * (BLOB_BYTES_MAX + 2) // 3 + 4:
             raise too_large()
-        try:
-            data = base64.b64decode(text, validate=True)
-        except (binascii.Error, ValueError):
-            raise ValueError("expected base64 with padding") from None
-        if base64.b64encode(data) != text.encode("ascii"):
-            raise ValueError("expected canonical base64")
+        data = _BYTES.from_json(text)
         if len(data) > BLOB_BYTES_MAX:
             raise too_large()
         return Blob(data, check_media_type(value.get("media_type", DEFAULT_MEDIA_TYPE)))

@@ -156,7 +156,7 @@ class Conversions:
 
     def _make(self, old: StateType, new: StateType) -> Conversion:
         if isinstance(new, OptionalType):
-            inner = self.find(old.inner if isinstance(old, OptionalType) else old, new.inner)
+            inner = self.find(old.without_none, new.inner)
             return Conversion(lambda value: None if value is None else inner(value), readable=True, parts=(inner,))
         if isinstance(old, MembersType) and isinstance(new, MembersType):
             return self._members(old, new)

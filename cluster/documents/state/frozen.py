@@ -17,6 +17,7 @@ from __future__ import annotations
 import dataclasses
 import inspect
 from collections.abc import Callable, Iterable
+from functools import partial
 from typing import Any, Final
 
 import msgspec
@@ -33,19 +34,6 @@ _STRUCT_OPTIONS: dict[str, Any] = {"array_like": False, "forbid_unknown_fields":
 def is_frozen(cls: type) -> bool:
     """Whether the class is a dataclass or a Struct, frozen or not. `frozen_type` says what is wrong with it."""
     return dataclasses.is_dataclass(cls) or (issubclass(cls, msgspec.Struct) and cls is not msgspec.Struct)
-
-
-class _JsonReader:
-    """`from_json` at a depth."""
-
-    __slots__ = ("_depth", "_type")
-
-    def __init__(self, of: StateType, depth: int) -> None:
-        self._type = of
-        self._depth = depth
-
-    def __call__(self, value: Any) -> Any:
-        return self._type.from_json(value, self._depth)
 
 
 class FrozenType(MembersType):
@@ -101,13 +89,15 @@ class FrozenType(MembersType):
 
     def from_json(self, value: Any, depth: int = 0) -> Any:
         self.check_members(value, depth)
-        return self.make({name: self._read(name, value, _JsonReader(each, depth + 1)) for name, each in self.fields.items()})
+        return self.make(
+            {name: self._read(name, value, partial(each.from_json, depth=depth + 1)) for name, each in self.fields.items()}
+        )
 
     def _read(self, name: str, given: dict[str, Any], read: Callable[[Any], Any]) -> Any:
         if name not in given:
             if name not in self.defaults:
                 raise ValueError(f"{self.name}: {name!r} is missing")
-            return self.fields[name].admit(self.defaults[name])
+            return self.default_of(name)
         try:
             return read(given[name])
         except (TypeError, ValueError) as error:

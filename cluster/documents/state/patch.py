@@ -37,7 +37,7 @@ def operations(changes: Changes | Iterable[Changes], visible: Container[str]) ->
     writes = [write for change in several for write in change.operations if write[1][0] in visible]
     if len(writes) > 1:
         writes = net(writes)
-    return [_operation(write) for write in writes]
+    return [operation_at(write, write[1]) for write in writes]
 
 
 def touched_rows(changes: Changes | Iterable[Changes], field: str) -> set[str]:
@@ -82,10 +82,6 @@ def _is_void(path: Path, depth: int, position: int, last: dict[Path, int]) -> bo
         if last.get(path[:length], -1) > position:
             return True
     return False
-
-
-def _operation(write: Write) -> dict[str, Any]:
-    return operation_at(write, write[1])
 
 
 def operation_at(write: Write, path: Path) -> dict[str, Any]:
@@ -173,9 +169,7 @@ def _index(array: list[Any], step: str, append: bool) -> int:
 def diff(old: Any, new: Any) -> Patch:
     """A small patch from one JSON value to another, by value. Arrays are compared from both ends, objects by name; `old` and
     `new` are whole views (objects), or a single operation replaces everything."""
-    patch: Patch = []
-    _diff(old, new, (), patch)
-    return patch
+    return diff_at((), old, new)
 
 
 def diff_at(path: Path, old: Any, new: Any) -> Patch:

@@ -103,7 +103,7 @@ class Renewal:
         compared: pairs that are being compared already.
         """
         if isinstance(new, OptionalType):
-            old, new = old.inner if isinstance(old, OptionalType) else old, new.inner
+            old, new = old.without_none, new.inner
         if (id(old), id(new)) in compared:
             return True
         compared.add((id(old), id(new)))

@@ -101,6 +101,11 @@ class StateType:
     def __repr__(self) -> str:
         return f"<type {self.name}>"
 
+    @property
+    def without_none(self) -> StateType:
+        """`T` for `T | None`, and else the type itself."""
+        return self.inner if isinstance(self, OptionalType) else self
+
     def admit(self, value: Any, depth: int = 0) -> Any:
         """Check a value and return what the state keeps: the value itself if it is immutable, else a free copy. Raises
         TypeError or ValueError; nothing is changed.

@@ -46,7 +46,7 @@ def test_an_upgrade_renames_drops_and_defaults_fields(make_desk: Any) -> None:
     )
     with pytest.raises(ValueError, match="not declared"):
         new.root.load(old.root.dump())
-    new.root.load(old.root.dump(), upgrade=True)
+    new.root.load(old.root.dump(), sources={"heading": "title", "rows": "rows"})
     assert new.view() == {"heading": "t", "extra": 5, "rows": {"x": {"name": "x", "added": 7}}}
     assert new.reloaded().root.size_bytes() == new.root.size_bytes()
 
