@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from cluster.documents.deploy.spelling import spelt_for
 from cluster.documents.sandbox.author_types import as_named
 from cluster.errors import InvalidBundle
 
@@ -23,7 +22,7 @@ class Finding:
     replacement: str
 
     def __str__(self) -> str:
-        return f"{self.file}:{self.line}: {self.code}: {spelt_for(self.file, f'{self.reason}; {self.replacement}')}"
+        return f"{self.file}:{self.line}: {self.code}: {self.reason}; {self.replacement}"
 
 
 def invalid(findings: list[Finding]) -> InvalidBundle:

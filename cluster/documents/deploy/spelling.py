@@ -1,9 +1,16 @@
-"""Findings as an author in TypeScript spells them. The checks are those of all documents, and speak of Python."""
+"""Findings as an author in TypeScript spells them. The checks are those of all documents, and speak of Python.
+
+Their texts cannot be made in TypeScript from the start: those of types and upgrades are also in the outcomes of commands.
+"""
 
 from __future__ import annotations
 
 import re
+from collections.abc import Container
+from dataclasses import replace
 from typing import Final
+
+from cluster.documents.deploy.findings import Finding
 
 _TYPESCRIPT: Final = (".ts", ".mts", ".tsx", ".js", ".mjs")
 _ADVICE: Final = (
@@ -31,15 +38,30 @@ _TYPES: Final = {
 }
 _NAME: Final = re.compile(rf"""(?<![\w.'"])({"|".join(_TYPES)})\b(?!\.\w)""")
 _INNERMOST: Final = re.compile(r"(\w+)\[([^\[\]]*)\]")
+_DECLARED: Final = re.compile(r'"document"\s*:\s*"(\w+)"|"(\w+)"\s*:')
+"""In a manifest, the name of the document is a value. Those of its records, fields, handlers and arguments are keys."""
 
 
-def spelt_for(file: str, text: str) -> str:
-    """A text about the code in a file, in the language of that file."""
+def spelt(finding: Finding, manifests: str) -> Finding:
+    """A finding in the language of its file. manifests: the text of those that it is about, with the author's own names."""
+    if not finding.file.endswith(_TYPESCRIPT):
+        return finding
+    own = {document or member for document, member in _DECLARED.findall(manifests)}
+    reason, replacement = (spelt_for(finding.file, text, own) for text in (finding.reason, finding.replacement))
+    return replace(finding, reason=reason, replacement=replacement)
+
+
+def spelt_for(file: str, text: str, own: Container[str] = ()) -> str:
+    """A text about the code in a file, in the language of that file. own: names that stay, unless they take types."""
     if not file.endswith(_TYPESCRIPT):
         return text
     for python, typescript in _ADVICE:
         text = re.sub(python, typescript, text)
-    return _with_types(_NAME.sub(lambda found: _TYPES[found[0]], text))
+
+    def named(found: re.Match[str]) -> str:
+        return found[0] if found[0] in own and not text.startswith("[", found.end()) else _TYPES[found[0]]
+
+    return _with_types(_NAME.sub(named, text))
 
 
 def _with_types(text: str) -> str:

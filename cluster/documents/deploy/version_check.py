@@ -7,6 +7,7 @@ Rules for a single version are in lint.py and declaration/class_reader.py.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
+from itertools import starmap
 from typing import Final
 
 from cluster.documents.declaration.compatibility import (
@@ -21,6 +22,7 @@ from cluster.documents.declaration.compatibility import (
     unread,
 )
 from cluster.documents.deploy.findings import Finding, invalid
+from cluster.documents.deploy.spelling import spelt
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.runtime import Program
 from cluster.documents.state.conversion import renamed
@@ -45,6 +47,7 @@ def check_successor(
     """
     if not isinstance(after, DocumentProgram):
         return
+    before, waiting = list(before), list(waiting)
     changes: dict[Change, None] = {}
     for old in before:
         if isinstance(old, DocumentProgram):
@@ -58,7 +61,7 @@ def check_successor(
             changed = flows_changed(old.declaration, after.declaration)
             changes.update((change, None) for name, change in changed.items() if name in armed)
     if changes:
-        raise invalid([_located(change, after) for change in changes])
+        raise invalid(_located(changes, after, *before, *waiting, clients))
 
 
 def document_place(program: Program) -> str:
@@ -113,21 +116,18 @@ def fields_dropped(before: Program, after: Program) -> tuple[str, ...]:
 
 def values_lost(before: Iterable[Program], after: Program, held: Collection[str]) -> InvalidBundle | None:
     """The refusal of code with which documents lose values, with what to write instead. held: the fields that have any."""
-    found: dict[str, Finding] = {}
-    for old in before:
-        if isinstance(old, DocumentProgram) and isinstance(after, DocumentProgram):
-            for name, alike in lost(old.declaration, after.declaration).items():
-                if name in held:
-                    found[name] = _loss(name, alike, after)
-    return invalid(list(found.values())) if found else None
+    if not isinstance(after, DocumentProgram):
+        return None
+    older = [old for old in before if isinstance(old, DocumentProgram)]
+    ending = {name: alike for old in older for name, alike in lost(old.declaration, after.declaration).items() if name in held}
+    return invalid(_located(starmap(_loss, ending.items()), after, *older)) if ending else None
 
 
-def _loss(name: str, alike: tuple[str, ...], after: DocumentProgram) -> Finding:
+def _loss(name: str, alike: tuple[str, ...]) -> Change:
     """alike: new fields of the same type. The first of them is the likeliest new name."""
     was = renamed([name.rpartition(".")[2]])
     instead = f"if it has another name now, write {was} on {' or '.join(alike) or 'the new field'}{OR_DROP}"
-    place = _place(alike[0] if alike else name, after)
-    return Finding(*place, "upgrade", f"{name} ends, and documents hold values in it", instead)
+    return Change(alike[0] if alike else name, "upgrade", f"{name} ends, and documents hold values in it", instead)
 
 
 def names_gone(before: Program, after: Program) -> list[str]:
@@ -135,11 +135,13 @@ def names_gone(before: Program, after: Program) -> list[str]:
     if not isinstance(before, DocumentProgram) or not isinstance(after, DocumentProgram):
         return []
     changes = unread(before.declaration, after.declaration)
-    return [str(_located(change, after)) for change in changes]
+    return [str(finding) for finding in _located(changes, after, before)]
 
 
-def _located(change: Change, program: DocumentProgram) -> Finding:
-    return Finding(*_place(change.where, program), change.code, change.reason, change.replacement)
+def _located(changes: Iterable[Change], after: DocumentProgram, *before: Program | None) -> list[Finding]:
+    """Findings at their places in the new code, in its language."""
+    text = "".join(each.text for each in (after, *before) if isinstance(each, DocumentProgram))
+    return [spelt(Finding(*_place(each.where, after), each.code, each.reason, each.replacement), text) for each in changes]
 
 
 def _place(name: str, program: DocumentProgram) -> tuple[str, int]:

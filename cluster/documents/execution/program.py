@@ -102,6 +102,11 @@ class DocumentProgram:
         return [(module, parsed("".join(linecache.getlines(str(module.__file__))).encode())) for module in modules]
 
     @property
+    def text(self) -> str:
+        """Its modules one after the other, or its manifest."""
+        return "".join(line for file in self.files for line in linecache.getlines(file))
+
+    @property
     def aggregates(self) -> Mapping[str, AggregateDeclaration]:
         """See runtime.Program."""
         return self.declaration.aggregates

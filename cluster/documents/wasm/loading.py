@@ -25,6 +25,7 @@ from cluster.documents.declaration.declaration import Declaration, InvalidDeclar
 from cluster.documents.deploy.analysis import filename_of, namespace_of
 from cluster.documents.deploy.bundle import Bundle
 from cluster.documents.deploy.findings import Finding, invalid
+from cluster.documents.deploy.spelling import spelt
 from cluster.documents.state import Record
 from cluster.documents.wasm.document_class import DocumentClasses, Place
 from cluster.documents.wasm.guest import Guest, Program, UnfitModule, compile_module
@@ -103,7 +104,8 @@ class ManifestModule:
     def finding(self, place: Place, reason: str, instead: str = "") -> Finding:
         """A finding about a member of the manifest. Who has not written that is not sent to its page of the manual."""
         instead = instead or (_HOW_IN_TYPESCRIPT if self.is_generated else _HOW)
-        return Finding(*self._author_place(place), CODE, f"{'.'.join(place)}: {reason}" if place else reason, instead)
+        reason = f"{'.'.join(place)}: {reason}" if place else reason
+        return spelt(Finding(*self._author_place(place), CODE, reason, instead), self.text)
 
     def discard(self) -> None:
         """Remove everything that was registered."""
