@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Callable
-from dataclasses import dataclass, field
 from operator import itemgetter
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Protocol
@@ -107,7 +106,6 @@ class Changes(msgspec.Struct, frozen=True, eq=False, gc=False):
         return bool(self.operations)
 
 
-@dataclass(slots=True, eq=False, repr=False)
 class Journal:
     """The log of one document's writes.
 
@@ -121,21 +119,41 @@ class Journal:
     author: tells which line of the author is running.
     """
 
-    active: bool = False
-    read_only: bool = False
-    reads: set[str] | None = None
-    index: int = 0
-    size: int = 0
-    splices_retained_max: int = SPLICES_RETAINED_MAX
-    charge: Callable[[int], None] | None = None
-    new_id: Callable[[], int] | None = None
-    lifetime: Lifetime | None = None
-    log: list[Write] = field(default_factory=list)
-    undo: list[tuple[Any, ...]] = field(default_factory=list)
-    disordered: dict[int, Ordered] = field(default_factory=dict)
-    size_before: int = 0
-    shared: dict[int, Shared] = field(default_factory=dict)
-    author: Callable[[], TracebackType | None] | None = None
+    # No dataclass: entries of `undo` name the journal, and execution/blobs.py looks into all dataclasses there.
+    __slots__ = (
+        "active",
+        "author",
+        "charge",
+        "disordered",
+        "index",
+        "lifetime",
+        "log",
+        "new_id",
+        "read_only",
+        "reads",
+        "shared",
+        "size",
+        "size_before",
+        "splices_retained_max",
+        "undo",
+    )
+
+    def __init__(self) -> None:
+        self.active = False
+        self.read_only = False
+        self.reads: set[str] | None = None
+        self.index = 0
+        self.size = 0
+        self.splices_retained_max = SPLICES_RETAINED_MAX
+        self.charge: Callable[[int], None] | None = None
+        self.new_id: Callable[[], int] | None = None
+        self.lifetime: Lifetime | None = None
+        self.log: list[Write] = []
+        self.undo: list[tuple[Any, ...]] = []
+        self.disordered: dict[int, Ordered] = {}
+        self.size_before = 0
+        self.shared: dict[int, Shared] = {}
+        self.author: Callable[[], TracebackType | None] | None = None
 
     def begin(self, *, index: int = 0, new_id: Callable[[], int] | None = None) -> None:
         """Start a command. index: its document index. new_id: source of row ids, below 2**64, derived from its seed."""
