@@ -6,6 +6,8 @@ import json
 import sys
 import textwrap
 from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
 from types import FrameType
 from typing import Any
 
@@ -18,9 +20,16 @@ from cluster.documents.runtime import Code, Invocation, Outcome, Settings
 from cluster.ids import DocumentId, Principal
 
 
-def loaded(source: str, settings: Settings | None = None) -> DocumentProgram:
+def loaded(
+    source: str, settings: Settings | None = None, *, name: str = "document", entry: str = "", format: int = bundle.FORMAT
+) -> DocumentProgram:
     """The program of a source, as a node loads it."""
-    return BundleLoader(settings).load(bundle.from_source(source).encode())
+    return BundleLoader(settings).load(replace(bundle.from_source(source, name=name, entry=entry), format=format).encode())
+
+
+def loaded_from(path: Path, settings: Settings | None = None) -> DocumentProgram:
+    """The same of a file or a folder."""
+    return BundleLoader(settings).load(bundle.from_path(path).encode())
 
 
 class Stage:

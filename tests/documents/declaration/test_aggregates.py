@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-from pathlib import Path
-
 import pytest
 
-from cluster.documents.deploy.bundle import from_path
-from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import InvalidBundle
+from tests.documents.conftest import loaded
 
 GAME = """
 from cluster import Aggregate, Command, Document, Record, anyone, field, measure, on, read
@@ -36,21 +32,16 @@ class Game(Document):
 
 
 """
+COUNTED = "class Board(Aggregate, source={}.result):\n    gate = anyone\n    games = measure.count()\n"
 
 
-def test_an_aggregate_may_add_up_what_a_class_inherits(tmp_path: Path) -> None:
-    file = tmp_path / "game.py"
-    file.write_text(
-        GAME + "class Chess(Game):\n    pass\n\n\n"
-        "class Board(Aggregate, source=Chess.result):\n    gate = anyone\n    games = measure.count()\n"
-    )
-    assert list(BundleLoader().load(from_path(tmp_path / "game.py:Chess").encode()).aggregates) == ["Board"]
+def test_an_aggregate_may_add_up_what_a_class_inherits() -> None:
+    source = GAME + "class Chess(Game):\n    pass\n\n\n" + COUNTED.format("Chess")
+    assert list(loaded(source, entry="document:Chess").aggregates) == ["Board"]
 
 
-def test_a_feed_has_nothing_that_only_older_code_knows(tmp_path: Path) -> None:
-    file = tmp_path / "game.py"
-    file.write_text(GAME + "class Board(Aggregate, source=Game.result):\n    gate = anyone\n    games = measure.count()\n")
-    board = BundleLoader().load(from_path(file).encode()).aggregates["Board"]
+def test_a_feed_has_nothing_that_only_older_code_knows() -> None:
+    board = loaded(GAME + COUNTED.format("Game")).aggregates["Board"]
     assert board.given(b'{"result":{"player":"ann","email":"ann@example.com"}}') == b'{"player":"ann"}'
     assert board.given(b'{"result":{"player":{"name":"ann","email":"ann@example.com"}}}') is None
 
@@ -88,12 +79,10 @@ def test_a_feed_has_nothing_that_only_older_code_knows(tmp_path: Path) -> None:
         ("source=Game.result", "gate = anyone; one = measure.index(of='tags')", "needs a Principal, or a list or set of them"),
     ],
 )
-def test_an_aggregate_that_cannot_work_is_refused(head: str, body: str, reason: str, tmp_path: Path) -> None:
-    file = tmp_path / "game.py"
+def test_an_aggregate_that_cannot_work_is_refused(head: str, body: str, reason: str) -> None:
     lines = [f"class Board(Aggregate{', ' if head else ''}{head}):", *(f"    {part.strip()}" for part in body.split(";"))]
-    file.write_text(GAME + "\n".join(lines) + "\n")
     with pytest.raises(InvalidBundle, match=reason) as refused:
-        BundleLoader().load(from_path(file).encode())
+        loaded(GAME + "\n".join(lines) + "\n")
     line = int(refused.value.message.split(":")[1])
     assert line > GAME.count("\n"), refused.value.message
 
@@ -106,14 +95,9 @@ MEASURES = """class Board(Aggregate, source=Game.result):
 """
 
 
-def test_an_author_may_say_that_a_private_field_is_told(tmp_path: Path) -> None:
-    file = tmp_path / "game.py"
-    file.write_text(GAME + MEASURES.format(", disclose=True"))
-    assert list(BundleLoader().load(from_path(file).encode()).aggregates) == ["Board"]
+def test_an_author_may_say_that_a_private_field_is_told() -> None:
+    assert list(loaded(GAME + MEASURES.format(", disclose=True")).aggregates) == ["Board"]
 
 
-def test_code_that_was_deployed_with_such_a_measure_goes_on(tmp_path: Path) -> None:
-    file = tmp_path / "game.py"
-    file.write_text(GAME + MEASURES.format(""))
-    older = replace(from_path(file), format=2)
-    assert list(BundleLoader().load(older.encode()).aggregates) == ["Board"]
+def test_code_that_was_deployed_with_such_a_measure_goes_on() -> None:
+    assert list(loaded(GAME + MEASURES.format(""), format=2).aggregates) == ["Board"]

@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import textwrap
-from dataclasses import replace
 
 import pytest
 
-from cluster.documents.deploy import bundle
-from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import InvalidBundle
+from tests.documents.conftest import loaded
 
 SOURCE = """from cluster import Command, Document, Principal, Record, Table, Tally, anyone, field, latest, on, read
 class Row(Record):
@@ -44,11 +42,10 @@ WRONG = {
 
 @pytest.mark.parametrize("lines", WRONG)
 def test_a_wrong_argument_is_refused_with_its_line_and_the_right_form(lines: str) -> None:
-    code = bundle.from_source(SOURCE + textwrap.indent(lines, "    ") + "\n")
     with pytest.raises(InvalidBundle, match=rf"^document.py:9: load: TypeError: {WRONG[lines]}"):
-        BundleLoader().load(code.encode())
+        loaded(SOURCE + textwrap.indent(lines, "    ") + "\n")
 
 
 def test_code_of_0_1_0_is_read_as_before() -> None:
-    code = bundle.from_source(SOURCE + textwrap.indent(f"@on.message(allow=3)\n{HANDLER}\n", "    "))
-    assert "go" in BundleLoader().load(replace(code, format=1).encode()).declaration.channels
+    source = SOURCE + textwrap.indent(f"@on.message(allow=3)\n{HANDLER}\n", "    ")
+    assert "go" in loaded(source, format=1).declaration.channels

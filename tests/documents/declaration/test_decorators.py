@@ -4,16 +4,14 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
-from dataclasses import replace
 from typing import Any
 
 import pytest
 
-from cluster.documents.deploy import bundle
-from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import UPGRADE_CHANNEL, Code, Invocation
 from cluster.errors import InvalidBundle
 from cluster.ids import DocumentId, Principal
+from tests.documents.conftest import loaded
 
 TOP = """from functools import wraps
 from datetime import timedelta
@@ -82,8 +80,8 @@ secret: int = field.visible(plays, 7)
 @pytest.mark.parametrize("since", [1, 2])
 def test_an_upgrade_hook_takes_several_versions_and_runs_once(since: int) -> None:
     hook = "@on.upgrade(since=1)\n@on.upgrade(since=2)\ndef up(self, ctx: Command) -> None:\n    self.calls += 1"
-    old = BundleLoader().load(bundle.from_source(document("", since)).encode())
-    new = BundleLoader().load(bundle.from_source(document(hook, 3)).encode())
+    old = loaded(document("", since))
+    new = loaded(document(hook, 3))
     place, order = DocumentId("stage", "one"), Invocation(UPGRADE_CHANNEL, b"{}", Principal("a", "b"), 1, bytes(32), 2)
     instance, outcome = new.upgrade(place, old.new(place).dump(), old, order)
     assert instance is not None, outcome
@@ -108,10 +106,10 @@ GO = "def go(self, ctx: Command) -> None: ..."
 )
 def test_decorators_that_contradict_or_hide_each_other_are_refused_with_their_line(body: str, told: str) -> None:
     with pytest.raises(InvalidBundle, match=rf"^document.py:1[6-9]: {told}"):
-        BundleLoader().load(bundle.from_source(document(body, 2)).encode())
+        loaded(document(body, 2))
 
 
 def test_in_code_of_0_1_0_only_the_outermost_counts() -> None:
     source = document(f"@on.message\n@on.alarm\n{GO}").partition("\n")[2]  # functools.wraps is newer
-    declaration = BundleLoader().load(replace(bundle.from_source(source), format=1).encode()).declaration
+    declaration = loaded(source, format=1).declaration
     assert (list(declaration.channels), list(declaration.alarms)) == (["go"], [])

@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import pytest
 
-from cluster.documents.deploy.bundle import from_source
-from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import InvalidBundle
 from cluster.ids import Principal
+from tests.documents.conftest import loaded
 
 NOTE = """
 from cluster import Document, Principal, anyone, field, read
@@ -39,7 +36,7 @@ STAFF = """
     ],
 )
 def test_nobody_lists_documents_unless_their_class_says_so(rule: str, admitted: list[str]) -> None:
-    program = BundleLoader().load(from_source(NOTE.format(rule)).encode())
+    program = loaded(NOTE.format(rule))
     assert [who for who in ("ann@acme", "olga@staff") if program.lists_to(Principal.parse(who))] == admitted
 
 
@@ -52,10 +49,10 @@ def test_nobody_lists_documents_unless_their_class_says_so(rule: str, admitted: 
 )
 def test_a_rule_that_cannot_work_is_refused(rule: str, reason: str) -> None:
     with pytest.raises(InvalidBundle, match=reason):
-        BundleLoader().load(from_source(NOTE.format(rule)).encode())
+        loaded(NOTE.format(rule))
 
 
 def test_code_of_older_formats_has_no_such_rule() -> None:
     """Nodes of older releases, which may be in the cluster, would refuse it."""
     with pytest.raises(InvalidBundle, match="two gates"):
-        BundleLoader().load(replace(from_source(NOTE.format("    listing = anyone")), format=2).encode())
+        loaded(NOTE.format("    listing = anyone"), format=2)

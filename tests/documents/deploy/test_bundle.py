@@ -16,6 +16,7 @@ from cluster.documents.runtime import Code, Invocation, Settings
 from cluster.errors import InvalidBundle, TooLarge
 from cluster.ids import DocumentId, Principal
 from cluster.simulate.importing import load
+from tests.documents.conftest import loaded, loaded_from
 
 DOCUMENT = "from cluster import Document, anyone\nclass Stage(Document):\n    gate = anyone\n"
 
@@ -93,8 +94,8 @@ def test_code_keeps_the_rules_that_it_was_deployed_with() -> None:
 @pytest.mark.parametrize("format", [1, 2])
 def test_a_folder_with_the_entry_needs_no_init_file(format: int) -> None:
     files = (("prices.py", b"TEA = 2\n"), ("shop/document.py", DOCUMENT.encode()))
-    loaded = BundleLoader().load(bundle.Bundle("shop.document", files, format).encode())
-    assert loaded.declaration.documents == (loaded.declaration.cls,)
+    program = BundleLoader().load(bundle.Bundle("shop.document", files, format).encode())
+    assert program.declaration.documents == (program.declaration.cls,)
 
 
 def test_a_byte_order_mark_is_no_part_of_the_code(tmp_path: Path) -> None:
@@ -126,7 +127,7 @@ def test_a_bundle_without_any_module_is_refused() -> None:
 
 
 def test_modules_of_a_bundle_import_each_other_and_nothing_else(tmp_path: Path) -> None:
-    program = BundleLoader().load(bundle.from_path(package(tmp_path)).encode())
+    program = loaded_from(package(tmp_path))
     instance = program.new(DocumentId("shop", "one"))
     instance.run(Invocation("", b"{}", Principal("a", "x"), 0, bytes(32), 1))
     outcome = instance.run(Invocation("buy", b'{"name":"TEA"}', Principal("a", "x"), 0, bytes(32), 2))
@@ -144,7 +145,7 @@ def test_the_same_bundle_is_the_same_classes_and_other_settings_are_another_prog
 
 
 def test_a_program_that_nobody_uses_is_forgotten() -> None:
-    program = BundleLoader().load(bundle.from_source(DOCUMENT + "# forgotten\n").encode())
+    program = loaded(DOCUMENT + "# forgotten\n")
     namespace = program.namespace
     assert namespace in sys.modules
     del program
@@ -155,7 +156,7 @@ def test_a_program_that_nobody_uses_is_forgotten() -> None:
 def test_classes_that_have_sent_something_are_forgotten_too() -> None:
     source = DOCUMENT.replace("Document,", "Command, Document, on,")
     source += "\n    @on.message\n    def go(self, ctx: Command) -> None:\n        ctx.send(Stage.go, 'other')\n"
-    program = BundleLoader().load(bundle.from_source(source).encode())
+    program = loaded(source)
     instance = program.new(DocumentId("stage", "one"))
     for index, channel in enumerate(("", "go"), 1):
         outcome = instance.run(Invocation(channel, b"{}", Principal("a", "x"), 0, bytes(32), index))
@@ -166,23 +167,19 @@ def test_classes_that_have_sent_something_are_forgotten_too() -> None:
     assert stage() is None
 
 
-def test_code_whose_state_holds_frozen_dataclasses_is_forgotten_too() -> None:
-    source = DOCUMENT.replace("Document,", "Document, field,") + "    at: Place | None = field.public(None)\n"
-    place = "from dataclasses import dataclass\n@dataclass(frozen=True)\nclass Place:\n    x: int\n"
-    program = BundleLoader().load(bundle.from_source(place + source, entry="document:Stage").encode())
-    stage = weakref.ref(program.declaration.cls)
-    del program
-    gc.collect()
-    assert stage() is None
+HOLDING = {
+    "frozen dataclasses in the state": "from dataclasses import dataclass\n@dataclass(frozen=True)\nclass Place:\n    x: int\n"
+    + DOCUMENT.replace("Document,", "Document, field,")
+    + "    at: Place | None = field.public(None)\n",
+    "records in refusals": DOCUMENT.replace("Document,", "Document, Record, Refused,")
+    + "\nclass Seat(Record):\n    row: int\n    def is_first(self) -> bool:\n        return self.row == 1\n"
+    + "\nclass Taken(Refused):\n    def __init__(self, seat: Seat) -> None:\n        self.seat = seat\n",
+}
 
 
-def test_code_whose_refusals_take_classes_of_its_own_is_forgotten_too() -> None:
-    source = DOCUMENT.replace("Document,", "Document, Record, Refused,")
-    source += "\nclass Seat(Record):\n    row: int\n    def is_first(self) -> bool:\n        return self.row == 1\n"
-    source += "\nclass Taken(Refused):\n    def __init__(self, seat: Seat) -> None:\n        self.seat = seat\n"
-    program = BundleLoader().load(bundle.from_source(source).encode())
-    stage = weakref.ref(program.declaration.cls)
-    del program
+@pytest.mark.parametrize("what", HOLDING)
+def test_code_whose_types_have_classes_of_its_own_is_forgotten_too(what: str) -> None:
+    stage = weakref.ref(loaded(HOLDING[what]).declaration.cls)
     gc.collect()
     assert stage() is None
 
@@ -262,7 +259,7 @@ def test_the_schema_says_what_clients_may_send_and_see() -> None:
         "    kept: int = field.private(0)\n    @on.message\n    def go(self, ctx: Command, row: Row, n: str = '') -> bool:\n"
         "        return True\n    @read.view\n    def mine(self, who: Principal) -> str:\n        return ''\n"
     )
-    schema = BundleLoader().load(bundle.from_source(source).encode()).schema()
+    schema = loaded(source).schema()
     assert (schema["document"], schema["version"], schema["description"]) == ("Stage", 3, "A stage.")
     assert schema["refusals"] == {"Closed": {"description": "Too late.", "arguments": {"type": "array"}}}
     assert list(schema["channels"]["go"]["parameters"]["properties"]) == ["row", "n"]
@@ -291,7 +288,7 @@ def test_a_field_of_a_record_that_could_not_be_shown_as_it_says_is_refused(field
         "class Stage(Document):\n    gate = anyone\n    rows: list[Row] = field.public([])\n"
     )
     with pytest.raises(InvalidBundle, match=code):
-        BundleLoader().load(bundle.from_source(source).encode())
+        loaded(source)
 
 
 def test_a_class_without_a_docstring_has_no_description() -> None:
@@ -302,7 +299,7 @@ def test_a_class_without_a_docstring_has_no_description() -> None:
         "class Stage(Document):\n    gate = anyone\n"
         "    @on.message\n    def go(self, ctx: Command) -> None:\n        raise Closed()\n"
     )
-    schema = BundleLoader().load(bundle.from_source(source).encode()).schema()
+    schema = loaded(source).schema()
     assert (schema["description"], schema["refusals"]["Closed"]["description"]) == ("", "")
     assert "description" not in schema["channels"]["go"]
 
@@ -329,11 +326,11 @@ def test_one_of_several_document_classes_is_named_with_the_file(tmp_path: Path) 
     file = tmp_path / "game.py"
     file.write_text(f"{DOCUMENT}class Lobby(Document):\n    gate = anyone\nclass Table(Stage):\n    gate = anyone\n")
     assert bundle.from_path(tmp_path / "game.py:Lobby").entry == "game:Lobby"
-    assert BundleLoader().load(bundle.from_path(Path(f"{file}:Table")).encode()).declaration.cls.__name__ == "Table"
+    assert loaded_from(Path(f"{file}:Table")).declaration.cls.__name__ == "Table"
     with pytest.raises(InvalidBundle, match=r"there are 2 document classes; deploy game.py:Lobby or game.py:Table"):
-        BundleLoader().load(bundle.from_path(file).encode())
+        loaded_from(file)
     file.write_text(f"{DOCUMENT}class Table(Stage):\n    gate = anyone\n")
-    assert BundleLoader().load(bundle.from_path(file).encode()).declaration.cls.__name__ == "Table"
+    assert loaded_from(file).declaration.cls.__name__ == "Table"
 
 
 def test_a_project_may_name_one_of_several_classes(tmp_path: Path) -> None:
@@ -356,12 +353,12 @@ def test_a_package_and_its_classes_have_several_names(tmp_path: Path, monkeypatc
     for name in (package / "__init__.py", tmp_path, Path("."), Path("__init__.py")):
         assert bundle.from_path(name) == whole, name
     for name in ("drawing:Lobby", "drawing/__init__.py:Lobby"):
-        assert BundleLoader().load(bundle.from_path(tmp_path / name).encode()).declaration.cls.__name__ == "Lobby"
+        assert loaded_from(tmp_path / name).declaration.cls.__name__ == "Lobby"
     with pytest.raises(InvalidBundle, match=r"there is no document class Loby; deploy drawing:Lobby or drawing:Stage$"):
-        BundleLoader().load(bundle.from_path(tmp_path / "drawing:Loby").encode())
+        loaded_from(tmp_path / "drawing:Loby")
     (package / "__init__.py").write_text("")
     with pytest.raises(InvalidBundle, match=r"there are 0 document classes; deploy drawing:Lobby$"):
-        BundleLoader().load(bundle.from_path(package).encode())
+        loaded_from(package)
 
 
 def test_modules_of_a_package_may_have_document_classes_of_one_name(tmp_path: Path) -> None:
@@ -370,7 +367,7 @@ def test_modules_of_a_package_may_have_document_classes_of_one_name(tmp_path: Pa
     (package / "__init__.py").write_text(DOCUMENT)
     (package / "stage.py").write_text(DOCUMENT)
     for path, module in ((package, "drawing"), (package / "stage.py", "stage")):
-        declaration = BundleLoader().load(bundle.from_path(path).encode()).declaration
+        declaration = loaded_from(path).declaration
         assert declaration.cls.__module__.endswith(f".{module}")
 
 
@@ -381,9 +378,9 @@ def test_a_file_that_hides_the_package_is_named(tmp_path: Path) -> None:
     for content in ("X = 1\n", "from moot.client import connect\n"):
         other.write_text(content)
         with pytest.raises(InvalidBundle, match=r"; give moot\.py another name, because it hides the package moot$"):
-            BundleLoader().load(bundle.from_path(stage).encode())
+            loaded_from(stage)
     with pytest.raises(InvalidBundle, match=r"; import from moot, or give cluster\.py another name$"):
-        BundleLoader().load(bundle.from_path(old).encode())
+        loaded_from(old)
 
 
 def test_a_file_that_is_gone_is_told_as_that(tmp_path: Path) -> None:

@@ -12,12 +12,11 @@ from pathlib import Path
 import pytest
 
 from cluster import Document
-from cluster.documents.deploy.bundle import from_source
-from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import UPGRADE_CHANNEL, Code, Invocation
 from cluster.errors import HandlerFailed, InvalidBundle
 from cluster.ids import DocumentId, Principal
 from cluster.simulate import Simulation
+from tests.documents.conftest import loaded
 
 DAY = timedelta(days=1)
 BOB = "bob@acme"
@@ -204,7 +203,7 @@ def test_a_part_that_has_failed_runs_again_as_soon_as_the_document_has_new_code(
 )
 def test_a_document_does_not_go_back_to_code_in_which_its_flows_could_not_go_on(body: str, why: str) -> None:
     """`moot space rollback` asks no documents. Each one sees for itself."""
-    before, after = (BundleLoader().load(from_source(source(each)).encode()) for each in (ASKS, body))
+    before, after = (loaded(source(each)) for each in (ASKS, body))
     document, who = DocumentId("shops", "one"), Principal("ann", "acme")
     instance = before.new(document)
     for index, channel in enumerate(("", "begin"), 1):

@@ -7,10 +7,10 @@ from collections.abc import Callable
 
 import pytest
 
-from cluster.documents.deploy import bundle, mutable_globals
+from cluster.documents.deploy import mutable_globals
 from cluster.documents.deploy.lint import MEMBERS_MAX
-from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import InvalidBundle
+from tests.documents.conftest import loaded
 
 IMPORTED = "from cluster import Document, Record, anyone\n"
 
@@ -27,15 +27,11 @@ def record(count: int) -> str:
     return f"{IMPORTED}class Row(Record):\n{fields(count)}class Sheet(Document):\n    gate = anyone\n    rows: list[Row]\n"
 
 
-def load(source: str, format: int = bundle.FORMAT) -> None:
-    BundleLoader().load(bundle.Bundle("document", bundle.from_source(source).files, format=format).encode())
-
-
 @pytest.mark.parametrize("source", [document, record])
 def test_loading_grows_with_the_number_of_fields(
     source: Callable[[int], str], lines_run: Callable[[Callable[[], object]], int]
 ) -> None:
-    lines = [lines_run(lambda count=count: load(source(count))) for count in (100, 200, 300)]
+    lines = [lines_run(lambda count=count: loaded(source(count))) for count in (100, 200, 300)]
     assert lines[2] - lines[1] < 1.1 * (lines[1] - lines[0])
 
 
@@ -48,7 +44,7 @@ def test_the_annotations_of_a_class_are_copied_once_and_not_for_each_field(monke
     counts = []
     for count in (10, 100):
         calls.clear()
-        load(document(count))
+        loaded(document(count))
         counts.append(len(calls))
     assert counts[0] == counts[1] > 0
 
@@ -56,6 +52,6 @@ def test_the_annotations_of_a_class_are_copied_once_and_not_for_each_field(monke
 def test_a_class_with_too_many_members_is_refused_with_the_limit() -> None:
     told = f"Sheet has 1,001 fields and functions, and a class has at most {MEMBERS_MAX:,}; keep many values"
     with pytest.raises(InvalidBundle, match=told):
-        load(document(MEMBERS_MAX + 1))
-    load(document(MEMBERS_MAX))
-    load(document(MEMBERS_MAX + 1), format=2)  # what is deployed already goes on
+        loaded(document(MEMBERS_MAX + 1))
+    loaded(document(MEMBERS_MAX))
+    loaded(document(MEMBERS_MAX + 1), format=2)  # what is deployed already goes on

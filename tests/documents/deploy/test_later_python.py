@@ -7,11 +7,11 @@ import sys
 import pytest
 
 from cluster.documents.deploy import loader
-from cluster.documents.deploy.bundle import from_source
 from cluster.errors import InvalidBundle
+from tests.documents.conftest import loaded
 
 
 def test_a_later_python_is_named_and_not_tried(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(loader, "PYTHON_END", sys.version_info[:2])
     with pytest.raises(InvalidBundle, match=rf"and this is 3\.{sys.version_info[1]}: start Moot with an older one"):
-        loader.BundleLoader().load(from_source("later = 1\n").encode())
+        loaded("later = 1\n")

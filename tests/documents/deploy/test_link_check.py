@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.documents.deploy.bundle import from_source
 from cluster.documents.deploy.link_check import broken_links
-from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import Program
+from tests.documents.conftest import loaded
 
 SOURCE = """
 from cluster import Document, Record, anyone, link, links, read
@@ -32,7 +31,7 @@ class Room(Document):
 
 def program(entry: str, *changed: str) -> Program:
     """The code of a class, with a text replaced by another."""
-    return BundleLoader().load(from_source(SOURCE.replace(*changed) if changed else SOURCE, entry=f"document:{entry}").encode())
+    return loaded(SOURCE.replace(*changed) if changed else SOURCE, entry=f"document:{entry}")
 
 
 @pytest.mark.parametrize(

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import dataclasses
 import re
+import sys
 import textwrap
 from collections.abc import Callable
 from typing import Any
@@ -15,6 +15,7 @@ from cluster.documents.deploy.lint_rules import FRAMEWORK_PRIVATE
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import InvalidBundle
 from cluster.ids import DocumentId
+from tests.documents.conftest import loaded
 
 IMPORTS = "from cluster import Command, Document, Principal, Record, Refused, Table, Text, anyone, field, on, read\n"
 
@@ -22,7 +23,7 @@ IMPORTS = "from cluster import Command, Document, Principal, Record, Refused, Ta
 def findings(source: str) -> list[tuple[int, str]]:
     """(line, code) of every finding of a module."""
     with pytest.raises(InvalidBundle) as refused:
-        BundleLoader().load(bundle.from_source(source).encode())
+        loaded(source)
     found = []
     for line in str(refused.value).splitlines():
         path, number, code, _ = line.split(":", 3)
@@ -34,6 +35,10 @@ def findings(source: str) -> list[tuple[int, str]]:
 def in_handler(body: str) -> str:
     source = f"{IMPORTS}\nclass Stage(Document):\n    gate = anyone\n    n: int = 0\n    @on.message\n"
     return source + "    def go(self, ctx: Command) -> None:\n" + textwrap.indent(body, "        ")
+
+
+def with_top(top: str) -> str:
+    return f"{IMPORTS}{top}\nclass Stage(Document):\n    gate = anyone\n"
 
 
 def codes_of_handler(body: str) -> set[str]:
@@ -180,7 +185,7 @@ def test_a_handler_that_leaves_its_bounds_is_refused(body: str) -> None:
 )
 def test_a_refused_special_method_is_told_with_what_works(body: str, instead: str) -> None:
     with pytest.raises(InvalidBundle, match="special-name") as refused:
-        BundleLoader().load(bundle.from_source(in_handler(body)).encode())
+        loaded(in_handler(body))
     assert str(refused.value).endswith(f"; {instead}")
 
 
@@ -202,7 +207,7 @@ def test_a_refused_special_method_is_told_with_what_works(body: str, instead: st
 def test_messages_name_modules_as_the_author_does(top: str, told: str) -> None:
     source = f"{IMPORTS}from collections import defaultdict\nclass Row(Record):\n    n: int\n{top}\n"
     with pytest.raises(InvalidBundle) as refused:
-        BundleLoader().load(bundle.from_source(source).encode())
+        loaded(source)
     assert str(refused.value).partition(": ")[2] == told
 
 
@@ -276,13 +281,12 @@ TOPS = {
 
 @pytest.mark.parametrize("top", TOPS)
 def test_a_module_that_holds_or_does_something_is_refused(top: str) -> None:
-    source = f"{IMPORTS}{top}\nclass Stage(Document):\n    gate = anyone\n"
-    assert {code for _, code in findings(source)} == {TOPS[top]}
+    assert {code for _, code in findings(with_top(top))} == {TOPS[top]}
 
 
 @pytest.mark.parametrize("name", ["größe", "GRÖẞE", "\ua641"])
 def test_a_name_may_have_every_letter_that_python_takes(name: str) -> None:
-    BundleLoader().load(bundle.from_source(in_handler(f"{name} = 3")).encode())
+    loaded(in_handler(f"{name} = 3"))
 
 
 ACCEPTED_SINCE_2 = {
@@ -322,20 +326,14 @@ TOPS_ACCEPTED_SINCE_2 = {
 
 def test_code_for_older_nodes_is_checked_as_they_check_it() -> None:
     """Nodes of 0.1.0 may be in the cluster, and halt at code that they refuse."""
-    tops = TOPS | TOPS_ACCEPTED_SINCE_2
-    cases = [(f"{IMPORTS}{top}\nclass Stage(Document):\n    gate = anyone\n", tops[top]) for top in tops]
-    bodies = HANDLERS | ACCEPTED_SINCE_2
-    cases += [(in_handler(body), bodies[body]) for body in bodies]
+    newer = [*map(with_top, TOPS_ACCEPTED_SINCE_2), *map(in_handler, ACCEPTED_SINCE_2)]
+    sources = [*map(with_top, TOPS), *map(in_handler, HANDLERS), *newer]
     accepted = [
-        source
-        for source, _ in cases
-        if not refused_in_format_1(source) and not any(known in source for known in ONLY_WHEN_RUN_IN_1)
+        one for one in sources if not refused_in_format_1(one) and not any(known in one for known in ONLY_WHEN_RUN_IN_1)
     ]
     assert accepted == []
-    for top in TOPS_ACCEPTED_SINCE_2:
-        BundleLoader().load(bundle.from_source(f"{IMPORTS}{top}\nclass Stage(Document):\n    gate = anyone\n").encode())
-    for body in ACCEPTED_SINCE_2:
-        BundleLoader().load(bundle.from_source(in_handler(body)).encode())
+    for source in newer:
+        loaded(source)
 
 
 ONLY_WHEN_RUN_IN_1 = ("class Own(Record)", ".count += 1", "del P.count", "f.calls = 1", "'{0.sender}'", "'{0[0]}'")
@@ -344,7 +342,7 @@ ONLY_WHEN_RUN_IN_1 = ("class Own(Record)", ".count += 1", "del P.count", "f.call
 
 def refused_in_format_1(source: str) -> bool:
     try:
-        BundleLoader().load(dataclasses.replace(bundle.from_source(source), format=1).encode())
+        loaded(source, format=1)
     except InvalidBundle:
         return True
     return False
@@ -443,7 +441,7 @@ class Stage(Document):
     def go(self, ctx: Command, n: int = 0) -> None:
         self.n += n
 """
-    assert BundleLoader().load(bundle.from_source(source).encode()).declaration.cls.__name__ == "Stage"
+    assert loaded(source).declaration.cls.__name__ == "Stage"
 
 
 def test_methods_of_the_author_that_are_called_decode_take_any_text() -> None:
@@ -497,7 +495,7 @@ def test_an_authors_own_table_has_the_methods_that_it_declares() -> None:
     own = "class Table(Record):\n    cards: int = 0\n    def add(self) -> None:\n        self.cards += 1\n\n\n"
     source = in_handler("self.table.add()").replace("    n: int = 0", "    table: Table | None = None")
     source = source.replace("Table, ", "").replace("class Stage", f"{own}class Stage")
-    assert "go" in BundleLoader().load(bundle.from_source(source).encode()).declaration.channels
+    assert "go" in loaded(source).declaration.channels
 
 
 def test_names_that_something_binds_are_accepted() -> None:
@@ -521,7 +519,7 @@ def test_names_that_something_binds_are_accepted() -> None:
         "    n: int = 0", "    LIMIT = 3\n    n: int = LIMIT\n    m: list[int] = [LIMIT]"
     )
     source += "\n\ndef later(a, b):\n    return a + b\n\n\nSIZE = 3\nif __name__ == '__main__':\n    missing()\n"
-    assert "go" in BundleLoader().load(bundle.from_source(source).encode()).declaration.channels
+    assert "go" in loaded(source).declaration.channels
 
 
 @pytest.mark.parametrize(
@@ -536,7 +534,7 @@ def test_names_that_something_binds_are_accepted() -> None:
 )
 def test_a_finding_about_a_name_says_where_it_is(body: str, replacement: str) -> None:
     with pytest.raises(InvalidBundle) as refused:
-        BundleLoader().load(bundle.from_source(in_handler(body)).encode())
+        loaded(in_handler(body))
     assert str(refused.value).endswith(f"; {replacement}")
 
 
@@ -563,7 +561,7 @@ class Stage(Document):
 
 @pytest.mark.parametrize("pattern", ["Due(title=t, count=c)", "Later(title=t)", "[Due(count=1)]"])
 def test_a_pattern_may_take_fields_that_are_named_like_built_in_methods(pattern: str) -> None:
-    program = BundleLoader().load(bundle.from_source(IMPORTS + PATTERN.replace("{pattern}", pattern)).encode())
+    program = loaded(IMPORTS + PATTERN.replace("{pattern}", pattern))
     assert "go" in program.declaration.channels
 
 
@@ -596,13 +594,13 @@ def test_a_type_statement_names_a_type_on_every_python(stage: Callable[..., Any]
 @pytest.mark.parametrize("kind", ["set", "set[int]", "frozenset[int]", "list[set[int]]"])
 def test_a_set_in_the_state_is_refused_with_its_replacement(kind: str) -> None:
     with pytest.raises(InvalidBundle, match=r": field n: (frozen)?set(\[int\])? cannot be stored; use OrderedSet\[T\]"):
-        BundleLoader().load(bundle.from_source(in_handler("pass").replace("n: int = 0", f"n: {kind}")).encode())
+        loaded(in_handler("pass").replace("n: int = 0", f"n: {kind}"))
 
 
 def test_a_refusal_whose_constructor_takes_no_fields_is_refused() -> None:
     source = f"{IMPORTS}class Late(Refused):\n    code: int = 4\n    days: int\nclass Stage(Document):\n    gate = anyone\n"
     with pytest.raises(InvalidBundle, match=r":4: annotation: .* does not take days; write @dataclass above class Late"):
-        BundleLoader().load(bundle.from_source(source).encode())
+        loaded(source)
 
 
 @pytest.mark.parametrize("parameter", ["stage: Game", "**details"])
@@ -610,7 +608,7 @@ def test_a_refusal_that_cannot_bring_its_caller_an_argument_is_refused(parameter
     source = f"{IMPORTS}class Game:\n    pass\nclass Late(Refused):\n    code = 4\n"
     source += f"    def __init__(self, {parameter}):\n        pass\n"
     with pytest.raises(InvalidBundle, match=r":6: annotation: Late cannot bring its caller .*; take what callers need of it"):
-        BundleLoader().load(bundle.from_source(f"{source}class Stage(Document):\n    gate = anyone\n").encode())
+        loaded(f"{source}class Stage(Document):\n    gate = anyone\n")
 
 
 def test_a_finding_about_a_record_has_the_line_of_the_field() -> None:
@@ -647,7 +645,7 @@ def stage(*handlers: str) -> str:
 )
 def test_a_finding_says_the_reason_and_what_to_write_instead(source: str, said: str) -> None:
     with pytest.raises(InvalidBundle, match=re.escape(said)):
-        BundleLoader().load(bundle.from_source(source).encode())
+        loaded(source)
 
 
 def test_a_file_of_the_package_is_imported_with_a_dot() -> None:
@@ -666,14 +664,12 @@ def test_a_module_that_fails_is_refused_also_if_the_text_of_its_error_fails(text
 def test_a_bundle_needs_exactly_one_document_class_or_names_it() -> None:
     two = f"{IMPORTS}class A(Document):\n    gate = anyone\nclass B(Document):\n    gate = anyone\n"
     assert findings(two) == [(1, "entry")]
-    program = BundleLoader().load(bundle.from_source(two, entry="document:B").encode())
+    program = loaded(two, entry="document:B")
     assert program.declaration.cls.__name__ == "B"
     assert findings("from cluster import Document\n") == [(1, "entry")]
 
 
 def test_a_refused_bundle_leaves_nothing_registered() -> None:
-    import sys
-
     before = set(sys.modules)
     findings(f"{IMPORTS}n = [1][2]\n")
     findings(f"{IMPORTS}class A(Document):\n    n: int\n")
@@ -683,7 +679,7 @@ def test_a_refused_bundle_leaves_nothing_registered() -> None:
 @pytest.mark.parametrize("names", ['["Board"]', '("Board",)', "[]"])
 def test_a_module_may_list_its_exports(names: str) -> None:
     source = f"{IMPORTS}__all__ = {names}\nclass Board(Document):\n    gate = anyone\n"
-    assert BundleLoader().load(bundle.from_source(source).encode()).declaration.cls.__name__ == "Board"
+    assert loaded(source).declaration.cls.__name__ == "Board"
 
 
 @pytest.mark.parametrize("line", ["__all__ = [anyone]", "__all__ = __import__ = ['Board']", "__all__ = ['a']\nB = __all__"])

@@ -13,10 +13,9 @@ import pytest
 import cluster.documents
 from cluster import Document
 from cluster.documents.deploy import lint_rules
-from cluster.documents.deploy.bundle import from_source
 from cluster.documents.deploy.lint_explanations import EXPLANATIONS, Explanation, page, whole
-from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import InvalidBundle
+from tests.documents.conftest import loaded
 
 SOURCES = Path(cluster.documents.__file__).parent
 PAGE = Path(__file__).parents[3] / "docs" / "authoring" / "refusals.md"
@@ -32,7 +31,7 @@ LATER = [each for each in EXPLANATIONS.values() if each.deployed]
 def test_breaking_the_rule_is_refused_with_a_place_a_reason_and_a_replacement(each: Explanation) -> None:
     module = whole(each.broken)
     with pytest.raises(InvalidBundle) as refused:
-        BundleLoader().load(from_source(module, entry=each.entry).encode())
+        loaded(module, entry=each.entry)
     for line in str(refused.value).splitlines():
         found = re.fullmatch(r"document(?:\.py)?(?::\w+)?:(\d+): ([a-z-]+): (.+); (.+)", line)
         assert found is not None, line
@@ -42,7 +41,7 @@ def test_breaking_the_rule_is_refused_with_a_place_a_reason_and_a_replacement(ea
 
 @pytest.mark.parametrize("each", FIRST, ids=lambda each: each.code)
 def test_the_repaired_code_is_accepted(each: Explanation) -> None:
-    program = BundleLoader().load(from_source(whole(each.repaired), entry=each.entry).encode())
+    program = loaded(whole(each.repaired), entry=each.entry)
     assert program.declaration.gate is not None
 
 

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.documents.deploy.bundle import from_source
-from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.deploy.send_check import broken_messages, targets_of
 from cluster.documents.runtime import Program
+from tests.documents.conftest import loaded
 
 SOURCE = """
 from decimal import Decimal
@@ -39,7 +38,7 @@ def tell(ctx: Command, price: int) -> None:
 
 def program(entry: str, *changed: str) -> Program:
     """The code of a class, with a text replaced by another."""
-    return BundleLoader().load(from_source(SOURCE.replace(*changed) if changed else SOURCE, entry=f"document:{entry}").encode())
+    return loaded(SOURCE.replace(*changed) if changed else SOURCE, entry=f"document:{entry}")
 
 
 @pytest.mark.parametrize(
@@ -91,10 +90,7 @@ class Sender(Document, space="senders"):
         ctx.send(Box.take, "ann", Letter("hello"))
 """
     newer = source.replace("text: str", "text: str\n    stamp: str | None = None")
-    old, new = [
-        {name: BundleLoader().load(from_source(code, entry=f"document:{entry}").encode()) for name, entry in CLASSES.items()}
-        for code in (source, newer)
-    ]
+    old, new = [{name: loaded(code, entry=f"document:{entry}") for name, entry in CLASSES.items()} for code in (source, newer)]
     (told,) = broken_messages("senders", {"senders": new["senders"], "boxes": old["boxes"]})
     assert told.why == "letter: Letter has stamp only in senders: messages that set it are refused until boxes has it"
     assert broken_messages("boxes", {"senders": old["senders"], "boxes": new["boxes"]}) == []

@@ -18,6 +18,7 @@ from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.runtime import Code, Invocation, Outcome
 from cluster.ids import DocumentId, Principal
+from tests.documents.conftest import loaded_from
 
 HELP = '''"""Helps."""
 
@@ -59,7 +60,7 @@ def author_package(tmp_path: Path) -> Path:
     return package
 
 
-def loaded(package: Path) -> DocumentProgram:
+def with_origins(package: Path) -> DocumentProgram:
     data = bundle.from_path(package).encode()
     return BundleLoader().load(data, bundle.origins(data, package.parent))
 
@@ -92,14 +93,14 @@ def traced(action: Callable[[], Any], below: Path) -> dict[str, set[int]]:
 
 
 def test_lines_that_ran_are_those_of_the_authors_files(package: Path) -> None:
-    program = loaded(package)
+    program = with_origins(package)
     seen = traced(lambda: add(program, 3), package)
     assert seen["helping.py"] == {4, 5, 7}, "the budget is charged where the function begins"
     assert seen["__init__.py"] == ADD_LINES
 
 
 def test_a_breakpoint_in_the_authors_file_stops_the_handler(package: Path) -> None:
-    program = loaded(package)
+    program = with_origins(package)
 
     class Debugger(bdb.Bdb):
         stops: list[tuple[str, int, int]] = []  # noqa: RUF012
@@ -120,7 +121,7 @@ def test_a_breakpoint_in_the_authors_file_stops_the_handler(package: Path) -> No
 
 
 def test_a_traceback_names_the_line_with_its_source(package: Path) -> None:
-    outcome = add(loaded(package), 9)
+    outcome = add(with_origins(package), 9)
     assert outcome.code is Code.FAILED
     assert outcome.error.splitlines() == [
         "  shop/__init__.py, line 17, in add",
@@ -138,5 +139,5 @@ def test_a_file_that_was_changed_since_is_not_taken_for_the_origin(package: Path
 def test_where_there_is_no_origin_lines_are_true_all_the_same(package: Path) -> None:
     """A node has the bundle alone: its tracebacks come from what it registered."""
     (package / "__init__.py").write_text(MAIN + "\n")
-    program = BundleLoader().load(bundle.from_path(package).encode())
+    program = loaded_from(package)
     assert '    raise ValueError("too many")' in add(program, 9).error

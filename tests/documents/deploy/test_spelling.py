@@ -31,7 +31,7 @@ def test_advice_and_types_are_spelt_as_the_author_does(python: str, typescript: 
     assert str(spelt(Finding("note.py", 3, "upgrade", "why", python), "")) == f"note.py:3: upgrade: why; {python}"
 
 
-def built(program: str = "({})", **members: Any) -> DocumentProgram:
+def built(program: str = "() => ({})", **members: Any) -> DocumentProgram:
     """What a build makes of note.ts: a program, a manifest, and the map that leads back."""
     manifest = {"document": "Tally", "module": "note.js", "gate": "anyone", **members}
     written = {"sources": ["../note.ts"], "mappings": "AAAA"}

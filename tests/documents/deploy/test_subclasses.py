@@ -6,10 +6,9 @@ import textwrap
 
 import pytest
 
-from cluster.documents.deploy import bundle
-from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.execution.program import DocumentProgram
 from cluster.errors import InvalidBundle
+from tests.documents.conftest import loaded
 
 CANVAS = """from cluster import Command, Document, Record, Table, anyone, field, on
 class Shape(Record):
@@ -29,7 +28,7 @@ class Canvas(Document):
 
 
 def load(line: str) -> DocumentProgram:
-    return BundleLoader().load(bundle.from_source(CANVAS + textwrap.indent(line, " " * 8), name="canvas").encode())
+    return loaded(CANVAS + textwrap.indent(line, " " * 8), name="canvas")
 
 
 @pytest.mark.parametrize(

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from cluster.documents.deploy import bundle
-from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import Code, Invocation, Outcome, Settings
 from cluster.errors import InvalidBundle
 from cluster.ids import DocumentId, Principal
+from tests.documents.conftest import loaded_from
 
 SHOP = """
 from cluster import Command, Document, anyone, field, on
@@ -71,7 +71,7 @@ def package(folder: Path, vendor: str, source: str = SHOP, *, beside: bool = Fal
 
 
 def add(path: Path, side: int, settings: Settings | None = None) -> Outcome:
-    program = BundleLoader(settings).load(bundle.from_path(path).encode())
+    program = loaded_from(path, settings)
     instance = program.new(DocumentId("shop", "one"))
     payload = program.check("add", b'{"side":%d}' % side)
     return instance.run(Invocation("add", payload, Principal("alice", "acme"), 1_000, bytes(32), 2))

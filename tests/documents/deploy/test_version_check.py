@@ -6,8 +6,6 @@ import textwrap
 
 import pytest
 
-from cluster.documents.deploy import bundle
-from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.deploy.version_check import (
     check_successor,
     fields_dropped,
@@ -18,6 +16,7 @@ from cluster.documents.deploy.version_check import (
 )
 from cluster.documents.execution.program import DocumentProgram
 from cluster.errors import InvalidBundle
+from tests.documents.conftest import loaded
 
 HEAD = """from enum import Enum
 from typing import Literal
@@ -44,7 +43,7 @@ def program(body: str, version: int = 1, head: str = HEAD) -> DocumentProgram:
     source = (
         f"{head}class Note(Document, version={version}):\n    gate = anyone\n{textwrap.indent(textwrap.dedent(body), '    ')}"
     ) + ("" if "on.construct" in body else CONSTRUCT)
-    return BundleLoader().load(bundle.from_source(source, name="note").encode())
+    return loaded(source, name="note")
 
 
 def refusal(old: DocumentProgram, new: DocumentProgram, *armed: str) -> str:
@@ -315,8 +314,6 @@ def test_every_handler_still_takes_the_members_that_clients_know(by: str, taken:
 def test_a_constructor_takes_what_was_enough_before() -> None:
     alone = "a: int = 0"
     taking = f"{alone}\n@on.construct\ndef play(self, ctx: Command, b: int) -> None: pass"
-    without = BundleLoader().load(
-        bundle.from_source(f"{HEAD}class Note(Document):\n    gate = anyone\n    a: int = 0", name="note").encode()
-    )
+    without = loaded(f"{HEAD}class Note(Document):\n    gate = anyone\n    a: int = 0", name="note")
     assert "construct needs b now" in refusal(without, program(taking, 2))
     assert "construct takes no b any more" in refusal(program(taking), without)

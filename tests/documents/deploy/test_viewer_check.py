@@ -4,16 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.documents.deploy.bundle import from_source
-from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.deploy.viewer_check import ChosenViewer, chosen_viewers
+from tests.documents.conftest import loaded
 
 HEAD = "from cluster import Document, Principal, anyone, read\n\n\nclass Cards(Document):\n    gate = anyone\n\n"
 
 
 def found(signature: str) -> list[ChosenViewer]:
     view = f"    @read.view\n    def hand({signature}) -> int:\n        return 1\n"
-    return chosen_viewers(BundleLoader().load(from_source(HEAD + view, name="cards").encode()))
+    return chosen_viewers(loaded(HEAD + view, name="cards"))
 
 
 @pytest.mark.parametrize(

@@ -4,16 +4,14 @@ from __future__ import annotations
 
 import json
 import textwrap
-from dataclasses import replace
 from typing import Any
 
 import pytest
 
-from cluster.documents.deploy import bundle
-from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import Code, Invocation
 from cluster.errors import InvalidBundle
 from cluster.ids import DocumentId, Principal
+from tests.documents.conftest import loaded
 
 ANN = Principal("ann", "local")
 TOP = """
@@ -43,14 +41,10 @@ class Stage(Document):
 """
 
 
-def load(source: str, format: int) -> Any:
-    return BundleLoader().load(replace(bundle.from_source(source), format=format).encode())
-
-
 def told(body: str, format: int) -> Any:
     """What a handler with this body answers, or the class of the error that ended it."""
-    program = load(
-        f"{TOP}\n    @on.message\n    def go(self, ctx: Command) -> str:\n{textwrap.indent(body, ' ' * 8)}\n", format
+    program = loaded(
+        f"{TOP}\n    @on.message\n    def go(self, ctx: Command) -> str:\n{textwrap.indent(body, ' ' * 8)}\n", format=format
     )
     instance = program.new(DocumentId("stage", "one"))
     for index, channel in enumerate(("", "go"), 1):
@@ -131,7 +125,7 @@ def test_each_format_keeps_its_rules(name: str) -> None:
 
 def test_modules_of_format_1_hold_functions_of_python() -> None:
     imports = "from html import escape\nfrom itertools import accumulate\nfrom math import floor, prod\n"
-    assert load(f"{imports}SHOWN = (repr, int, round)\n{TOP}", 1).semantics == 1
+    assert loaded(f"{imports}SHOWN = (repr, int, round)\n{TOP}", format=1).semantics == 1
 
 
 @pytest.mark.parametrize(
@@ -141,9 +135,9 @@ def test_modules_of_format_1_hold_functions_of_python() -> None:
 def test_code_of_format_1_cannot_declare_newer_types(annotation: str) -> None:
     """Nodes of 0.1.0 could not load it."""
     source = f"{TOP}\n    new: {annotation} | None = None\n"
-    assert load(source, 2).semantics == 2
+    assert loaded(source, format=2).semantics == 2
     with pytest.raises(InvalidBundle, match="new: "):
-        load(source, 1)
+        loaded(source, format=1)
 
 
 @pytest.mark.parametrize(
@@ -159,14 +153,14 @@ def test_code_of_format_1_cannot_declare_newer_types(annotation: str) -> None:
     ],
 )
 def test_what_would_break_later_is_refused_with_its_line(lines: str, told: str) -> None:
-    assert load(f"{TOP}{lines}\n", 1).semantics == 1
+    assert loaded(f"{TOP}{lines}\n", format=1).semantics == 1
     with pytest.raises(InvalidBundle) as refused:
-        load(f"{TOP}{lines}\n", 2)
+        loaded(f"{TOP}{lines}\n", format=2)
     assert refused.value.message.startswith(f"document.py:{TOP.count(chr(10)) + 1}: {told}")
 
 
 def test_a_write_to_a_text_that_was_removed_fails_in_format_1_and_changes_nothing() -> None:
-    program = load(
+    program = loaded(
         """
 from cluster import Command, Document, Record, Text, anyone, field, on
 
@@ -187,7 +181,7 @@ class Book(Document):
         del self.pages["a"]
         text.append("new")
 """,
-        1,
+        format=1,
     )
     instance = program.new(DocumentId("stage", "one"))
     for index, channel in enumerate(("", "add"), 1):

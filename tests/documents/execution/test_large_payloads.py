@@ -9,14 +9,13 @@ import pytest
 
 from cluster.documents import canonical_json
 from cluster.documents.canonical_json import ARRAY_STEPS, SMALL_BYTES, VALUE_STEPS, conversion_steps
-from cluster.documents.deploy import bundle
-from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.handlers.outbox import Delivery
 from cluster.documents.runtime import DELIVER_CHANNEL, Code, Invocation, Limits, Outcome
 from cluster.errors import TooLarge
 from cluster.ids import DocumentId, Principal
+from tests.documents.conftest import loaded
 
 SOURCE = """
 from cluster import Command, Document, Principal, on, read
@@ -34,10 +33,6 @@ class Box(Document):
 """
 PAYLOAD = canonical_json.encode({"lists": [[1, 2]] * 1_000})
 STEPS = ARRAY_STEPS + VALUE_STEPS + ARRAY_STEPS + 1_000 * (VALUE_STEPS + ARRAY_STEPS + 2 * VALUE_STEPS)
-
-
-def program_of(format: int) -> DocumentProgram:
-    return BundleLoader().load(bundle.Bundle("document", bundle.from_source(SOURCE).files, format=format).encode())
 
 
 def run(instance: DocumentInstance, payload: bytes, limits: Limits | None = None) -> Outcome:
@@ -59,28 +54,28 @@ def test_a_command_pays_for_the_values_that_it_brings_from_format_3_on() -> None
     """Code of earlier formats runs as before, also in a replay."""
     used = {}
     for format in (2, 3):
-        instance = opened(program_of(format))
+        instance = opened(loaded(SOURCE, format=format))
         used[format] = run(instance, PAYLOAD).steps - run(instance, b'{"lists":[]}').steps
     assert used == {2: 0, 3: STEPS}
 
 
 def test_the_budget_ends_a_command_before_its_values_are_converted() -> None:
-    outcome = run(opened(program_of(3)), PAYLOAD, Limits(steps_max=STEPS - 1))
+    outcome = run(opened(loaded(SOURCE, format=3)), PAYLOAD, Limits(steps_max=STEPS - 1))
     assert (outcome.code, outcome.answer) == (Code.BUDGET, b'{"limit":"steps"}')
 
 
 def test_the_leader_refuses_what_no_budget_can_pay_for() -> None:
     limits = Limits(steps_max=STEPS - 1)
     with pytest.raises(TooLarge, match=r"reading them takes 6,007 steps, and a command has 6,006: send it in parts"):
-        program_of(3).check_sent("take", PAYLOAD, limits)
-    assert program_of(2).check_sent("take", PAYLOAD, limits) == PAYLOAD
+        loaded(SOURCE, format=3).check_sent("take", PAYLOAD, limits)
+    assert loaded(SOURCE, format=2).check_sent("take", PAYLOAD, limits) == PAYLOAD
     with pytest.raises(TooLarge, match="send it in parts"):  # also in a spelling that is converted first
-        program_of(3).check_sent("take", PAYLOAD.replace(b"1", b"1.0"), limits)
+        loaded(SOURCE, format=3).check_sent("take", PAYLOAD.replace(b"1", b"1.0"), limits)
 
 
 @pytest.mark.parametrize(("who", "read"), [("ann@acme", 1), ("eve@elsewhere", 0)])
 def test_what_a_document_of_strangers_sends_is_not_read(monkeypatch: pytest.MonkeyPatch, who: str, read: int) -> None:
-    instance, checked = opened(program_of(3)), []
+    instance, checked = opened(loaded(SOURCE, format=3)), []
     check = DocumentProgram.check_delivered
 
     def check_delivered(program: DocumentProgram, *arguments: Any) -> bytes:

@@ -4,17 +4,15 @@ from __future__ import annotations
 
 import json
 import textwrap
-from dataclasses import replace
 from typing import Any
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from cluster.documents.deploy import bundle
-from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import Code, Invocation, Outcome
 from cluster.ids import DocumentId, Principal
+from tests.documents.conftest import loaded
 
 ANN = Principal("ann", "local")
 STAGE = DocumentId("stage", "one")
@@ -129,7 +127,7 @@ PLACES = {name: place for place, name in enumerate(COMMANDS)}
 
 @pytest.fixture(scope="module", params=[1, 2])
 def program(request: Any) -> Any:
-    return BundleLoader().load(replace(bundle.from_source(COPY[request.param] + SOURCE), format=request.param).encode())
+    return loaded(COPY[request.param] + SOURCE, format=request.param)
 
 
 def run(instance: Any, index: int, name: str, a: str, b: str, n: int) -> Outcome:
@@ -185,7 +183,7 @@ def test_each_command_gives_the_same_after_a_read(program: Any, name: str) -> No
 
 
 def test_equal_values_are_one_object_whether_the_document_was_loaded_or_not() -> None:
-    program = BundleLoader().load(bundle.from_source(SAME).encode())
+    program = loaded(SAME)
     instance = program.new(STAGE)
     for index, channel in enumerate(("", "keep"), 1):
         assert instance.run(Invocation(channel, b"{}", ANN, 1_000, bytes(32), index)).code is Code.OK

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from cluster.documents.deploy.bundle import Bundle, from_source
+from cluster.documents.deploy.bundle import Bundle
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.execution.program import DocumentProgram
@@ -17,7 +17,7 @@ from cluster.documents.runtime import LINK_CHANNEL, Code, Outcome, Settings
 from cluster.errors import InvalidBundle, InvalidPayload, NotArmed
 from cluster.ids import DocumentId, Position, Principal
 from cluster.shard.apply.forks import disarmed
-from tests.documents.conftest import Stage
+from tests.documents.conftest import Stage, loaded
 
 SOURCE = """
 from cluster import Command, Document, Maybe, Principal, Record, anyone, field, link, links, on, read
@@ -99,14 +99,14 @@ class Room(Document):
 
 
 def program(entry: str, source: str = SOURCE) -> DocumentProgram:
-    return BundleLoader().load(from_source(source, entry=f"document:{entry}").encode())
+    return loaded(source, entry=f"document:{entry}")
 
 
 class Linked(Stage):
     """A document of one of the classes above."""
 
     def __init__(self, entry: str, settings: Settings | None = None, source: str = SOURCE) -> None:
-        self.program = BundleLoader(settings).load(from_source(source, entry=f"document:{entry}").encode())
+        self.program = loaded(source, settings, entry=f"document:{entry}")
         self.instance = self.program.new(DocumentId("room", "one"))
         self.index = 0
         assert self.create().code is Code.OK

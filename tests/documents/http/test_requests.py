@@ -11,7 +11,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.documents.canonical_json import parse
-from cluster.documents.deploy import bundle
 from cluster.documents.deploy.bundle import Bundle
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.deploy.version_check import check_successor
@@ -34,6 +33,7 @@ from cluster.documents.runtime import HTTP_CHANNEL, Code, Invocation, Outcome, S
 from cluster.documents.state.errors import Refused, StaleEdit
 from cluster.errors import BudgetExceeded, HandlerFailed, HandlerRefused, InvalidBundle, InvalidPayload, TooLarge, UnknownRoute
 from cluster.ids import DocumentId, Principal
+from tests.documents.conftest import loaded
 
 HEAD = """
 from cluster import (
@@ -74,7 +74,7 @@ GATE = "gate = anyone\n"
 
 def program(body: str, version: int = 1, settings: Settings | None = None) -> DocumentProgram:
     source = f"{HEAD}class Site(Document, version={version}):\n{textwrap.indent(GATE + textwrap.dedent(body), '    ')}"
-    return BundleLoader(settings).load(bundle.from_source(source, name="site").encode())
+    return loaded(source, settings, name="site")
 
 
 class Site:
@@ -614,9 +614,9 @@ def test_static_files_are_found_by_exact_path_in_the_documents_own_package() -> 
         "/static/code.py": "application/octet-stream",
     }
     source = f"{HEAD}class Site(Document):\n    gate = anyone\n".encode()
-    loaded = Bundle("site", (("site/__init__.py", source), ("site/static/code.py", b"import os; raise SystemExit")))
-    assert list(loaded.modules()) == [("site", "site/__init__.py", source)]
-    routes = BundleLoader().load(loaded.encode()).declaration.routes
+    site = Bundle("site", (("site/__init__.py", source), ("site/static/code.py", b"import os; raise SystemExit")))
+    assert list(site.modules()) == [("site", "site/__init__.py", source)]
+    routes = BundleLoader().load(site.encode()).declaration.routes
     assert routes.files["/static/code.py"].content == b"import os; raise SystemExit"
 
 

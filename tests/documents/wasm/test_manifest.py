@@ -10,6 +10,8 @@ from typing import Any
 
 import pytest
 
+from tests.documents.conftest import loaded_from
+
 pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
 
 from cluster.documents.deploy.bundle import Bundle, decode, from_path
@@ -132,11 +134,11 @@ def test_a_page_of_the_folder_is_for_everybody(tmp_path: Path) -> None:
     manifest.write_text(json.dumps(MANIFEST | {"page": "static/index.html"}))
     (tmp_path / "auction.wasm").write_bytes(compiled(PUPPET))
     with pytest.raises(InvalidBundle, match=r"the package has no file static/index\.html"):
-        BundleLoader().load(from_path(tmp_path).encode())
+        loaded_from(tmp_path)
     (tmp_path / "static").mkdir()
     for name in ("index.html", "page.js"):
         (tmp_path / "static" / name).write_text(name)
-    program = BundleLoader().load(from_path(tmp_path).encode())
+    program = loaded_from(tmp_path)
     for path, name in (("/", "index.html"), ("/static/page.js", "page.js")):
         answer = json.loads(program.public_file(json.dumps({"method": "GET", "path": path}).encode()))
         assert base64.b64decode(answer["bytes"]).decode() == name

@@ -11,9 +11,11 @@ from typing import Any
 
 import pytest
 
+from tests.documents.conftest import loaded_from
+
 pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
 
-from cluster.documents.deploy.bundle import Bundle, from_path
+from cluster.documents.deploy.bundle import Bundle
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import READ_BYTES_MAX, Code
 from cluster.documents.state.operator_patch import OPERATIONS_MAX
@@ -311,7 +313,7 @@ def test_names_need_not_be_those_of_python(simulate: Simulate, tmp_path: Path) -
     seen = post.visitor("ann@acme").view({"as": {"not": "x"}})
     assert seen == {"in": {"ann@acme": {"from": "ann@acme"}}, "as": {"not": "x"}}
     assert post.visitor("row.from@acme").view()["in"] == {}
-    stub = python_stub(BundleLoader().load(from_path(tmp_path).encode()).schema(), "post")
+    stub = python_stub(loaded_from(tmp_path).schema(), "post")
     assert '{"from": from_, "who": who' in stub
     compile(stub, "post_client.py", "exec")
 
