@@ -168,6 +168,7 @@ class Aggregate:
         cls._moot_source = source
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class AggregateDeclaration:
     """An aggregate as it was read. See runtime.Aggregated.
 
@@ -175,46 +176,33 @@ class AggregateDeclaration:
     what they are ordered by.
     """
 
-    __slots__ = ("_gate", "_kinds", "_name", "_show", "export", "indexes", "measures")
-
-    def __init__(
-        self,
-        cls: type[Aggregate],
-        export: str,
-        gate: Callable[..., bool],
-        kinds: dict[str, StateType],
-        measures: dict[str, Callable[[], Measure]],
-        indexes: dict[str, Order],
-        show: Show,
-        semantics: int,
-    ) -> None:
-        self.export = export
-        self._show = show
-        self._kinds = kinds
-        self.measures = measures
-        self.indexes = indexes
-        self._gate = StatelessGate(gate, cls(), semantics)
-        self._name = cls.__name__
+    name: str
+    export: str
+    gate: StatelessGate
+    kinds: dict[str, StateType]
+    measures: dict[str, Callable[[], Measure]]
+    indexes: dict[str, Order]
+    show: Show
 
     def admits(self, who: Principal) -> bool:
         """See runtime.Aggregated."""
-        return self._gate.admits(who)
+        return self.gate.admits(who)
 
     @property
     def lists_all(self) -> bool:
         """See runtime.Aggregated."""
         everybodys = (order for order in self.indexes.values() if not order.people)
-        return any(not any(isinstance(self._kinds[by], OptionalType) for by in order.fields) for order in everybodys)
+        return any(not any(isinstance(self.kinds[by], OptionalType) for by in order.fields) for order in everybodys)
 
     def steps_read(self) -> int:
         """See runtime.Aggregated."""
-        return self._gate.steps_read()
+        return self.gate.steps_read()
 
     def given(self, shown: bytes | None) -> bytes | None:
         """See runtime.Aggregated."""
         try:
             value = canonical_json.decode(shown or b"{}").get(self.export)
-            return None if value is None else canonical_json.encode(self._show(value))
+            return None if value is None else canonical_json.encode(self.show(value))
         except (LookupError, TypeError, ValueError, InvalidName):  # older code has made it
             return None
 
@@ -223,13 +211,13 @@ class AggregateDeclaration:
         indexes = {name: Index(order) for name, order in self.indexes.items()}
         measures = {name: make() for name, make in self.measures.items()}
         shows = bool(indexes) or any(type(each) is Top for each in measures.values())
-        return AggregateTotal(self.export, self._kinds, measures, indexes, self._show if shows else whole)
+        return AggregateTotal(self.export, self.kinds, measures, indexes, self.show if shows else whole)
 
     def page(self, index: str, asked: bytes) -> MergedPage:
         """See runtime.Aggregated."""
         if index not in self.indexes:
-            name, known = self._name, ", ".join(self.indexes) or "none at all"
-            raise InvalidRequest(f"{name} has no index {index[:64]!r}, but {known}")
+            known = ", ".join(self.indexes) or "none at all"
+            raise InvalidRequest(f"{self.name} has no index {index[:64]!r}, but {known}")
         return MergedPage(self.indexes[index], asked)
 
 
@@ -269,8 +257,8 @@ def read_aggregates(
             except ValueError as error:
                 refuse((each, measured), "aggregate", f"{name}.{measured}: {error}", "name a field that the export has for it")
         if gate is not None and export is not None:
-            show = partial(public_part, export.type)
-            found[name] = AggregateDeclaration(each, export.name, gate, kinds, measures, indexes, show, semantics)
+            asked, show = StatelessGate(gate, each(), semantics), partial(public_part, export.type)
+            found[name] = AggregateDeclaration(name, export.name, asked, kinds, measures, indexes, show)
     if len(found) > AGGREGATES_MAX:
         refuse(cls, "aggregate", f"there are more than {AGGREGATES_MAX} aggregates", "put several measures into one")
     return found
@@ -289,7 +277,7 @@ def _gate_of(cls: type[Aggregate], refuse: Callable[[object, str, str, str], Non
 
 def _check_public(declared: Declared, exported: StateType) -> None:
     """Raises ValueError if a measure would tell a field that is not public, and its author does not say so."""
-    kind, by = _given(exported), declared.by
+    kind, by = exported.without_none, declared.by
     if isinstance(kind, MembersType) and by in kind.fields and not (declared.disclose or is_public(kind, by)):
         told = f"{declared.kind} cannot use {by}: it is not public, and whoever asks again and again could find out its values"
         raise ValueError(f"{told}. If everybody who may ask may know them, write disclose=True")
@@ -318,16 +306,16 @@ def _order(name: str, declared: DeclaredIndex, exported: StateType, kinds: dict[
     fields: dict[str, StateType] = {}
     for by in declared.by:
         kinds[by] = _kind_of(Declared("index", by), exported, _SORTED)
-        if not is_public(_given(exported), by):
+        if not is_public(exported.without_none, by):
             raise ValueError(f"index cannot use {by}: it is not public, and whoever asks for pages could find out its value")
-        fields[by] = kind = _given(kinds[by])
+        fields[by] = kind = kinds[by].without_none
         if isinstance(kind, LiteralType) and len({type(option) for option in kind.options.values()}) > 1:
             raise ValueError(f"index cannot use {kind.name}: values of different types have no order")
     if len(fields) < len(declared.by):
         raise ValueError("index names a field twice")
     if declared.of:
         kinds[declared.of] = _kind_of(Declared("index", declared.of), exported, (StateType,))
-        people = _given(kinds[declared.of])
+        people = kinds[declared.of].without_none
         if not isinstance(people.item if isinstance(people, _SEVERAL) else people, PrincipalType):
             raise ValueError(f"of={declared.of!r} needs a Principal, or a list or set of them, not {people.name}")
     return Order(name, fields, declared.of, partial(public_part, exported))
@@ -337,22 +325,17 @@ def _amount(declared: Declared, exported: StateType, kinds: dict[str, StateType]
     if declared.kind == "count":
         return Amount()
     kind = kinds[declared.by] = _kind_of(declared, exported, _SUMMED)
-    return DecimalAmount(declared.by) if isinstance(_given(kind), DecimalType) else Amount(declared.by)
+    return DecimalAmount(declared.by) if isinstance(kind.without_none, DecimalType) else Amount(declared.by)
 
 
 def _kind_of(declared: Declared, exported: StateType, allowed: tuple[type[StateType], ...]) -> StateType:
     """The type of the field that a measure names. It may be optional."""
-    kind = _given(exported)
+    kind = exported.without_none
     if declared.by:
         if not isinstance(kind, MembersType) or declared.by not in kind.fields:
             raise ValueError(f"{kind.name} has no field {declared.by}")
         kind = kind.fields[declared.by]
-    if not isinstance(_given(kind), allowed):
-        instead = ": use Decimal, whose sums are exact" if isinstance(_given(kind), FloatType) else ""
+    if not isinstance(kind.without_none, allowed):
+        instead = ": use Decimal, whose sums are exact" if isinstance(kind.without_none, FloatType) else ""
         raise ValueError(f"{declared.kind} cannot use {kind.name}{instead}")
     return kind
-
-
-def _given(kind: StateType) -> StateType:
-    """The type of a value that is not None."""
-    return kind.inner if isinstance(kind, OptionalType) else kind

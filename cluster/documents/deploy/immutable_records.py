@@ -19,13 +19,12 @@ from typing import Final
 
 from cluster.documents.deploy.lint_rules import CHANGING
 from cluster.documents.deploy.unstored import Known, changes_before_storing, known_of
-from cluster.documents.source import Visitor, walk
+from cluster.documents.source import Visitor, is_of_self, root_of, walk
 from cluster.documents.state import FieldSpec, OrderedSet, Record, StateType
 from cluster.documents.state.dicts import Dict, DictType
 from cluster.documents.state.lists import List, ListType
 from cluster.documents.state.record import RecordType, record_type_of
 from cluster.documents.state.sets import OrderedSetType
-from cluster.documents.state.types import OptionalType
 
 _MAKING: Final = ("__init__", "__post_init__")
 """Methods that run while a record is made."""
@@ -99,13 +98,13 @@ class Uses(Visitor):
         self._makes, self._before = outer
 
     def visit_Attribute(self, node: ast.Attribute) -> None:
-        own = isinstance(node.value, ast.Name) and node.value.id == "self" and self._class
+        own = is_of_self(node) and self._class
         if id(node) in self._new:
             pass
         elif not isinstance(node.ctx, ast.Load):
             if not (own and self._makes):
                 self.changed[own or ""].add(node.attr)
-        elif not self._only_read() and not (self._before and _root_of(node) == self._before):
+        elif not self._only_read() and not (self._before and root_of(node) == self._before):
             self.handed_on[own or ""].add(node.attr)
         self.generic_visit(node)
 
@@ -126,13 +125,12 @@ class Uses(Visitor):
         for place, operator in enumerate(node.ops):
             values = operands[place : place + 2]
             if isinstance(operator, ast.Is | ast.IsNot) and not any(map(self._is_constant, values)):
-                fields = [value for value in values if isinstance(value, ast.Attribute) and _root_of(value) == "self"]
-                self.compared.append({(self._class, each.attr) for each in fields if isinstance(each.value, ast.Name)})
+                self.compared.append({(self._class, value.attr) for value in values if is_of_self(value)})
         self.generic_visit(node)
 
     def _is_constant(self, node: ast.expr) -> bool:
         """Whether it is a constant or a member of an Enum."""
-        return isinstance(node, ast.Constant) or (isinstance(node, ast.Attribute) and _root_of(node) in self._known.enums)
+        return isinstance(node, ast.Constant) or (isinstance(node, ast.Attribute) and root_of(node) in self._known.enums)
 
     def visit_Call(self, node: ast.Call) -> None:
         if ast.unparse(node.func).endswith("attrgetter"):
@@ -145,13 +143,6 @@ class Uses(Visitor):
         if node.patterns:
             self.matched.add(ast.unparse(node.cls).rpartition(".")[2])
         self.generic_visit(node)
-
-
-def _root_of(node: ast.expr) -> str:
-    """The variable with which an expression begins, as in `before.rows[0].name`."""
-    while isinstance(node, ast.Attribute | ast.Subscript):
-        node = node.value
-    return node.id if isinstance(node, ast.Name) else ""
 
 
 def uses_in(trees: Iterable[ast.Module]) -> Uses:
@@ -182,8 +173,7 @@ def mark_unchanging(uses: Uses, records: Iterable[type[Record]], cls: type, fiel
 
 def _stays(kind: StateType, uses: Uses, seen: set[StateType]) -> bool:
     """Whether values of a type that is in a record never change, if nobody hands them on."""
-    if isinstance(kind, OptionalType):
-        kind = kind.inner
+    kind = kind.without_none
     if kind.leaf or kind in seen:
         return True
     seen.add(kind)
@@ -191,20 +181,16 @@ def _stays(kind: StateType, uses: Uses, seen: set[StateType]) -> bool:
         changed = _names(uses.changed, kind)
         return changed.isdisjoint(kind.fields) and all(_holds_constants(kind, name, uses, seen) for name in kind.parts)
     item = kind.value if isinstance(kind, DictType) else kind.item if isinstance(kind, ListType | OrderedSetType) else None
-    return item is not None and (item.leaf or (_is_record(item) and _stays(item, uses, seen)))
+    return item is not None and (item.leaf or (isinstance(item.without_none, RecordType) and _stays(item, uses, seen)))
 
 
 def _holds_constants(record: RecordType, name: str, uses: Uses, seen: set[StateType]) -> bool:
     """Whether what a field of a record holds never changes. The field itself may be assigned."""
     kind = record.fields[name]
     handed_on = name in _names(uses.handed_on, record) or record.name in uses.matched
-    return (_is_record(kind) or not handed_on) and _stays(kind, uses, seen)
+    return (isinstance(kind.without_none, RecordType) or not handed_on) and _stays(kind, uses, seen)
 
 
 def _names(uses: Mapping[str, set[str]], record: RecordType) -> set[str]:
     """The attributes in these uses that may be those of a record."""
     return set[str]().union(*(uses.get(name, ()) for name in ("", *(base.__name__ for base in record.record.__mro__))))
-
-
-def _is_record(kind: StateType) -> bool:
-    return isinstance(kind.inner if isinstance(kind, OptionalType) else kind, RecordType)

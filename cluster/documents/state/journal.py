@@ -119,6 +119,7 @@ class Journal:
     author: tells which line of the author is running.
     """
 
+    # No dataclass: entries of `undo` name the journal, and execution/blobs.py looks into all dataclasses there.
     __slots__ = (
         "active",
         "author",
