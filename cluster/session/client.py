@@ -397,8 +397,11 @@ class ClientSession:
                 self._effects.disconnect = True
         if verdict is Verdict.RESEND_LATER:
             self._effects.refused(failure)
-            pause_ms = self._pauses.length_ms(document.failures, failure)
-            document.resend_at_ms = max(document.resend_at_ms, self._now_ms + pause_ms)
+            again_ms = self._now_ms + self._pauses.length_ms(document.failures, failure)
+            is_overloaded = failure is not None and failure.reason == Overloaded.reason
+            if is_overloaded and (document.overloaded is None or again_ms >= document.resend_at_ms):
+                document.overloaded = failure
+            document.resend_at_ms = max(document.resend_at_ms, again_ms)
 
     # Watches
 

@@ -90,8 +90,8 @@ class DocumentWrites:
         in order; when probing, only the first. failed: whether an attempt has failed since they were sent last.
     tainted: a write was refused while an earlier copy of it may still run and use a number that seems free.
     refusal: the limit of the server that the document's writes have met since the last one that was accepted.
-    overloaded: the last refusal because the cluster has no room, until nothing waits any more. Writes that came behind it
-        meet a gap and no refusal, but they are late for the same reason.
+    overloaded: of the refusals because the cluster has no room, the one that says to come again last; until nothing waits any
+        more. Writes that came behind it meet a gap and no refusal, but they are late for the same reason.
     """
 
     __slots__ = (
@@ -164,8 +164,6 @@ class DocumentWrites:
         """What the reply to an attempt means, and which numbers are used."""
         if failure is None or failure.reason != SequenceGap.reason:  # a gap only follows from an earlier refusal
             self.refusal = failure if failure is not None and failure.reason in _BOUNDS else None
-        if failure is not None and failure.reason == Overloaded.reason:
-            self.overloaded = failure
         if failure is None or failure.reason in _CONSUMING:
             self._consumed(pending.sequence)
             return Verdict.FINAL

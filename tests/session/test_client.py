@@ -141,6 +141,15 @@ def test_writes_behind_a_refused_one_are_late_for_the_same_reason() -> None:
     assert answers(effects) == [(2, ""), (3, "OVERLOADED")]
 
 
+def test_who_is_told_of_an_overload_hears_the_latest_time_to_come_again() -> None:
+    """The session does not send before that time, so an earlier one would be wrong."""
+    bench = connected(Settings(overloaded_ms=5_000))
+    attempts = sent(bench.send(b"1", b"2"))
+    refusals = [Failure("OVERLOADED", "", True, "no", after_ms) for after_ms in (9_000, 2_000)]
+    effects = bench.step(Received([Reply(each.id, failure=refusal) for each, refusal in zip(attempts, refusals, strict=True)]))
+    assert [each.reply.failure.retry_after_ms for each in effects.happened] == [9_000, 9_000]
+
+
 def test_a_read_that_an_overloaded_cluster_refuses_for_long_is_told_so() -> None:
     bench = connected(Settings(overloaded_ms=1_000))
     (first,) = sent(bench.read())
