@@ -122,7 +122,7 @@ class SnapshotReceiver:
             self._finish(replica, chunk, False, turn)
             return
         try:
-            replica.stored.write(chunk.records, chunk.through, turn)
+            replica.stored.write(chunk.records, chunk.through, turn, chunk.interval_end)
         except InvalidName:
             self._finish(replica, chunk, False, turn)
             return
@@ -154,11 +154,12 @@ class SnapshotReceiver:
         if not resets and not replica.applied <= end.meta.index <= replica.raft.commit_index:
             return False
         start, ends = replica.cache.interval
-        if end.start != start or end.end > ends:
+        whole_until = min(end.end, partial.interval_end or end.end)  # an earlier sender may have had a split that this lacks
+        if end.start != start or end.end > ends or whole_until < start:
             return False
         replica.install(end.meta, ShardMetadata(end.now_ms), resets_log=resets, now_ms=now_ms, turn=turn)
-        if end.end < ends:
-            narrow(replica, (start, end.end), NO_HEIR, turn)
+        if whole_until < ends:
+            narrow(replica, (start, whole_until), NO_HEIR, turn)
         if end.doubted:
             replica.cache.copied_through = max(replica.cache.copied_through, chunk.through)
         replica.handle(SnapshotInstalled(chunk.sender, end.meta), now_ms, turn)

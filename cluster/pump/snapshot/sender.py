@@ -278,7 +278,7 @@ class SnapshotSender:
         node = replica.members.node_of(transfer.peer)
         if node is not None:
             head = (replica.id, replica.replica, transfer.peer, replica.raft.term, transfer.number)
-            turn.send_bulk(node, SnapshotChunk(*head, pull.after, replica.applied, records, end))
+            turn.send_bulk(node, SnapshotChunk(*head, pull.after, replica.applied, records, end, replica.cache.interval[1]))
 
     def _send_history(self, replica: ShardReplica, pull: HistoryPull, now_ms: float, turn: Turn) -> None:
         node = replica.members.node_of(pull.sender)

@@ -260,7 +260,8 @@ class SnapshotChunk(Struct, frozen=True, array_like=True, tag=19):
     """Records after the name `after`, in the order of their names.
 
     records: (stored name, record body). through: no record contains a later entry than this. end: if there are no more records,
-    an encoded SnapshotEnd, and the receiver switches to the snapshot; else empty.
+    an encoded SnapshotEnd, and the receiver switches to the snapshot; else empty. interval_end: where the interval of the
+    sender's shard ends. Documents from there on are left out. Releases before 0.3 do not say it, so it is 0.
     """
 
     shard: ShardId
@@ -272,6 +273,7 @@ class SnapshotChunk(Struct, frozen=True, array_like=True, tag=19):
     through: LogIndex
     records: list[tuple[bytes, bytes]]
     end: bytes
+    interval_end: int = 0
 
 
 class SnapshotClose(Struct, frozen=True, array_like=True, tag=20):

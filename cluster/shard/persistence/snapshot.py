@@ -50,13 +50,15 @@ class Partial(Struct, frozen=True, array_like=True):
     """A generation that is being received.
 
     point: every record in it contains all entries up to here; replay begins after it. through: no record contains a later entry
-    than this. after: all records up to this name have arrived; b"" before the first.
+    than this. after: all records up to this name have arrived; b"" before the first. interval_end: documents from this key
+    hash on may be missing, because some sender had split the shard; 0 if no sender has said its interval.
     """
 
     generation: int
     point: LogIndex
     through: LogIndex
     after: bytes
+    interval_end: int = 0
 
 
 class Lacking(Struct, frozen=True, array_like=True):
@@ -235,10 +237,11 @@ class StoredShard:
         if point < self.partial.point:
             self._note(msgspec.structs.replace(self.partial, point=point), turn.batch)
 
-    def write(self, pieces: list[Piece], through: LogIndex, turn: Turn) -> None:
+    def write(self, pieces: list[Piece], through: LogIndex, turn: Turn, interval_end: int = 0) -> None:
         """Add the next records. Raises InvalidName, and changes nothing, if a name is not a document's or not in order.
 
-        through: what the sender has applied. After a restart its records can have later entries.
+        through: what the sender has applied. After a restart its records can have later entries. interval_end: of the
+        sender's shard; 0 if that is unknown.
         """
         partial = self.partial
         assert partial is not None, "a generation was begun"
@@ -255,7 +258,8 @@ class StoredShard:
                 document = keys.document_of(name)
                 self._records.index(turn.batch, partial.generation, document, NOT_WAITING, waiting)
         after = pieces[-1][0] if pieces else partial.after
-        self._note(Partial(partial.generation, partial.point, max(partial.through, through), after), turn.batch)
+        interval_end = min(filter(None, (partial.interval_end, interval_end)), default=0)
+        self._note(Partial(partial.generation, partial.point, max(partial.through, through), after, interval_end), turn.batch)
 
     def note_damage(self, what: str, batch: Batch) -> None:
         """Store why the live generation is damaged, so that it is known after a restart. Empty: it is not damaged any more."""

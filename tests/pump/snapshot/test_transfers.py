@@ -439,6 +439,33 @@ def test_history_from_a_peer_that_has_split_the_shard_is_not_all() -> None:
         assert told[1:] == [told[0]] * 2
 
 
+def test_a_snapshot_that_goes_on_with_a_leader_before_the_split_loses_no_document() -> None:
+    """The first leader left out the documents of the new shard. The replica took the rest for all, and split it by itself."""
+    world, late = with_laggard()
+    tap, child = Tap(world), ShardId(SHARD + 1)
+    first = world.leader(KEYS[0])
+    second = next(node for node in world.others(first) if node is not late)
+    copy, second.pump._splits._copy = second.pump._splits._copy, lambda shard, now_ms: None  # so it cannot apply the split
+    tap.loses = lambda chunk: True
+    late.boot()
+    world.run_until(lambda: late.pump.replicas[SHARD].stored.partial is not None)
+    world.tell_system("split", {"shard": SHARD, "at": sorted(key_hash("tally", key) for key in KEYS)[len(KEYS) // 2]})
+    world.run_until(lambda: child in first.pump.replicas)
+    tap.loses = lambda chunk: len(tap.senders) >= 3
+    world.run_until(lambda: len(tap.senders) == 3)
+    world.run(10)
+    first.crash()
+    tap.loses = lambda chunk: False
+    world.run_until(lambda: late.pump.replicas[SHARD].cache.generation > 0, within_ms=60_000)
+    assert tap.senders[-1] == second.name
+    assert max(tap.records.values()) == 1, "it went on, and did not begin again"
+    second.pump._splits._copy = copy
+    world.run_until(lambda: has_split(late, child) and has_split(second, child), within_ms=60_000)
+    for key in KEYS:
+        shard = second.pump.router.shard_of("tally", key)
+        assert len({node.pump.replicas[shard].cache.get("tally", key).position for node in (late, second)}) == 1, key
+
+
 def has_split(node: SimulatedNode, child: ShardId) -> bool:
     """Whether a node has the new shard, and all history is where it belongs."""
     replicas = node.pump.replicas
