@@ -105,7 +105,10 @@ class Configurations:
 
     def at_snapshot(self, shard: ShardId, index: LogIndex) -> Configuration:
         """The configuration that was in force at a committed entry."""
-        return next(made for at, made in reversed(self._committed[shard]) if at <= index)
+        for at, made in reversed(self._committed[shard]):
+            if at <= index:
+                return made
+        raise Violation("configurations", f"a replica of shard {shard} stands at entry {index}, before the shard began")
 
     def possible(self, shard: ShardId, index: LogIndex) -> list[Configuration]:
         """The configurations whose quorum may have committed entry `index`. The newest one in its leader's log was in force,

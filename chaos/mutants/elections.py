@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import DEPLOYMENTS, FAULTY_LEADERS, HUNG_LEADERS, WIPES
+from chaos.mutants.reach import DEPLOYMENTS, FAULTY_LEADERS, HUNG_LEADERS, RIVALS, WIPES
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.pump import liveness
 from cluster.pump.heartbeats import Heartbeats
@@ -180,7 +180,7 @@ def lost_leadership_still_listed(patch: Patch) -> None:
     patch.set(liveness.NodeLiveness, "delist", lambda known, shard: None)
 
 
-@mutant("an acknowledged heartbeat counts even for groups in which the peer has a higher term")
+@mutant("an acknowledged heartbeat counts even for groups in which the peer has a higher term", RIVALS)
 def exception_of_a_higher_term_ignored(patch: Patch) -> None:
     def acked_sent_ms(known: liveness.NodeLiveness, node: NodeId, shard: ShardId, term: Term) -> float:
         peer = known._peers.get(node)

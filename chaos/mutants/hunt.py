@@ -1,7 +1,7 @@
 """Plants one bug after another, and counts the seeds until a checker reports it.
 
-A seed catches a bug if it fails with the bug and passes without it. A seed that fails without the bug too shows a bug of the
-product: the result names it (`sick`), and the hunt continues.
+A seed catches a bug if it passes without it, and fails with it by a checker that is meant to (`meant.py`). A seed that fails
+without the bug too shows a bug of the product: the result names it (`sick`), and the hunt continues.
 
 Seeds are run in order. Those in which the bug cannot show (`Mutant.reach`) are skipped and not counted.
 """
@@ -18,6 +18,7 @@ from itertools import islice
 from typing import Any
 
 from chaos.mutants import CATALOGUE
+from chaos.mutants.meant import MEANT
 from chaos.mutants.mutant import Mutant
 from chaos.sim.run import Outcome, run
 from chaos.sim.scenario import Scenario, draw
@@ -38,7 +39,7 @@ class Caught:
 
     reach: what the seeds had to have; empty for all seeds. seeds: how many were run. seconds: processor time, including the
     runs without the bug. seed: the one that caught the bug; None if it was missed. checker, what: the checker that failed, and
-    its message. sick: seeds that fail without the bug too.
+    its message. sick: seeds that fail without the bug too. stumbled: seeds that fail with it, by another checker.
     """
 
     name: str
@@ -52,6 +53,7 @@ class Caught:
     checker: str
     what: str
     sick: tuple[int, ...] = ()
+    stumbled: tuple[int, ...] = ()
 
     def row(self) -> dict[str, Any]:
         """The result as plain values, for JSON. The keys are stable."""
@@ -64,6 +66,7 @@ def hunt(name: str, first: int = 1, seeds_max: int = SEEDS_MAX) -> Caught:
     named = (name, mutant.layer, mutant.story, mutant.reach.name)
     began = time.process_time()
     sick: list[int] = []
+    stumbled: list[int] = []
     seeds = 0
     for scenario in islice(_reaching(mutant, first, seeds_max), seeds_max):
         seeds += 1
@@ -76,9 +79,12 @@ def hunt(name: str, first: int = 1, seeds_max: int = SEEDS_MAX) -> Caught:
         if fails_by_itself(seed):
             sick.append(seed)
             continue
+        if outcome.checker not in MEANT[mutant.layer]:
+            stumbled.append(seed)
+            continue
         taken_s = time.process_time() - began
-        return Caught(*named, True, seeds, taken_s, seed, outcome.checker, outcome.violation, tuple(sick))
-    return Caught(*named, False, seeds, time.process_time() - began, None, "", "", tuple(sick))
+        return Caught(*named, True, seeds, taken_s, seed, outcome.checker, outcome.violation, tuple(sick), tuple(stumbled))
+    return Caught(*named, False, seeds, time.process_time() - began, None, "", "", tuple(sick), tuple(stumbled))
 
 
 def _reaching(mutant: Mutant, first: int, seeds_max: int) -> Iterator[Scenario]:

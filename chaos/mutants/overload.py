@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import COUNTED_WORK, FLOODS, GREED, OVERLOADS
+from chaos.mutants.reach import COUNTED_WORK, FLOODS, OVERLOADS, PATIENT_CLIENTS
 from cluster.gateway.session import Session
 from cluster.http2 import spare_files
 from cluster.shard.model.shares import Shares
@@ -34,7 +34,7 @@ def refused_commands_run(patch: Patch) -> None:
     original = patch.set(Admission, "refuse", refuse)
 
 
-@mutant("a leader that steps down answers none of the commands that wait for their turn", GREED)
+@mutant("a leader that steps down answers none of the commands that wait for their turn", PATIENT_CLIENTS)
 def waiting_commands_forgotten(patch: Patch) -> None:
     def take_all(admission: Admission) -> Arrived:
         original(admission)

@@ -18,9 +18,12 @@ from chaos.sim import faults, remains
 from chaos.sim.days import Story
 from chaos.sim.faults import Fault
 from chaos.sim.faulty_leader import LeaderFault
-from chaos.sim.scenario import Scenario, deafens
+from chaos.sim.scenario import PATIENT_MS, Scenario, deafens
+from cluster.session.operations import Kind
 from cluster.shard.reads.viewers import USUAL_CROWDS
 from cluster.storage.engine import Family
+
+READS_MANY = 150
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +51,17 @@ def _diverges_everywhere(fault: Fault) -> bool:
     return isinstance(fault, faults.Divergence) and fault.everywhere
 
 
+def _is_patient(scenario: Scenario) -> bool:
+    """Other clients ask again after a while, or give up. That hides an answer that never comes."""
+    return scenario.limits.operation_timeout_ms == scenario.limits.reply_timeout_ms == PATIENT_MS
+
+
+def _has_rivals(scenario: Scenario) -> bool:
+    """A stale read shows only for a moment, at a leader that does not know yet that another one is elected."""
+    reads = sum(work.kind is Kind.READ for work in scenario.work)
+    return reads >= READS_MANY and any(isinstance(fault, faults.LeaderCut) for fault in scenario.faults)
+
+
 ALL = Reach("", lambda scenario: True)
 LEASES_AND_DEAF_LEADERS = _leased("deaf leaders", deafens)
 LEASES_AND_PAUSES = _leased("paused leaders", lambda fault: isinstance(fault, faults.LeaderPause))
@@ -61,7 +75,8 @@ LONE_NODES = Reach("nodes without peers", lambda scenario: scenario.power_cut)
 FLOODS = Reach("floods of connections", lambda scenario: scenario.flooded)
 COUNTED_WORK = Reach("counted work", lambda scenario: scenario.work_counted)
 PLACEMENT = Reach("placement", lambda scenario: scenario.placement is not None)
-GREED = Reach("greedy users", lambda scenario: any(work.space == "dear" for work in scenario.work))
+RIVALS = Reach("rival leaders, many reads", _has_rivals)
+PATIENT_CLIENTS = Reach("patient clients", _is_patient)
 ONE_CLOCK_AHEAD = Reach(
     "one clock far ahead",
     lambda scenario: any(isinstance(fault, faults.WrongClock) and fault.by_ms > 0 for fault in scenario.faults),
@@ -116,6 +131,7 @@ RESTORED_UPLOADS = Reach(
     lambda scenario: scenario.uploads and scenario.archive is not None and scenario.archive.restored,
 )
 UPGRADES = Reach("new code", lambda scenario: bool(scenario.upgrades_ms))
+REMADE = Reach("new code, ledgers made anew", lambda scenario: any(work.key == "u0.0" for work in scenario.work))
 SPLITS = Reach("splits", lambda scenario: bool(scenario.splits_ms))
 ARCHIVES = Reach("archives", lambda scenario: scenario.archive is not None)
 ARCHIVES_AND_MOVES = Reach("archives, moves", lambda scenario: ARCHIVES.reaches(scenario) and MOVES.reaches(scenario))

@@ -45,7 +45,7 @@ class Results:
         whole, _, _ = path.read_text(encoding="utf-8").rpartition("\n")
         try:
             header, *rows = (json.loads(line) for line in whole.splitlines())
-            found = [Caught(**{**row, "sick": tuple(row["sick"])}) for row in rows]
+            found = [Caught(**{**row, "sick": tuple(row["sick"]), "stumbled": tuple(row.get("stumbled", ()))}) for row in rows]
             before = Conditions(**header)
         except (ValueError, TypeError, KeyError) as error:
             raise ValueError(f"{path} holds no results of planted bugs: {error}") from None

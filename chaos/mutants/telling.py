@@ -7,7 +7,16 @@ from collections.abc import Iterator
 from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import COUNTED_WORK, CROWDS, GATEWAY_PARTITION, GATHERINGS, SMALL_CROWDS, SMALL_CROWDS_AND_CREDIT
+from chaos.mutants.reach import (
+    COUNTED_WORK,
+    CROWDS,
+    GATEWAY_PARTITION,
+    GATHERINGS,
+    PATIENT_CLIENTS,
+    RIVALS,
+    SMALL_CROWDS,
+    SMALL_CROWDS_AND_CREDIT,
+)
 from cluster.documents.views.evaluator import Evaluator
 from cluster.ids import DocumentId
 from cluster.pump.clients.crowds import Crowds
@@ -52,7 +61,7 @@ def read_before_the_terms_first_entry(patch: Patch) -> None:
     patch.handler(core.EVENTS, reads.on_read, on_read)
 
 
-@mutant("for reads, a heartbeat counts from when its answer arrives, not from when it was sent (trap 37)")
+@mutant("for reads, a heartbeat counts from when its answer arrives, not from when it was sent (trap 37)", RIVALS)
 def round_counts_from_receipt(patch: Patch) -> None:
     def on_acked(state: State, event: Any, now_ms: float) -> None:
         reads.on_peer_acked(state, type(event)(event.peer, event.term, now_ms), now_ms)
@@ -196,7 +205,7 @@ def operations_of_a_lost_node_not_given_up(patch: Patch) -> None:
     patch.set(Streams, "_give_up", lambda streams, lost: None)
 
 
-@mutant("proposals of a deposed leader are never answered")
+@mutant("proposals of a deposed leader are never answered", PATIENT_CLIENTS)
 def proposals_of_the_deposed_not_answered(patch: Patch) -> None:
     def lose(proposals: InflightProposals, turn: Any) -> None:
         proposals._waiting.clear()

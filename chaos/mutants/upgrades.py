@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import OLDER_CODE, UPGRADES
+from chaos.mutants.reach import OLDER_CODE, REMADE, UPGRADES
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.runtime import UPGRADE_CHANNEL, Outcome
 from cluster.session.operations import Kind, Operation
@@ -114,7 +114,7 @@ def upgraded_before_others_compiled(patch: Patch) -> None:
     original = patch.set(Upgrades, "_ready", ready)
 
 
-@mutant("a repeated command is refused because the new code encodes its payload differently", UPGRADES)
+@mutant("a repeated command is refused because the new code encodes its payload differently", REMADE)
 def repeats_across_upgrades_compared(patch: Patch) -> None:
     patch.set(upgrades, "spelt_otherwise", lambda live, command, stored: False)
 

@@ -61,6 +61,8 @@ class Following(Observer):
             self.world.after(PAUSE_MS, "call", self._ask)  # a wiped node knows of no space; the next one does
             return
         page = msgspec.json.decode(reply.payload)
+        if "changes" not in page:
+            raise Violation("feeds", f"a feed gets the answer to another question: {page}")
         for change in page["changes"]:
             self._told(change["document"], change["value"]["number"] if change["value"] else 0)
         self._after = page["after"]

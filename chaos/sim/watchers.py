@@ -159,7 +159,7 @@ class Watchers(Observer):
         if ranked and self._source.random() < 0.5:
             self._do(Kind.DELETE, self._source.choice((ranked[0], ranked[-1]))["name"])
         else:
-            key = self._source.choice([name[1] for name in self.world.aggregates.names])
+            key = self._source.choice([name[1] for name in self.world.aggregates.names] or ["s0"])
             self._do(Kind.CREATE, key, "", b'{"name":"%s"}' % key.encode())
             self._do(Kind.SEND, key, "put", b'{"number":1000000}')
 

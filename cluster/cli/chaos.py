@@ -244,7 +244,8 @@ def _results(output: Path | None, resume: Path | None, conditions: Conditions) -
 def _how_caught(one: Caught) -> str:
     if not one.caught:
         return f"missed by {counted(one.seeds, 'seed')}"
-    return f"caught by {one.checker} after {counted(one.seeds, 'seed')}, the last {one.seed}"
+    others = f" (other checkers complained in {', '.join(map(str, one.stumbled))})" if one.stumbled else ""
+    return f"caught by {one.checker} after {counted(one.seeds, 'seed')}{others}, the last {one.seed}"
 
 
 def _show_mutants(found: list[Caught], seconds: float) -> None:

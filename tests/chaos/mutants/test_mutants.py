@@ -12,6 +12,7 @@ import pytest
 
 from chaos.mutants import hunt as hunting
 from chaos.mutants.hunt import MUTANTS, SEEDS_MAX, Caught, fails_by_itself, hunt, hunt_all
+from chaos.mutants.meant import MEANT
 from chaos.mutants.mutant import Mutant, Patch, collector
 from chaos.mutants.reach import WIPES
 from chaos.mutants.results import markdown
@@ -37,43 +38,6 @@ QUICK = {
 }
 """Bugs that show within a few seeds, by layer. `moot chaos mutants` plants all bugs."""
 
-LAYERS = {
-    "files",
-    "elections",
-    "following",
-    "overload",
-    "consensus",
-    "leases",
-    "membership",
-    "placement",
-    "sleeping",
-    "archive",
-    "shelving",
-    "storage",
-    "documents",
-    "snapshots",
-    "telling",
-    "clients",
-    "upgrades",
-    "waiting",
-    "working",
-    "links",
-    "sends",
-    "flows",
-    "instances",
-    "adding",
-    "aggregates",
-    "balances",
-    "settings",
-    "passing",
-    "connections",
-    "by_hand",
-    "splits",
-    "letting_in",
-    "trust",
-    "tracing",
-}
-
 
 @pytest.mark.parametrize("layer", share(QUICK, 3))
 def test_a_planted_bug_is_found(layer: str) -> None:
@@ -96,7 +60,7 @@ def judged(violation: str, checker: str) -> Callable[[Scenario], Outcome]:
 @pytest.fixture
 def caught_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """Every seed fails with a planted bug, and none without one. So tests about results need no simulation."""
-    monkeypatch.setattr(hunting, "run", judged("broken", "durability"))
+    monkeypatch.setattr(hunting, "run", judged("broken", "equal replicas"))
     monkeypatch.setattr(hunting, "fails_by_itself", lambda seed: False)
 
 
@@ -113,11 +77,19 @@ def test_a_seed_that_fails_without_the_bug_does_not_catch_it(monkeypatch: pytest
     """The result names it as `sick`, because it shows a bug of the product."""
     harmless = Mutant("harmless", "documents", "", lambda patch: None)
     monkeypatch.setitem(MUTANTS, "harmless", harmless)
-    monkeypatch.setattr(hunting, "run", judged("broken", "durability"))
+    monkeypatch.setattr(hunting, "run", judged("broken", "equal replicas"))
     monkeypatch.setattr(hunting, "fails_by_itself", fails_by_itself.__wrapped__)
     told = hunt("harmless", 1, 3)
     assert not told.caught
     assert told.sick == (1, 2, 3)
+
+
+@pytest.mark.parametrize("checker", ["exceptions", "balances"])
+def test_a_checker_that_is_not_meant_for_a_bug_does_not_catch_it(checker: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(hunting, "run", judged("broken", checker))
+    monkeypatch.setattr(hunting, "fails_by_itself", lambda seed: False)
+    told = hunt("time_read_at_apply", 1, 3)
+    assert (told.caught, told.stumbled) == (False, (1, 2, 3))
 
 
 def test_an_error_in_the_planting_code_stops_the_hunt(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -183,7 +155,7 @@ def test_every_mutant_has_a_name_a_layer_and_a_story() -> None:
     for mutant in MUTANTS.values():
         assert mutant.name.isidentifier()
         assert mutant.story
-        assert mutant.layer in LAYERS
+        assert mutant.layer in MEANT
     stories = [mutant.story for mutant in MUTANTS.values()]
     assert len(set(stories)) == len(stories), "two mutants have the same story"
 

@@ -69,6 +69,12 @@ PROCESSES = 1 if "PYTEST_XDIST_WORKER" in os.environ else 2
 """With several pytest workers, other tests use the other cores."""
 
 FOUND_BUGS = {
+    20000004: "a leader that knew one other clock took the time half way between that and its own, which was a year ahead",
+    20000021: "the entry that ends the promises for files had the time of the leader's own clock, which was two hours ahead",
+    20000015: "a copy of a document waited for ever for a file that was erased everywhere",
+    10000253: "the archiver waited for ever for a file that was taken down before it came",
+    11001182: "a watch that waited to be opened again was due earlier than one before it, and nobody noticed when that ended",
+    12000046: "a session gave up by the latest time to come again that it was told, and told of an earlier one",
     73: "a read error of the disk was told to a client as STORAGE_ERROR; the node went on",
     406: "a rotten record was told to a client as STORAGE_DAMAGED, while other replicas had it whole",
     498: "a wiped node's vote was counted before its peers had fenced it",

@@ -1,0 +1,56 @@
+"""The checkers that are meant to find the bugs of each layer.
+
+A run with a bug can also fail by accident: a checker of something else stumbles, or the simulator raises. That says nothing of
+the checker that has to see this bug, and it may be a real bug that the planted one only led to. So a hunt goes on then.
+
+"liveness" is what never catches up. "assertions" and "processes" are the product's own checks, and those in documents.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+_RAFT: Final = (
+    *("election safety", "leader completeness", "log matching", "state machine safety", "commitment", "durability"),
+    *("configurations", "assertions", "liveness"),
+)
+_STATE: Final = ("equal replicas", "divergence", "lost", "exactly once")
+_READS: Final = ("linearizability", "monotonic reads")
+_VIEWS: Final = ("watches", "equal views", "privacy", "secrets")
+
+MEANT: Final[dict[str, tuple[str, ...]]] = {
+    "elections": (*_RAFT, *_READS, "days"),
+    "consensus": _RAFT,
+    "membership": _RAFT,
+    "placement": ("leaderships", "copies", "liveness"),
+    "trust": ("trust", "processes"),
+    "splits": (*_STATE, "configurations", "listings", "liveness"),
+    "leases": _READS,
+    "sleeping": ("elections", "assertions", "liveness"),
+    "archive": ("archive", "restore", "old history", "erasures", "liveness"),
+    "shelving": (*_STATE, "shelving", "old history"),
+    "files": ("files",),
+    "storage": (*_RAFT, *_STATE, "storage", "power", "full disks", "answers"),
+    "documents": (*_STATE, *_VIEWS, "order", "answers", "time", "counted work", "processes", "liveness"),
+    "snapshots": (*_RAFT, *_STATE, "old history"),
+    "telling": (*_READS, *_VIEWS, "exactly once", "own writes", "spreading", "counted work", "assertions", "liveness"),
+    "passing": ("passing", "liveness"),
+    "connections": ("connections", "liveness"),
+    "upgrades": (*_STATE, "upgrades", "newest_code", "compiled_code", "answers", "watches", "liveness"),
+    "by_hand": (*_STATE, "by hand", "thaws", "erasures", "alarms", "watches"),
+    "waiting": ("alarms", "asks", "time", "equal replicas", "divergence", "liveness"),
+    "working": ("kiosks", "liveness"),
+    "links": ("links", "liveness"),
+    "sends": ("sends", "processes", "liveness"),
+    "flows": ("flows", "equal replicas", "processes", "liveness"),
+    "instances": ("fresh instances", "equal replicas", "divergence", "watches"),
+    "adding": ("tallies",),
+    "aggregates": ("aggregates", "live pages", "feeds", "liveness"),
+    "following": ("live pages", "liveness"),
+    "balances": ("balances",),
+    "overload": ("overload", "files", "counted work", "assertions", "liveness"),
+    "settings": ("settings", "equal replicas"),
+    "clients": ("exactly once", "order", "answers", "hanging", "liveness"),
+    "letting_in": ("access",),
+    "tracing": ("traces",),
+}
