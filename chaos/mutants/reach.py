@@ -86,6 +86,7 @@ WRONG_CLOCKS = Reach(
     lambda scenario: scenario.rules is not None and any(isinstance(fault, faults.ClockJump) for fault in scenario.faults),
 )
 CLOCKS = Reach("alarms", lambda scenario: any(work.space == "clock" for work in scenario.work))
+LONE_ALARMS = Reach("alarms of unused documents", lambda scenario: any(work.key == "lone0" for work in scenario.work))
 KIOSKS = Reach("functions that answer", lambda scenario: any(work.space == "kiosk" for work in scenario.work))
 CLOCKS_AHEAD = Reach(
     "alarms, clocks ahead",

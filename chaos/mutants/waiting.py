@@ -6,7 +6,7 @@ from statistics import median
 from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import CLOCK_JUMPS, CLOCKS, CLOCKS_AHEAD, ONE_CLOCK_AHEAD
+from chaos.mutants.reach import CLOCK_JUMPS, CLOCKS, CLOCKS_AHEAD, LONE_ALARMS, ONE_CLOCK_AHEAD
 from cluster.documents.handlers.alarms import PendingHandlers
 from cluster.errors import NotArmed
 from cluster.ids import NodeId
@@ -90,7 +90,7 @@ def due_times_not_written(patch: Patch) -> None:
     patch.set(RecordStore, "index", lambda store, *arguments: None)
 
 
-@mutant("a new leader misses due alarms of documents that are not saved yet", CLOCKS)
+@mutant("a new leader misses due alarms of documents that are not saved yet", LONE_ALARMS)
 def unwritten_alarms_forgotten(patch: Patch) -> None:
     def init(alarms: Alarms, cache: Any) -> None:
         unsaved = cache.unsaved

@@ -272,6 +272,7 @@ def draw(seed: int, story: StoryPlan | None = None) -> Scenario:
     work = Workload(streams.named("workload"), clients).draw(read_every_ms=READ_EVERY_MS.get(theme), pauses_ms=pauses_ms)
     if theme is not Theme.LEASES:
         clocks = ClockWork(streams.named("clocks"), clients).draw_clocks()
+        clocks += ClockWork(streams.named("lone alarms"), clients).draw_lone_alarms()
         notes = PresenceWork(streams.named("notes"), clients).draw_notes()
         drawn_work = RandomDocumentWork(streams.named("drawn"), clients).draw_messages()
         lobby = LobbyWork(streams.named("lobby"), clients).draw_lobby()

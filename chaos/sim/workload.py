@@ -41,8 +41,11 @@ ERRANDS_SHARE = 0.2
 REMAINS_SHARE = 0.15
 """Share of seeds with documents in WebAssembly (`chaos.sim.remains`)."""
 LOBBY_SHARE = 0.2
-KIOSKS_SHARE = 0.2
 """Share of seeds with a document that is told who watches it (`lobby`)."""
+KIOSKS_SHARE = 0.2
+"""Share of seeds with documents whose questions functions answer (`kiosk`)."""
+LONE_ALARMS_SHARE = 0.15
+LONE_ALARMS = 6
 
 
 @dataclass(frozen=True, slots=True)
@@ -229,6 +232,16 @@ class ClockWork(Workload):
         while keys and at_ms < SAFETY_MS:
             self._clock(at_ms, source.choice(keys))
             at_ms += source.expovariate(1 / source.choice((30.0, 120.0)))
+        return tuple(self.work)
+
+    def draw_lone_alarms(self) -> tuple[Work, ...]:
+        """Documents that nobody uses after they have set an alarm. Any later message would remind a new leader of it."""
+        source = self.source
+        for number in range(LONE_ALARMS if source.random() < LONE_ALARMS_SHARE else 0):
+            key, client = f"lone{number}", source.randrange(self.clients)
+            payload = b'{"number":1,"after_ms":%d}' % source.choice((1_000, 3_000))
+            self._add(25.0 + number, client, Kind.CREATE, "clock", key, payload=b"{}")
+            self._add(source.uniform(80.0, SAFETY_MS * 0.8), client, Kind.SEND, "clock", key, "arm", payload)
         return tuple(self.work)
 
     def _clock(self, at_ms: float, key: str) -> None:
