@@ -24,7 +24,7 @@ COMMAND = Command(CommandKind.SEND, SPACE, "t0", "ring", b"{}", "c0@sim", b"sess
 def refuse_and_run(sent_ms: float, *, runs_first: bool) -> None:
     """An attempt that was sent at this time is refused, and another one runs."""
     consensus = SimpleNamespace(committed={SHARD: {INDEX: (TERM, b"")}}, written_ms={(SHARD, INDEX, TERM): LOGGED_MS})
-    world: Any = SimpleNamespace(now_ms=RAN_MS, marks=Counter(), consensus=consensus)
+    world: Any = SimpleNamespace(scenario=SimpleNamespace(authored=None), now_ms=RAN_MS, marks=Counter(), consensus=consensus)
     checker, refusal = Balances(world), Reply(1, failure=failure_of(BalanceExhausted("used up")))
     if runs_first:
         checker.ran(MagicMock(), SHARD, INDEX, 0, COMMAND)
