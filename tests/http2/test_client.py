@@ -157,7 +157,11 @@ async def test_metadata_arrive_as_they_were_sent(by: str) -> None:
 async def test_a_deadline_ends_the_call_on_both_sides(by: str) -> None:
     async with served(by) as (service, to, _):
         slow = asyncio.ensure_future(unary(to, "Hang", b"", timeout_s=30))
-        assert (await failure(unary(to, "Hang", b"", timeout_s=0.05))).code is StatusCode.DEADLINE_EXCEEDED
+        await asyncio.wait_for(service.hanging.acquire(), 10)
+        for timeout_s in (0.05, 0.5, 5):  # on a busy machine the time can be up before a handler has begun
+            assert (await failure(unary(to, "Hang", b"", timeout_s=timeout_s))).code is StatusCode.DEADLINE_EXCEEDED
+            if not service.hanging.locked():
+                break
         assert await asyncio.wait_for(service.cancelled.wait(), 10)
         assert not slow.done()
         slow.cancel()

@@ -138,9 +138,12 @@ async def test_metadata_arrive_as_they_were_sent() -> None:
 
 async def test_a_deadline_ends_the_handler() -> None:
     async with serving() as (service, channel, server, _):
-        with pytest.raises(aio.AioRpcError) as raised:
-            await unary(channel, "Hang")(b"", timeout=0.1)
-        assert raised.value.code() is grpc.StatusCode.DEADLINE_EXCEEDED
+        for timeout_s in (0.1, 1, 10):  # on a busy machine the time can be up before a handler has begun
+            with pytest.raises(aio.AioRpcError) as raised:
+                await unary(channel, "Hang")(b"", timeout=timeout_s)
+            assert raised.value.code() is grpc.StatusCode.DEADLINE_EXCEEDED
+            if not service.hanging.locked():
+                break
         await asyncio.wait_for(service.cancelled.wait(), 10)
         assert server.calls == 0
 
