@@ -3,8 +3,8 @@
 For example, a bug in leases cannot show in a seed without leases, so its hunt skips such seeds. The decision depends only on
 the seed's scenario, never on whether the bug is found in it.
 
-Invariant: a skipped seed does not reach the planted code, or so rarely that it does not matter. If that is not obvious, the bug
-is hunted in all seeds.
+A skipped seed does not reach the planted code, or hardly ever shows what that does. If neither is obvious, the bug is hunted in
+all seeds.
 """
 
 from __future__ import annotations
