@@ -23,7 +23,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 
@@ -45,6 +45,9 @@ from cluster.session.failures import failure_of
 from cluster.session.identity import check_identity
 from cluster.session.operations import Delta, Operation, Reply
 from cluster.v1 import documents_pb2 as wire
+
+if TYPE_CHECKING:
+    from cluster.gateway.stream_proof import StreamProof
 
 _encode = msgspec.json.encode
 
@@ -131,7 +134,7 @@ class Session:
         surroundings: Surroundings,
         arrived: Callable[[], None],
         failed: Callable[[ClusterError], None],
-        token_expires_ms: int = 0,
+        proof: StreamProof | None = None,
     ) -> wire.SessionResponse:
         """Begin over a connection, or go on over another one, with its first frame. Returns what the client is told first, see
         `opened`. `take` has to follow, for the frame's operations.
@@ -147,24 +150,24 @@ class Session:
             self._stream = self._backend.open(self._deliver, self._principal)
         else:
             self.lost()
-        return self.opened(surroundings, token_expires_ms)
+        return self.opened(surroundings, proof)
 
-    def opened(self, surroundings: Surroundings, token_expires_ms: int) -> wire.SessionResponse:
-        """What the client is told when the session begins, and after each newer token. token_expires_ms: 0 without a token."""
-        limits = self._limits
+    def opened(self, surroundings: Surroundings, proof: StreamProof | None) -> wire.SessionResponse:
+        """What the client is told when the session begins, and after each newer token. proof: None without a token."""
+        limits, now_ms = self._limits, self._clock_ms()
         opened = wire.Opened(
             frame_bytes_max=limits.frame_bytes_max,
             operations_max=limits.operations_max,
             open_operations_max=limits.open_operations_max,
             watches_max=limits.watches_max,
             payload_bytes_max=limits.payload_bytes_max,
-            time_ms=self._clock_ms(),
+            time_ms=now_ms,
             takes_runs=True,
             takes_users=True,
             gateways=surroundings.gateways,
             cluster_id=surroundings.cluster_id,
             principal=self._principal,
-            token_expires_ms=token_expires_ms,
+            token_expires_ms=0 if proof is None else proof.expires_ms(now_ms),
         )
         return wire.SessionResponse(opened=opened)
 

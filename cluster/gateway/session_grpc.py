@@ -42,8 +42,7 @@ class GrpcSession(GrpcStream):
         """Serve the stream until the client is done. Raises ClusterError to end it with that error's status."""
         with contextlib.closing(self._session):
             first = await self._first_frame()
-            expires_ms = self._proof.expires_ms if self._proof is not None else 0
-            await self._greet(self._session.open(first, self._surroundings(), self._arrived.set, self._end, expires_ms))
+            await self._greet(self._session.open(first, self._surroundings(), self._arrived.set, self._end, self._proof))
             await self._serve(first)
 
     async def _greet(self, opened: wire.SessionResponse) -> None:
@@ -144,7 +143,7 @@ class GrpcSession(GrpcStream):
                     self._drained.set()
             if self._renewed and self._proof is not None:
                 self._renewed = False
-                await self._write_frame(session.opened(self._surroundings(), self._proof.expires_ms))
+                await self._write_frame(session.opened(self._surroundings(), self._proof))
             if self._goodbye is not None:
                 goodbye, self._goodbye = self._goodbye, None
                 await self._write_frame(goodbye)

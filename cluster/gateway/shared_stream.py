@@ -102,8 +102,7 @@ class SharedUser:
             raise PermissionDenied("only users with an account share a stream: call `Session`")
         stream.prove()
         session = self._session = Session(at.backend, stream.limits_of_users, caller, at.clock_ms)
-        expires_ms = self._proof.expires_ms if self._proof is not None else 0
-        self._greet(session.open(part.request, at.surroundings(), self._arrived, self.end, expires_ms))
+        self._greet(session.open(part.request, at.surroundings(), self._arrived, self.end, self._proof))
         session.take(part.request)
 
     def _greet(self, opened: wire.SessionResponse) -> None:
@@ -131,7 +130,7 @@ class SharedUser:
             return
         if request.token and self._proof is not None:
             self._proof.renew(request.token)
-            self._greet(session.opened(self._stream.entrance.surroundings(), self._proof.expires_ms))
+            self._greet(session.opened(self._stream.entrance.surroundings(), self._proof))
         session.take(request)
 
     def fill(self, frame: wire.SessionsResponse, taken: int) -> int:

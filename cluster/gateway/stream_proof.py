@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from cluster.errors import PASSING_WITH_SOURCE, ClusterError, TokenExpired, Unauthenticated, Unavailable
 from cluster.gateway.identity import Caller
@@ -19,6 +19,9 @@ if TYPE_CHECKING:
 
 Lost = Callable[[ClusterError], None]
 """Ends a stream with an error."""
+
+AHEAD_MS: Final = 1_000
+"""Up to here clients are told the exact end of their token. By that, streams of one client see that they have the same."""
 
 
 def proven(identity: Identity, peer: str, metadata: Metadata, lost: Lost) -> tuple[Caller, StreamProof | None]:
@@ -37,8 +40,6 @@ class StreamProof:
         self._peer = peer
         self._lost = lost
         self._timer: asyncio.TimerHandle | None = None
-        self.expires_ms = 0
-        """When the client needs a newer token, Unix milliseconds."""
         self._proof: Proof
         self.caller = self._take(metadata)
         identity.streams.add(self)
@@ -48,8 +49,14 @@ class StreamProof:
         if self._timer is not None:
             self._timer.cancel()
         self._timer = asyncio.get_running_loop().call_later(self._identity.seconds_left(self._proof.token), self._expired)
-        self.expires_ms = self._proof.token.expires_s * 1000
         return caller
+
+    def expires_ms(self, told_ms: int) -> int:
+        """When the client needs a newer token. told_ms: the time that it is told, by which it reckons what is left. That stays
+        ahead of the clocks if one of them ever was.
+        """
+        ahead_ms = told_ms - self._identity.now_ms()
+        return self._proof.token.expires_s * 1000 + (ahead_ms if ahead_ms > AHEAD_MS else 0)
 
     def renew(self, token: str) -> None:
         """Go on with a newer token of the same caller. Raises Unauthenticated; the stream has to end then.

@@ -149,6 +149,10 @@ class TokenIdentity:
         """For how long a token still counts."""
         return token.refused_from_s - self._clock_s()
 
+    def now_ms(self) -> int:
+        """The time by which tokens expire, Unix milliseconds."""
+        return int(self._clock_s() * 1000)
+
     def _proven(self, peer: str, metadata: Metadata) -> Proof:
         given = user = ""
         for name, value in metadata:

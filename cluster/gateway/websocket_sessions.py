@@ -367,7 +367,7 @@ class WebSocketConnection:
             raise InvalidRequest("only the first frame has metadata; a newer token is the member `token`")
         elif request.token and self._proof is not None:
             self._proof.renew(request.token)
-            self._greet(self._session.opened(self._surroundings(), self._proof.expires_ms))
+            self._greet(self._session.opened(self._surroundings(), self._proof))
         elif text == frames.HELLO:
             self._write(Opcode.TEXT, frames.HELLO)
         if self._rations is not None:
@@ -390,8 +390,7 @@ class WebSocketConnection:
             self._backlog = Backlog(sessions.unfinished.untaken, self._transport, is_paused=not self._writable)
             self._backlog.wakes.add(self._count)
             self._transport, self._rations = self._backlog.transport, Rations(session, self._backlog)
-        expires_ms = self._proof.expires_ms if self._proof is not None else 0
-        self._greet(session.open(first, self._surroundings(), self._arrived, self._fail_soon, expires_ms))
+        self._greet(session.open(first, self._surroundings(), self._arrived, self._fail_soon, self._proof))
         if name:
             self._name = name
             sessions.keep(name, self)

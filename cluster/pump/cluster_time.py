@@ -5,7 +5,8 @@ and are set right, new sessions would look older than those from before, and new
 goes back, on no node: it is at least that of every entry that was applied here, and that of every peer. While it is ahead of
 the clocks, peers are told and it is stored.
 
-It passes at full speed also then, because clients reckon it by clocks of their own.
+It passes at full speed also then, because clients reckon it by clocks of their own. So it stays ahead for good, also if only
+one clock was. Compare it with no other time.
 """
 
 from __future__ import annotations
@@ -60,11 +61,12 @@ class ClusterTime:
 
     def to_store(self) -> int:
         """How far it is ahead of the clocks, if that must be stored for the next process of this node; else 0."""
-        if self._ahead_ms <= self._stored_ms + AHEAD_MS:
+        if self.ahead_ms <= self._stored_ms + AHEAD_MS:
             return 0
-        self._stored_ms = round(self._ahead_ms)
+        self._stored_ms = round(self.ahead_ms)
         return self._stored_ms
 
     @property
-    def _ahead_ms(self) -> float:
+    def ahead_ms(self) -> float:
+        """How far it is ahead of the clocks. People are shown times without that."""
         return self._offset_ms - self._clocks.agreed_ms

@@ -2046,7 +2046,7 @@ class Opened(_message.Message):
     principal: _builtins.str
     """Who the gateway takes the client for."""
     token_expires_ms: _builtins.int
-    """When the token of this stream expires, Unix milliseconds; 0 in a plain cluster. Renew it at three quarters of the time that is left."""
+    """When the token of this stream expires, by the clock of `time_ms`; 0 in a plain cluster. Renew it at three quarters of the time that is left."""
     takes_users: _builtins.bool
     """This gateway understands `Sessions`."""
     @_builtins.property

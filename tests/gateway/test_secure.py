@@ -24,6 +24,7 @@ from cluster.gateway.stream_proof import StreamProof
 from cluster.http2.limits import Http2Limits
 from cluster.security.tls import gateway_context
 from cluster.security.tokens import LEEWAY_S, TokenSigner
+from cluster.session.identity import new_identity
 from cluster.v1 import admin_pb2
 from cluster.v1 import documents_pb2 as wire
 from tests.gateway.echo_backend import EchoBackend
@@ -140,6 +141,19 @@ async def test_streams_are_renewed_by_the_same_principal_only() -> None:
             await call.write(frame(token=token_of("bob@staff")))
             code, info = await ending_of(call)
             assert (code, info.metadata["cause"]) == (grpc.StatusCode.UNAUTHENTICATED, "principal")
+
+
+@pytest.mark.parametrize(("ahead_ms", "left_ms"), [(0, 600_000), (700, 599_300), (7_200_000, 600_000)])
+async def test_a_client_can_tell_what_is_left_of_its_token(ahead_ms: int, left_ms: int) -> None:
+    """If a clock had ever been ahead, every token looked expired, and each client got a new one every second."""
+    now_s = int(time.time())
+    token = (("authorization", f"Bearer {SIGNER.create('alice@staff', 600, now_s)}"),)
+    async with serving_securely(identity=identity(clock_s=lambda: now_s), clock_ms=lambda: now_s * 1000 + ahead_ms) as caller:
+        session = caller.stream(metadata=token)
+        await session.write(wire.SessionRequest(open=wire.Open(session=new_identity(0, bytes(10)))))
+        opened = (await session.read()).opened
+        assert opened.token_expires_ms - opened.time_ms == left_ms
+        session.cancel()
 
 
 async def test_open_streams_end_when_their_tokens_are_revoked() -> None:

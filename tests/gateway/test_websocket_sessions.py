@@ -380,18 +380,18 @@ async def test_a_secure_cluster_takes_a_token_and_newer_ones(
     monkeypatch.setattr(TokenIdentity, "seconds_left", lambda *_: next(left))
 
     proof = {"metadata": {"authorization": f"Bearer {token_of('ann@staff')}"}}
-    newer = {"token": token_of("ann@staff")}
-    async with serving_securely() as caller:
+    newer = {"token": token_of("ann@staff", 3_600)}
+    async with serving_securely(clock_ms=lambda: NOW_MS + int(time.time() * 1000)) as caller:
         async with socket(caller.port, tls=TRUSTING, first=HELLO) as page:
             assert (await page.refusal())["details"]["cause"] == "header"
         async with socket(caller.port, tls=TRUSTING, first=HELLO | proof, origin="https://moot.example") as page:
             opened = (await page.message())["opened"]
             assert opened["principal"] == "ann@staff"
-            assert 0 < opened["token_expires_ms"] / 1000 - time.time() <= 60
+            assert 0 < opened["token_expires_ms"] - opened["time_ms"] <= 60_000
             (connection,) = caller.gateway.clients
             first = connection._proof._timer  # type: ignore[attr-defined]
             page.send(newer)
-            assert (await page.message())["opened"]["token_expires_ms"] >= opened["token_expires_ms"]
+            assert (await page.message())["opened"]["token_expires_ms"] > opened["token_expires_ms"]
             assert first.cancelled(), "the end of the first token does not matter any more"
             page.send(newer)
             assert (await page.refusal())["reason"] == "TOKEN_EXPIRED"

@@ -114,13 +114,13 @@ async def test_a_stream_goes_on_while_the_key_of_its_newer_token_is_fetched() ->
         await add(node, provider, ca=issuer.ca)
         gateway, now_s = Gateway(node), int(time.time())
         proof = StreamProof(gateway.identity, PEER, [("authorization", f"Bearer {provider.token(now_s - 60)}")], pytest.fail)
-        until_ms = proof.expires_ms
+        until_ms = proof.expires_ms(0)
         (certs,) = (path for path, page in provider.pages.items() if "keys" in page)
         issuer.pages[certs] = {"keys": [jwk(rsa_key("next"), "k2", "RS256")]}
         newer = provider.token(now_s, key=rsa_key("next"), header={"kid": "k2"})
         for expected_ms in (until_ms, until_ms + 60_000):
             proof.renew(newer)
-            assert proof.expires_ms == expected_ms
+            assert proof.expires_ms(0) == expected_ms
             await gateway.fetched()
         proof.close()
 

@@ -123,7 +123,7 @@ async def create_invitation(context: AdminContext, request: Row) -> Row:
     expires_ms = _cluster_ms(context) + request["duration_ms"]
     await decide(context, {"do": "invite", "secret": invitation.digest, "expires_ms": expires_ms})
     addresses = [address_text(node.address.host, node.address.peer_port) for node in _alive(context)]
-    return {"invitation": invitation.text, "expires_at_ms": expires_ms, "peer_addresses": addresses}
+    return {"invitation": invitation.text, "expires_at_ms": _by_the_clocks(context, expires_ms), "peer_addresses": addresses}
 
 
 async def list_access(context: AdminContext, request: Row) -> Row:
@@ -143,7 +143,7 @@ async def list_access(context: AdminContext, request: Row) -> Row:
             for each in access.grants
         ],
         "invitations": [
-            {"by": each.by, "expires_at_ms": each.expires_ms}
+            {"by": each.by, "expires_at_ms": _by_the_clocks(context, each.expires_ms)}
             for each in access.invitations
             if not each.used_by and each.expires_ms > now_ms
         ],
@@ -225,3 +225,7 @@ async def decide(context: AdminContext, request: Row) -> Row:
     security_of(context)
     answer = await context.system_document.decide("access", request)
     return {"changed": answer["changed"]}
+
+
+def _by_the_clocks(context: AdminContext, cluster_ms: int) -> int:
+    return cluster_ms - max(0, round(context.pump.cluster_time.ahead_ms))

@@ -233,7 +233,7 @@ class JoinServer:
         for _ in range(INVITATION_LOOKS if secret else 1):
             known = self._pump.directory.decisions.access.invitations
             found = next((each for each in known if each.secret.hex() == digest), None)
-            if found is not None and found.admits(directory, self._clock_ms()):
+            if found is not None and found.admits(directory, self._pump.cluster_time.read(self._pump.now_ms)):
                 return digest
             await asyncio.sleep(INVITATION_LOOK_S)  # another node may just have made it
         raise InvitationInvalid(

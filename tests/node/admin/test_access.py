@@ -65,7 +65,7 @@ class Node:
                     bundle=lambda code: b"code",
                     now_ms=0.0,
                     connected=set(),
-                    cluster_time=SimpleNamespace(read=lambda now_ms: self.cluster.now_ms),
+                    cluster_time=SimpleNamespace(read=lambda now_ms: self.cluster.now_ms, ahead_ms=0.0),
                 ),
                 nodes=lambda: nodes,
                 versions=dict,

@@ -11,6 +11,7 @@ import shutil
 import time
 from collections.abc import AsyncIterator
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import grpc
@@ -33,9 +34,11 @@ from cluster.errors import (
 )
 from cluster.gossip.messages import State
 from cluster.ids import NodeId
+from cluster.node.admin.access import create_invitation
 from cluster.node.membership.bootstrap import JoinAnswer, Shown, introduce_to, most_agreed
 from cluster.node.membership.credentials import load_credentials, newest_credentials, read_invitation
 from cluster.node.membership.data_directory import SECRETS
+from cluster.node.membership.join_server import wall_ms
 from cluster.node.node import Node
 from cluster.node.security import NodeSecurity
 from cluster.overview.calls import Way, ask_one
@@ -105,6 +108,21 @@ async def test_an_invited_node_gets_the_secrets_and_is_known_by_its_key(
         (tmp_path / "d" / SECRETS / "node.pem").unlink()
         with pytest.raises(IdentityFenced, match="another key"):
             await boot(configured(tmp_path / "d"))
+
+
+async def test_an_invitation_lasts_no_longer_because_a_clock_was_ahead(tmp_path: Path) -> None:
+    """Its end was set by the time of the cluster, which stays ahead, and compared with the clocks: it lasted for a year."""
+    async with a_cluster(tmp_path, init="secure", placement="off") as (n1, address):
+        cluster_time, minute_ms, began_ms = n1.pump.cluster_time, 60_000, wall_ms()
+        cluster_time.raise_to(began_ms + 365 * 86_400_000, n1.pump.now_ms)
+        context: Any = SimpleNamespace(
+            pump=n1.pump, security=n1._security.admin, system_document=n1._system_document, nodes=list, versions=dict
+        )
+        made = await create_invitation(context, {"duration_ms": minute_ms})
+        assert began_ms <= made["expires_at_ms"] <= wall_ms() + 2 * minute_ms, "its end is shown by the clocks"
+        cluster_time.raise_to(cluster_time.read(n1.pump.now_ms) + minute_ms + 1, n1.pump.now_ms)
+        with pytest.raises(InvitationInvalid):
+            await boot(configured(tmp_path / "d", "n2", join=(address,), invitation=made["invitation"]))
 
 
 @pytest.mark.parametrize("name", ["n4.txt", "moot-invitation-n4.txt"])
