@@ -20,6 +20,7 @@ import math
 
 from cluster.raft import election, quorum, replication, roles
 from cluster.raft.effects import Role
+from cluster.raft.events import NEVER
 from cluster.raft.progress import Progress, ProgressState
 from cluster.raft.state import State
 
@@ -38,6 +39,8 @@ def sleep_if_idle(state: State, now_ms: float) -> None:
             state.asleep = done and _recent(state, state.liveness.leader_heard_ms(state.leader, state.term), now_ms)
     if state.asleep:
         state.log.trim(state.last_applied, 0)  # what is still needed can be read from disk
+        if not state.config.lease_reads:  # otherwise it is the beginning of a promise
+            state.heard_ms = NEVER  # a sleeper is not told `LeaderLost`, so only liveness may speak for its leader
 
 
 def wake(state: State, now_ms: float) -> None:

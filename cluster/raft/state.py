@@ -53,8 +53,8 @@ class State:
     Followers and candidates:
     leader_listed: whether `leader` is only known from what its node lists. That may have another replica by now, which leads.
     loss: why the last leader that was known is not followed any more.
-    heard_ms: when the newest message of `leader` came. promised_until_ms: with leases on, no vote for another leader before
-        this time, whatever is known of the leader since.
+    heard_ms: when the newest message of `leader` came; without leases, sleep forgets it. promised_until_ms: with leases on, no
+        vote for another leader before this time, whatever is known of the leader since.
     stalled: the owner cannot apply the next committed entry yet.
     lost_leader, lost_ms, lost_retries: the leader that LeaderLost has ended, when, and how many quick campaigns followed.
     votes: the votes in the present campaign or pre-vote. Its own vote is in it once the write `self_vote_sequence` is durable.

@@ -157,6 +157,7 @@ FOUND_BUGS = {
     1661: "a node deleted old commands by the mean of two clocks, one of which was a minute ahead",
     948145671394: "the simulator's own: it read a restored document after a link had changed it, in the turn of the replay",
     5300119: "a worker whose refused answer was forgotten gave the question back, and answered it again without an end",
+    13001359: "a follower that had just fallen asleep held on to its crashed leader for an election timeout",
 }
 """Seeds that failed once, and the bug that each found."""
 

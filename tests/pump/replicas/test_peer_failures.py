@@ -78,6 +78,23 @@ def test_a_crash_that_is_refused_is_repaired_without_a_timeout() -> None:
     assert world.now_ms - began_ms <= 500
 
 
+def test_a_crash_is_repaired_without_a_timeout_for_a_follower_that_has_just_fallen_asleep() -> None:
+    """It was not told of the crash, and refused votes until the leader's last message was an election timeout ago."""
+    world, _ = tallies("a")
+    leader = world.leader("a")
+    shard = leader.pump.router.shard_of("tally", "a")
+    followers = [node.pump.replicas[shard] for node in world.nodes.values() if node is not leader]
+    client = world.client(leader.name)
+    while not any(follower.raft.asleep for follower in followers) or not client.replies:
+        assert world.now_ms < 20 * ELECTION_MS
+        assert client.insist(Kind.SEND, "a", "add", {"amount": 1}).failure is None
+        world.run(ELECTION_MS / 10)
+    leader.crash()
+    began_ms = world.now_ms
+    world.run_until(lambda: any(follower.serves for follower in followers))
+    assert world.now_ms - began_ms <= ELECTION_MS / 2
+
+
 def test_groups_in_use_are_told_of_a_failure_some_in_each_turn(monkeypatch: pytest.MonkeyPatch) -> None:
     """A node with thousands of them would stand still just when they need other leaders."""
     monkeypatch.setattr(peer_failures, "TOLD_PER_TURN", 2)
