@@ -100,6 +100,8 @@ def analyse(data: bytes, origins: Mapping[str, str] = MappingProxyType({})) -> A
     flows: dict[str, ast.Module] = {}
     findings: list[Finding] = []
     files = list(bundle.modules())
+    if bundle.format >= 3:  # a package hides the module of its name, as in Python
+        files = list({name: (name, path, source) for name, path, source in files}.values())
     paths = {name: path for name, path, _ in files}
     for name, path, source in files:
         tree, found = parse(path, source, bundle.format)

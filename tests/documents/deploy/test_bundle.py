@@ -91,6 +91,18 @@ def test_code_keeps_the_rules_that_it_was_deployed_with() -> None:
         bundle.decode(bundle.Bundle("document", bundle.from_source(DOCUMENT).files, format=bundle.FORMAT + 1).encode())
 
 
+@pytest.mark.parametrize(("format", "is_equal"), [(2, False), (3, True)])
+def test_a_module_that_a_package_hides_costs_nothing(format: int, is_equal: bool) -> None:
+    """The package was instrumented once for each of the two files, and paid for the counting of its steps."""
+    counting = DOCUMENT + "    @on.construct\n    def make(self, ctx: Command) -> None:\n        [n * n for n in range(9)]\n"
+    files = (("shop/__init__.py", f"from cluster import Command, on\n{counting}".encode()),)
+    steps = []
+    for given in (files, (("shop.py", b"OLD = 1\n"), *files)):
+        instance = BundleLoader().load(bundle.Bundle("shop", given, format).encode()).new(DocumentId("shop", "a"))
+        steps.append(instance.run(Invocation("", b"{}", Principal("ann", "acme"), 0, bytes(32), 1)).steps)
+    assert (steps[0] == steps[1]) is is_equal
+
+
 @pytest.mark.parametrize("format", [1, 2])
 def test_a_folder_with_the_entry_needs_no_init_file(format: int) -> None:
     files = (("prices.py", b"TEA = 2\n"), ("shop/document.py", DOCUMENT.encode()))
