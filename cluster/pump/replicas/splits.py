@@ -21,7 +21,7 @@ from cluster.ids import NodeId, ShardId
 from cluster.pump.context import PumpContext
 from cluster.pump.divergence.detector import DivergenceDetector
 from cluster.pump.replicas.held import HeldReplicas
-from cluster.shard.persistence.split_data import NO_HEIR, forget_staged
+from cluster.shard.persistence.split_data import NO_HEIR, Heir, forget_staged
 from cluster.shard.replica import ShardReplica
 from cluster.shard.split import obstacle, prepare, propose
 from cluster.shardmap.map import Split
@@ -164,8 +164,15 @@ class SplitExecutor:
             self._replica_changed(replica, now_ms)
         if replica.raft.leader is None:
             self._locate(replica.id)
-        elif replica.leads and not obstacle(replica) and propose(replica, now_ms, self._turn):
+        elif replica.leads and not (obstacle(replica) or self._inherits(replica)) and propose(replica, now_ms, self._turn):
             self._replica_changed(replica, now_ms)
+
+    def _inherits(self, replica: ShardReplica) -> bool:
+        """Whether a new shard still gets its history from the old one here. If it were split now, all replicas of the next
+        shard might lack theirs, and none could give it to the others.
+        """
+        leftovers = [self._replicas[shard].stored.leaving for shard in self._erasing if shard in self._replicas]
+        return replica.stored.lacking is not None and any(each and each.heir.shard == replica.id for each in leftovers)
 
     def _erase(self, shard: ShardId) -> None:
         """Erase the next slice of documents that left a shard."""
@@ -176,6 +183,7 @@ class SplitExecutor:
             return
         if replica.health.damaged:
             return
+        leaving.heir = self._as_now(leaving.heir)
         child = self._replicas.get(leaving.heir.shard)
         try:
             replica.stored.clear_away(self._turn.batch)
@@ -189,3 +197,10 @@ class SplitExecutor:
             child.stored.lack_next(self._turn)
         elif replica.stored.leaving is None:
             child.stored.history_complete(self._turn)
+
+    def _as_now(self, heir: Heir) -> Heir:
+        """The new shard, as far as this node still holds it. It may have been split or removed here, and nobody would ever
+        erase history that it gets and does not own.
+        """
+        record = self._held.records.get(heir.shard) if heir.shard != NO_HEIR else None
+        return heir if record is None else Heir(heir.shard, min(heir.end, record.shard.end if record.replica else 0))

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from cluster.errors import StorageDamaged
-from cluster.ids import DocumentId, ReplicaId, ShardId
+from cluster.ids import DocumentId, NodeId, ReplicaId, ShardId
 from cluster.pump import node_metadata
 from cluster.pump.node_metadata import Held
 from cluster.raft.messages import Configuration
@@ -14,6 +14,7 @@ from cluster.session.operations import Kind
 from cluster.shardmap.hashing import key_hash
 from cluster.storage import keys
 from cluster.storage.engine import Batch, Family
+from cluster.storage.history import HistoryStore
 from cluster.storage.memory import MemoryEngine
 from tests.pump.actors import Actor, ReaderOf, Watcher, Writer, go_on, settle, written_once
 from tests.pump.replicas.test_lost_logs import lose_store
@@ -170,6 +171,56 @@ def test_history_goes_with_its_document() -> None:
         rows = node.pump.replicas[CHILD].stored.history.read(DocumentId("tally", LEAVES), 1, 1, 100)
         assert sum(count for _, count, _ in rows) == 7
         assert node.pump.replicas[PARENT].stored.history.earliest_index(DocumentId("tally", LEAVES), 1) is None
+
+
+MANY = [f"many{number}" for number in range(150)]
+"""To hand over their histories takes more than a second."""
+
+
+def handing_over(nodes: int) -> World:
+    """The shard map shows a split that took all documents, and most of their histories are still with the old shard."""
+    world, client = tallies(nodes=nodes, shards=1)
+    client.submit_all(*[client.operation(Kind.CREATE, key) for key in MANY])
+    world.run_until(lambda: len(client.replies) >= len(MANY))
+    world.tell_system("split", {"shard": PARENT, "at": 1})
+    directories = [node.directory for node in world.nodes.values()]
+    world.run_until(lambda: all((known := each.decisions.shard_map) and len(known.shards) == 3 for each in directories))
+    return world
+
+
+def with_history(node: SimulatedNode, shard: ShardId) -> set[str]:
+    """The documents of which a node's disk has commands in a shard."""
+    store = HistoryStore(node.engine, shard)
+    return {key for key in MANY if store.first(DocumentId("tally", key)) is not None}
+
+
+def test_history_follows_its_document_through_two_splits_in_a_row() -> None:
+    """The new shard was split before it had its history. What came later stayed with it, and the third shard never got that."""
+    world, third = handing_over(3), ShardId(3)
+    world.tell_system("split", {"shard": CHILD, "at": AT})
+    leader = world.leader_of(CHILD)
+    late = world.others(leader)[0]
+    late.crash(lose_unsynced=False)  # so it meets the second split in the middle of the first
+    world.run_until(lambda: third in leader.pump.replicas)
+    late.boot()
+    world.run(10_000)
+    left = {key for key in MANY if key_hash("tally", key) >= AT}
+    for node in world.nodes.values():
+        assert with_history(node, third) == left
+        assert with_history(node, CHILD) == set(MANY) - left
+        assert node.pump.replicas[third].stored.lacking is None
+
+
+def test_no_history_is_handed_to_a_replica_that_has_left() -> None:
+    """It stayed on that disk for ever, out of reach of erasures."""
+    world = handing_over(4)
+    node = next(node for node in world.holders(CHILD) if node is not world.leader_of(CHILD))
+    while CHILD in node.pump.replicas:
+        assert with_history(node, PARENT), "the replica leaves before it has all"
+        world.leader_of(CHILD).pump.changes.move_step(CHILD, node.name, NodeId("n4"), world.now_ms)
+        world.run(10)
+    world.run_until(lambda: node.pump.replicas[PARENT].stored.leaving is None)
+    assert with_history(node, PARENT) == with_history(node, CHILD) == set()
 
 
 def damage_history(node: SimulatedNode, key: str) -> None:
