@@ -219,7 +219,9 @@ class Inbox:
                 context.turn.send_now(node, removal)
                 return
             if not replica.members.admits(item.sender, node):
-                return
+                if item.sender not in replica.raft.configuration.learners:
+                    return
+                replica.members.disown(item.sender)  # `removal_of` has answered if its place were known to be committed
         message = item.message
         if (
             replica.health.no_room

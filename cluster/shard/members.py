@@ -7,7 +7,7 @@ A replica that is new or behind gets messages from replicas that its configurati
 These are strangers. It remembers from which nodes a few of them sent, to be able to answer.
 
 Invariant: a replica that the configuration names is only on the node that the configuration says. Messages in its name from
-another node are refused.
+another node are refused. The exception is a new learner whose entry will be rolled back: see `disown`.
 """
 
 from __future__ import annotations
@@ -45,6 +45,12 @@ class Members:
         for replica, node in left.items():
             self.heard(replica, node)  # messages to it may still follow
         return left
+
+    def disown(self, replica: ReplicaId) -> None:
+        """Forget the place of a learner whose entry is not committed, because it speaks from another node. Only a committed
+        entry creates a replica. So the entry here will be rolled back, and a later leader has given that id again.
+        """
+        self._places = tuple([place for place in self._places if place[0] != replica])
 
     def names(self, replica: ReplicaId, node: NodeId) -> bool:
         """Whether the configuration has `replica` on `node`."""

@@ -18,7 +18,7 @@ from cluster.shardmap.map import Shard
 from cluster.storage.engine import Family
 from cluster.storage.memory import MemoryEngine
 from tests.pump.moving import KEY, SHARD, followers, holders, leader_of, move, replica_at, settled, started, status, step_of
-from tests.pump.world import World
+from tests.pump.world import SHORT_LOGS, World
 
 N4 = NodeId("n4")
 
@@ -320,3 +320,23 @@ def test_a_node_does_not_vouch_for_a_leader_whose_successor_removed_its_replica(
     assert stale.pump.replicas[SHARD].leads or client.replies.get(asked)
     reply = client.reply_to(asked)
     assert reply.failure is not None, "the read would miss what was acknowledged before it began"
+
+
+@pytest.mark.parametrize("entries", [0, 40], ids=["by_log", "by_snapshot"])
+def test_a_replica_follows_a_leader_that_its_uncommitted_entry_puts_on_another_node(entries: int) -> None:
+    """The next leader gave the same id to another node. The first one dropped all that came from there, and stayed behind."""
+    world = started(5, compaction=SHORT_LOGS)
+    first, (leaving, _) = leader_of(world), followers(world)
+    world.cut_off(first.name)
+    first.pump.changes.move_step(SHARD, NodeId(leaving), N4, world.now_ms)
+    world.run(3_000)
+    move(world, leaving, "n5")
+    leader_of(world).pump.changes.transfer(SHARD, NodeId("n5"), world.now_ms)
+    world.run_until(lambda: replica_at(world, "n5").serves)
+    client = world.client("n5")
+    for amount in range(entries):
+        assert client.insist(Kind.SEND, KEY, "add", {"amount": amount}).failure is None
+    assert first.pump.replicas[SHARD].members.node_of(replica_at(world, "n5").replica) == N4
+    world.reconnect()
+    world.run_until(lambda: first.pump.replicas[SHARD].applied == replica_at(world, "n5").applied, 10_000)
+    world.run_until(lambda: settled(world, 3))
