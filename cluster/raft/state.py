@@ -330,6 +330,7 @@ class State:
         self.first_configured = meta.configured
         self._configure()
         self.last_applied = meta.index
+        self.stalled = False
         self.commit_to(meta.index)
         self.writes = [(sequence, term, LogIndex(0), at) for sequence, term, _, at in self.writes]
 

@@ -631,6 +631,8 @@ class ShardReplica:
         self.cache.directory.files.replica_left = self.cache.directory.files.has_news = True
         self.stored.switch(meta, metadata, applied=self.applied, resets_log=resets_log, turn=turn)
         self.applied = meta.index
+        if not resets_log:  # else Raft learns of it with the snapshot
+            self.raft.applied_to(meta.index)
         self._compact_looked_at = meta.index
         self._applier.now_ms = 0
         self.intake.clock.raise_to(metadata.now_ms, now_ms)
@@ -641,10 +643,6 @@ class ShardReplica:
     def cut_old_log(self, now_ms: float, turn: Turn) -> bool:
         """Cut what was applied before the last call, however little it is. Returns whether anything was left of that."""
         old, self._old = min(self._old, self.applied), self.applied  # a snapshot may have stood before the last call
-        if self.raft.applied_index < self.applied:  # it came with the records of another replica
-            if self.raft.commit_index < self.applied:
-                return False  # Raft has not heard of them yet
-            self.raft.applied_to(self.applied)
         lasts = old > self.log.snapshot.index
         if lasts and self.health.may_apply and not (self.health.damaged or self._applier.within_entry):
             self.retention = self.retention.forget_before(old)

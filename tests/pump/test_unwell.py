@@ -8,6 +8,7 @@ import pytest
 from cluster.errors import InvalidBundle
 from cluster.ids import NodeId, ShardId
 from cluster.pump.pump import PumpConfig
+from cluster.raft.election import BEHIND_ENTRIES
 from cluster.session.operations import Kind
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.health import HealthEvent
@@ -74,6 +75,22 @@ def test_a_leader_whose_state_rots_hands_over_in_a_few_round_trips() -> None:
     assert world.now_ms - began_ms < ELECTION_TIMEOUT_MS / 2, "nobody waited for a timeout"
     world.run_until(lambda: not leader.pump.replicas[SHARD].health.damaged)
     world.run_until(lambda: len(set(world.records("a"))) == 1)
+
+
+def test_a_replica_that_was_repaired_takes_over_although_nothing_is_written() -> None:
+    """Its Raft core still counted the entries that came while it was damaged, and declined until the next one was applied."""
+    world = started()
+    leader = world.leader("a")
+    sick, client = world.others(leader)[0], world.client(leader.name)
+    replica = sick.pump.replicas[SHARD]
+    rot(sick, "a")
+    for amount in range(2 * BEHIND_ENTRIES):
+        assert client.insist(Kind.SEND, "a", "add", {"amount": amount}).failure is None
+    assert replica.health.damaged
+    world.run_until(lambda: not replica.health.damaged)
+    leader.pump.changes.transfer(SHARD, sick.name, world.now_ms)
+    world.run(ELECTION_TIMEOUT_MS)
+    assert leads(world) == [sick.name]
 
 
 def test_an_unwell_leader_tries_the_next_voter_when_the_first_is_unwell_too() -> None:

@@ -8,9 +8,9 @@ import pytest
 
 from cluster.errors import StorageDamaged
 from cluster.ids import LogIndex, ReplicaId, Term
-from cluster.raft.effects import Effects
+from cluster.raft.effects import Effects, Role
 from cluster.raft.events import Compact, SnapshotFailed, SnapshotInstalled
-from cluster.raft.messages import AppendEntries, Configuration, SnapshotMeta, SnapshotOffer
+from cluster.raft.messages import AppendEntries, Configuration, SnapshotMeta, SnapshotOffer, TimeoutNow
 from tests.raft.disk import Write
 from tests.raft.network import TEST_CONFIG, led_cluster
 from tests.raft.solo import Solo, accept, append, entry, leading, reject, run, to
@@ -184,6 +184,17 @@ def test_installed_snapshot_replaces_the_log_and_is_acknowledged() -> None:
     assert core.configuration.learners == (8,)
     solo.receive(2, append(2, (9, 2), run(10, 2, b"next"), commit=10))
     assert core.commit_index == 10
+
+
+def test_snapshot_ends_the_wait_for_code() -> None:
+    """The entry that apply waited at is gone. The replica went on declining leadership until it had applied another one."""
+    solo = Solo(term=2, log=[1, 1, 1], voters=3)
+    solo.core.apply_stalled()
+    newer = SnapshotMeta(LogIndex(9), Term(2), solo.configuration)
+    solo.disk.write(Write(install=newer))
+    solo.step(SnapshotInstalled(ReplicaId(2), newer))
+    solo.receive(2, TimeoutNow(Term(2), LogIndex(9)))
+    assert solo.core.role is Role.CANDIDATE
 
 
 @pytest.mark.parametrize("replica", [3, 4])
