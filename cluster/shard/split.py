@@ -19,6 +19,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from cluster.ids import LogIndex, ReplicaId, ShardId, Term
+from cluster.raft.configuration import highest_of
 from cluster.raft.messages import Configuration, HardState, SnapshotMeta
 from cluster.shard.health import HealthEvent
 from cluster.shard.messages.turn import Turn
@@ -90,8 +91,8 @@ def apply_split(replica: ShardReplica, index: LogIndex, term: Term, payload: byt
     if not start < split.at < end:
         replica.intake.split_applied(index, turn, moved=False)
         return True  # this replica got a state from after the split
-    member = (replica.replica, replica.node) in entry.configuration.places
-    if member:
+    heir = _id_in_new_shard(replica, entry.configuration, index)
+    if heir is not None:
         staging = replica.split_staging
         ready = staging is not None and staging.split == split and staging.copied
         if staging is None or not ready or replica.stored.leaving is not None:
@@ -100,15 +101,32 @@ def apply_split(replica: ShardReplica, index: LogIndex, term: Term, payload: byt
             prepare(replica, split)
             return False
         staging.finish(turn.batch)
-        replica.child = _found(replica, entry, index, term, turn)
-    narrow(replica, (start, split.at), split.child if member else NO_HEIR, turn)
+        replica.child = _found(replica, heir, entry, index, term, turn)
+    narrow(replica, (start, split.at), NO_HEIR if heir is None else split.child, turn)
     replica.cache.last_split = ":".join([str(part) for part in (split.shard, split.at, split.child, end)])
     replica.intake.split_applied(index, turn, moved=replica.leads)
     return True
 
 
-def _found(replica: ShardReplica, entry: SplitEntry, index: LogIndex, term: Term, turn: Turn) -> Child:
-    """Write the first state of the new shard's replica on this node. Its records are copied already."""
+def _id_in_new_shard(replica: ShardReplica, first: Configuration, index: LogIndex) -> ReplicaId | None:
+    """The id of the replica that the split of entry `index` creates here; None if it creates none. first: its members.
+
+    A survivor that went on alone behind that entry has a new id, and may have the only copy of the documents. It creates the
+    replica under the id that it had. If that was no member, it takes one without a vote: an operator can recover from it too.
+    """
+    if (replica.replica, replica.node) in first.places:
+        return replica.replica
+    raft = replica.raft
+    recovered = max(raft.configuration.recovered, default=LogIndex(0))
+    if recovered <= index or raft.configuration_at(recovered).voters != (replica.replica,):
+        return None
+    before = raft.configuration_at(LogIndex(recovered - 1)).places
+    had = [each for each, node in before if node == replica.node and (each, node) in first.places]
+    return had[0] if had else ReplicaId(highest_of(first) + 1)
+
+
+def _found(replica: ShardReplica, heir: ReplicaId, entry: SplitEntry, index: LogIndex, term: Term, turn: Turn) -> Child:
+    """Write the first state of the new shard's replica on this node. Its records are copied already. heir: its id."""
     split, configuration = entry.split, entry.configuration
     places = dict(configuration.places)
     voters = tuple([Placement(voter, places[voter]) for voter in configuration.voters])
@@ -118,7 +136,7 @@ def _found(replica: ShardReplica, entry: SplitEntry, index: LogIndex, term: Term
     last = index if replica.stored.lacking is None else LogIndex(index + 1)
     found_stored(split.child, GENERATION, HardState(term, ReplicaId(0)), meta, replica.time_ms, last, turn.batch)
     shard = Shard(split.child, split.at, entry.end, 1, voters, index)
-    return Child(split, shard, replica.replica, configuration, term, replica.leads)
+    return Child(split, shard, heir, configuration, term, replica.leads)
 
 
 def narrow(replica: ShardReplica, interval: Interval, heir: ShardId, turn: Turn) -> None:

@@ -52,6 +52,10 @@ class HeldReplicas:
         """Replicas that run here although the shard map does not name them. They may have been removed."""
         self.erased_at: dict[ShardId, int] = {}
         """For each erased replica, the newest batch that was handed out then. Its data are on disk until a later batch is."""
+        self.reopening: dict[ShardId, int] = {}
+        """Recovered replicas, each with the newest batch that was handed out at that time. They are opened again after a later
+        one: it has the new entry.
+        """
         for shard, record in records.items():
             self._liveness.floor_term(shard, record.term)
             if record.lost:
@@ -72,6 +76,8 @@ class HeldReplicas:
         it, and applying the entry creates the replica.
         """
         here = [replica.cache.interval for each, replica in self._replicas.items() if each != shard.shard]
+        stopped = [self.records[each].shard for each in self.reopening if each != shard.shard]
+        here += [(each.start, each.end) for each in stopped]
         return any(start < shard.end and shard.start < end for start, end in here)
 
     def stop(self, shard: ShardId) -> None:

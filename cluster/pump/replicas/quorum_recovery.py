@@ -51,10 +51,6 @@ class QuorumRecovery:
         self._replica_changed = context.replica_changed
         self._held = held
         self._outbox = outbox
-        self._reopening: dict[ShardId, int] = {}
-        """Recovered replicas, each with the newest batch that was handed out at that time. They are opened again after a later
-        one: it has the new entry.
-        """
 
     def survey(self, lost: frozenset[NodeId]) -> Survey:
         """Report the replicas of this node, and what it knows of the nodes that an operator calls lost."""
@@ -148,7 +144,7 @@ class QuorumRecovery:
         replica.stored.give_up(self._turn)  # a snapshot that a lost leader was sending has entries that are gone
         self._write(replica, order)
         self._held.save(msgspec.structs.replace(record, replica=order.replica, highest=order.replica, term=order.term))
-        self._reopening[order.shard] = self._outbox.written
+        self._held.reopening[order.shard] = self._outbox.written
         self._liveness.floor_term(order.shard, order.term)
 
     def _write(self, replica: ShardReplica, order: ShardRecovery) -> None:
@@ -164,9 +160,9 @@ class QuorumRecovery:
 
     def reopen(self, now_ms: float) -> None:
         """Open the recovered replicas whose new entry was handed out. Called at every heartbeat."""
-        for shard, written in list(self._reopening.items()):
+        for shard, written in list(self._held.reopening.items()):
             if self._outbox.written > written:
-                del self._reopening[shard]
+                del self._held.reopening[shard]
                 replica = self._held.open(self._held.records[shard], now_ms)
                 self._replicas[shard] = replica
                 self._replica_changed(replica, now_ms)

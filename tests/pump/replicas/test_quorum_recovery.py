@@ -16,15 +16,19 @@ from cluster.errors import (
     UnknownNode,
     UnknownShard,
 )
-from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ShardId
+from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.placement.rules import PlacementRules
 from cluster.pump.config import PumpConfig
 from cluster.session.operations import Kind
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.health import HealthEvent
+from cluster.shard.messages.turn import InviteItem
 from cluster.shard.model.document import decode_record
 from cluster.shard.model.epochs import EPOCHS_SKIPPED
 from cluster.shard.persistence.split_data import SplitLeftovers
+from cluster.shard.system.program import OPERATOR
+from cluster.shardmap.hashing import HASH_SPACE, key_hash
+from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE, Shard
 from cluster.shardmap.nodes import Standing, find
 from tests.pump.recoveries import go_on, names, planned, recover, surveys
 from tests.pump.world import Client, World, failure_of, tallies
@@ -217,6 +221,49 @@ def test_a_shard_that_is_recovered_right_after_a_split_can_be_split_again(monkey
     world.run_until(lambda: node.pump.replicas[SHARD].stored.leaving is None)
     world.tell_system("split", {"shard": SHARD, "at": (start * 3 + end) // 4})
     world.run_until(lambda: len(node.pump.replicas) == 5)
+
+
+def bereft_in_a_split(survivor: str) -> tuple[World, list[str]]:
+    """All nodes but one are lost when that has the entry of a split, and has not applied it. Also returns who leaves."""
+    world, client = tallies(*"abcdef", nodes=4, shards=1, registry=True)
+    if survivor == "n4":
+        world.leader_of(SHARD).pump.changes.move_step(SHARD, NodeId("n2"), NodeId("n4"), world.now_ms)  # it only learns
+    node = world.nodes[NodeId(survivor)]
+    if node is world.leader_of(SHARD):
+        node.pump.changes.transfer(SHARD, NodeId("n2"), world.now_ms)
+    world.run(500)
+    replica, at = node.pump.replicas[SHARD], sorted(key_hash("tally", key) for key in "abcdef")[3]
+    before = replica.raft.last_index
+    client.submit(Kind.SEND, SYSTEM_KEY, "split", {"shard": SHARD, "at": at}, space=SYSTEM_SPACE, principal=str(OPERATOR))
+    world.run_until(lambda: replica.raft.last_index > before)
+    world.cut_off(survivor)
+    node.inbox.clear()
+    lose(world, *[other.name for other in world.others(node)])
+    assert replica.applied == before
+    return world, [key for key in "abcdef" if key_hash("tally", key) >= at]
+
+
+@pytest.mark.parametrize("survivor", ["n1", "n4"], ids=["voter", "learner"])
+def test_a_survivor_finishes_a_split_and_keeps_the_documents_that_leave(survivor: str) -> None:
+    """Under its new id it was no member of the new shard. So it erased the only copy of these documents."""
+    world, leaving = bereft_in_a_split(survivor)
+    lost = [name for name in world.names if name != survivor]
+    recover(world, *lost)
+    world.run(500)
+    assert [each.shard for each in recover(world, *lost).shards] == [2]
+    for key in leaving:
+        assert world.client(survivor).insist(Kind.SEND, key, "add", {"amount": 1}).failure is None
+
+
+def test_a_survivor_that_is_being_opened_again_takes_no_invitation_to_what_it_will_split_off() -> None:
+    """The new shard may have its majority elsewhere."""
+    world, _ = bereft_in_a_split("n1")
+    node, child = world.nodes[NodeId("n1")], Shard(ShardId(2), HASH_SPACE - 1, HASH_SPACE, 1, ())
+    plan = planned(world, "n2", "n3", "n4")
+    node.pump.recovery.bar(names("n2", "n3"))
+    node.pump.recovery.recover(plan.shards[1], world.now_ms)
+    node.pump._lifecycle.on_invite(NodeId("n4"), InviteItem(child, ReplicaId(7), Term(5)), world.now_ms)
+    assert child.shard not in node.pump.replicas
 
 
 def test_of_several_survivors_the_newest_log_counts_and_the_others_are_rebuilt_from_it() -> None:
