@@ -122,7 +122,7 @@ class SnapshotReceiver:
             self._finish(replica, chunk, False, turn)
             return
         try:
-            replica.stored.write(chunk.records, chunk.through, turn, chunk.interval_end)
+            replica.stored.write(chunk.records, chunk.through, turn, chunk.interval_end, chunk.doubted)
         except InvalidName:
             self._finish(replica, chunk, False, turn)
             return
@@ -160,8 +160,8 @@ class SnapshotReceiver:
         replica.install(end.meta, ShardMetadata(end.now_ms), resets_log=resets, now_ms=now_ms, turn=turn)
         if whole_until < ends:
             narrow(replica, (start, whole_until), NO_HEIR, turn)
-        if end.doubted:
-            replica.cache.copied_through = max(replica.cache.copied_through, chunk.through)
+        if end.doubted or partial.doubted:
+            replica.cache.copied_through = max(replica.cache.copied_through, partial.through)
         replica.handle(SnapshotInstalled(chunk.sender, end.meta), now_ms, turn)
         self.installed += 1
         return True

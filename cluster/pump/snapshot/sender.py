@@ -267,18 +267,19 @@ class SnapshotSender:
             self._end(place, now_ms, turn, failed=True, told=True)
             replica.found_unreadable(error.message, turn)
             return
+        doubted = transfer.doubted or bool(replica.cache.doubted)
         end = b""
         if not records:
             raft = replica.raft
             meta = raft.snapshot_at(pull.point)
-            doubted = transfer.doubted or bool(replica.cache.doubted)
             end = msgspec.msgpack.encode(SnapshotEnd(meta, replica.time_ms, doubted, *replica.cache.interval))
         transfer.pull = None
         self._bucket.charge(sum(len(name) + len(body) for name, body in records), now_ms)
         node = replica.members.node_of(transfer.peer)
         if node is not None:
             head = (replica.id, replica.replica, transfer.peer, replica.raft.term, transfer.number)
-            turn.send_bulk(node, SnapshotChunk(*head, pull.after, replica.applied, records, end, replica.cache.interval[1]))
+            chunk = SnapshotChunk(*head, pull.after, replica.applied, records, end, replica.cache.interval[1], doubted)
+            turn.send_bulk(node, chunk)
 
     def _send_history(self, replica: ShardReplica, pull: HistoryPull, now_ms: float, turn: Turn) -> None:
         node = replica.members.node_of(pull.sender)

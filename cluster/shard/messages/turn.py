@@ -261,7 +261,8 @@ class SnapshotChunk(Struct, frozen=True, array_like=True, tag=19):
 
     records: (stored name, record body). through: no record contains a later entry than this. end: if there are no more records,
     an encoded SnapshotEnd, and the receiver switches to the snapshot; else empty. interval_end: where the interval of the
-    sender's shard ends. Documents from there on are left out. Releases before 0.3 do not say it, so it is 0.
+    sender's shard ends. Documents from there on are left out. Releases before 0.3 do not say it, so it is 0. doubted:
+    as in SnapshotEnd, which is the only place where those releases say it.
     """
 
     shard: ShardId
@@ -274,6 +275,7 @@ class SnapshotChunk(Struct, frozen=True, array_like=True, tag=19):
     records: list[tuple[bytes, bytes]]
     end: bytes
     interval_end: int = 0
+    doubted: bool = False
 
 
 class SnapshotClose(Struct, frozen=True, array_like=True, tag=20):

@@ -51,7 +51,8 @@ class Partial(Struct, frozen=True, array_like=True):
 
     point: every record in it contains all entries up to here; replay begins after it. through: no record contains a later entry
     than this. after: all records up to this name have arrived; b"" before the first. interval_end: documents from this key
-    hash on may be missing, because some sender had split the shard; 0 if no sender has said its interval.
+    hash on may be missing, because some sender had split the shard; 0 if no sender has said its interval. doubted: some
+    sender did not know whether its records are right.
     """
 
     generation: int
@@ -59,6 +60,7 @@ class Partial(Struct, frozen=True, array_like=True):
     through: LogIndex
     after: bytes
     interval_end: int = 0
+    doubted: bool = False
 
 
 class Lacking(Struct, frozen=True, array_like=True):
@@ -237,11 +239,11 @@ class StoredShard:
         if point < self.partial.point:
             self._note(msgspec.structs.replace(self.partial, point=point), turn.batch)
 
-    def write(self, pieces: list[Piece], through: LogIndex, turn: Turn, interval_end: int = 0) -> None:
+    def write(self, pieces: list[Piece], through: LogIndex, turn: Turn, interval_end: int = 0, doubted: bool = False) -> None:
         """Add the next records. Raises InvalidName, and changes nothing, if a name is not a document's or not in order.
 
         through: what the sender has applied. After a restart its records can have later entries. interval_end: of the
-        sender's shard; 0 if that is unknown.
+        sender's shard; 0 if that is unknown. doubted: whether the sender's records may be wrong.
         """
         partial = self.partial
         assert partial is not None, "a generation was begun"
@@ -259,7 +261,8 @@ class StoredShard:
                 self._records.index(turn.batch, partial.generation, document, NOT_WAITING, waiting)
         after = pieces[-1][0] if pieces else partial.after
         interval_end = min(filter(None, (partial.interval_end, interval_end)), default=0)
-        self._note(Partial(partial.generation, partial.point, max(partial.through, through), after, interval_end), turn.batch)
+        through, doubted = max(partial.through, through), partial.doubted or doubted
+        self._note(Partial(partial.generation, partial.point, through, after, interval_end, doubted), turn.batch)
 
     def note_damage(self, what: str, batch: Batch) -> None:
         """Store why the live generation is damaged, so that it is known after a restart. Empty: it is not damaged any more."""

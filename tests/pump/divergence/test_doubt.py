@@ -23,6 +23,7 @@ from tests.pump.planting import (
     state,
     with_one_that_differs,
 )
+from tests.pump.snapshot.test_transfers import Tap
 from tests.pump.world import Client, SimulatedNode, World
 
 FAR_BEHIND = CompactionConfig(every_entries=4, kept_entries=4, lagging_entries=8)
@@ -175,6 +176,28 @@ def test_a_copied_state_does_not_outvote_a_replica_that_ran_the_command() -> Non
     assert state(victim)["board"][1]["owner"] == "its-own-host", "nobody was overruled"
     assert state(third)["board"][1]["owner"] == MARKER
     assert beside(world.client(third.name), 100).failure is None, "its neighbours go on"
+
+
+def test_a_copy_has_no_vote_although_its_snapshot_was_ended_without_doubt() -> None:
+    """Only the last chunk told of doubt. It came from a leader that had restarted, and knew of no difference any more."""
+    world, leader, victim, third = differing_without_the_third()
+    tap = Tap(world)
+    tap.loses = lambda chunk: bool(chunk.end)
+    world.cut_off(victim.name)
+    third.boot()
+    world.client(leader.name).submit(Kind.SEND, "b", "claim", {"cell": 99, "owner": "ann"}, space="board")
+    world.run_until(lambda: b"board\0a" in tap.records)
+    world.run(10)
+    for node in (leader, third):
+        node.crash(lose_unsynced=False)
+    tap.loses = lambda chunk: False
+    world.boot_all()
+    world.run_until(lambda: replica_of(third).cache.generation > 0)
+    assert tap.records[b"board\0a"] == 1, "it went on, and did not begin again"
+    world.reconnect()
+    world.run_until(lambda: report_on(victim).settled, within_ms=40_000)
+    assert report_on(victim).remedy is Remedy.FROZEN
+    assert state(victim)["board"][1]["owner"] == "its-own-host", "nobody was overruled"
 
 
 def test_a_document_is_examined_again_if_the_differing_replica_did_not_answer() -> None:
