@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import pytest
+
 from cluster.ids import NodeId
+from cluster.pump.divergence import detector
 from cluster.pump.lanes import Lane
 from cluster.session.operations import Kind, Reply
 from cluster.shard.compaction import CompactionConfig
+from cluster.shard.health import HealthEvent
 from cluster.shard.messages.divergence import Divergence, Remedy
 from tests.pump.planting import (
     MARKER,
@@ -198,6 +202,19 @@ def test_a_copy_has_no_vote_although_its_snapshot_was_ended_without_doubt() -> N
     world.run_until(lambda: report_on(victim).settled, within_ms=40_000)
     assert report_on(victim).remedy is Remedy.FROZEN
     assert state(victim)["board"][1]["owner"] == "its-own-host", "nobody was overruled"
+
+
+def test_a_report_may_stay_open_for_days(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A halted voter never answers. After 1,024 examinations, or nine hours, the next pause was too large for a float."""
+    for name in ("ANSWER_MS", "RETRY_MS", "RETRY_MS_MAX"):
+        monkeypatch.setattr(detector, name, 5.0)
+    world, victim, _ = with_one_that_differs(nodes=5, replication_factor=5)
+    halted = replica_of(next(node for node in followers_of(world) if node is not victim))
+    halted.health = halted.health.after(HealthEvent.APPLY_FAILED, "no memory")
+    leader = leader_of(world)
+    assert claim(world.client(leader.name), 1, MARKER).failure is None
+    world.run(6_000)
+    assert report_on(leader).remedy is Remedy.HEALING
 
 
 def test_a_document_is_examined_again_if_the_differing_replica_did_not_answer() -> None:
