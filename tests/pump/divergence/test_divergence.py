@@ -82,6 +82,23 @@ def test_divergence_in_state_alone_is_found_although_every_answer_was_the_same()
     assert report.differs == ("state",), "code and answer are what the others have"
 
 
+def test_a_document_that_is_compared_while_it_leaves_memory_keeps_its_commands() -> None:
+    """Housekeeping evicted it and then loaded it for a comparison, from a disk that did not have its new record yet."""
+    world, victim, _ = with_one_that_differs(cache_bytes_max=1)
+    leader = leader_of(world)
+    replica = replica_of(leader)
+    world.run_until(lambda: len(replica.cache) == 0)
+    apply, leader.pump._apply_waiting = leader.pump._apply_waiting, lambda now_ms: None  # it is busy with other shards
+    world.client(leader.name).submit(Kind.SEND, "a", "claim", {"cell": 1, "owner": MARKER}, space="board")
+    world.run_until(lambda: len(leader.pump.divergences._states[replica.id].ahead) == 2)
+    leader.pump._apply_waiting = apply
+    world.run_until(lambda: replica.cache.peek("board", "a") is not None)
+    world.run_until(lambda: not replica.cache.unsaved)
+    assert state(leader)["board"][1]["owner"] == MARKER
+    world.run_until(lambda: healed(world))
+    assert reports(world)[leader.name][0].wrong == (victim.name,)
+
+
 def test_damaged_history_condemns_no_replica_that_is_compared() -> None:
     """Its state is right. A snapshot would not mend the history, and the next comparison would ask for another one."""
     world = planted(lambda name: "")
