@@ -112,7 +112,10 @@ class HistoryPuller:
         if chunk.last and chunk.last != lacking.last:
             self._pull(search, now_ms, turn)  # a snapshot was installed since this was asked for: more is lacking now
             return
-        if chunk.refused or replica.health.no_room or not (chunk.ended or chunk.through > lacking.after):
+        # A peer that has applied a split lacks the history of documents that left, and the next peer would go on behind them.
+        # If some is lacking here when the split is applied, the new shard fetches it (`cluster.shard.split`).
+        behind_split = 0 < chunk.end < replica.cache.interval[1]
+        if chunk.refused or behind_split or replica.health.no_room or not (chunk.ended or chunk.through > lacking.after):
             self._refused(search, now_ms)
             return
         search.patience.answered(now_ms)
@@ -125,10 +128,7 @@ class HistoryPuller:
             self._pull(search, now_ms, turn)
             return
         del self._asking[replica.id]
-        # A peer that has applied a split lacks the history of documents that left. If some is lacking here when the split is
-        # applied, the new shard fetches it (`cluster.shard.split`).
-        behind_split = 0 < chunk.end < replica.cache.interval[1]
-        if replica.stored.ahead_of_log or behind_split:
+        if replica.stored.ahead_of_log:
             search.peer = None  # its answer may come twice
             self._plan(search, now_ms + self._patience_ms)
         else:

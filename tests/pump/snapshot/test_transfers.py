@@ -427,7 +427,7 @@ def test_history_from_a_peer_that_has_split_the_shard_is_not_all() -> None:
     world.run_until(lambda: all(has_split(node, child) for node in others), within_ms=60_000)
     tap.loses_history = lambda chunk: False
     world.run(2_000)
-    assert tap.history_from, "it has got what there is"
+    assert tap.history_from, "it was answered"
     assert child not in late.pump.replicas
     assert late.pump.replicas[SHARD].stored.lacking is not None
     tap.deaf = None
@@ -437,6 +437,30 @@ def test_history_from_a_peer_that_has_split_the_shard_is_not_all() -> None:
         told = [list(node.engine.scan(Family.HISTORY, *within)) for node in (late, *others)]
         assert told[0]
         assert told[1:] == [told[0]] * 2
+
+
+def test_history_that_goes_on_with_a_peer_before_the_split_has_no_gap() -> None:
+    """The first peer left out the documents of the new shard. The second one had nothing to add behind its last row."""
+    world, late, tap = without_history()
+    tap.deaf, child = late.name, ShardId(SHARD + 1)
+    first = world.leader(KEYS[0])
+    second = next(node for node in world.others(first) if node is not late)
+    copy, second.pump._splits._copy = second.pump._splits._copy, lambda shard, now_ms: None  # so it cannot apply the split
+    world.tell_system("split", {"shard": SHARD, "at": sorted(key_hash("tally", key) for key in KEYS)[len(KEYS) // 2]})
+    world.run_until(lambda: has_split(first, child))
+    tap.loses_history = lambda chunk: chunk.sender != first.pump.replicas[SHARD].replica
+    world.run_until(lambda: tap.history_from != [])
+    world.run(200)
+    tap.loses_history = lambda chunk: chunk.sender == first.pump.replicas[SHARD].replica
+    world.run_until(lambda: second.name in tap.history_from)
+    world.run(200)
+    tap.deaf, second.pump._splits._copy = None, copy
+    tap.loses_history = lambda chunk: True  # what its own node hands over comes first
+    world.run_until(lambda: child in late.pump.replicas and late.pump.replicas[SHARD].stored.leaving is None)
+    tap.loses_history = lambda chunk: False
+    world.run_until(lambda: has_split(late, child), within_ms=60_000)
+    within = (keys.history_shard(child), keys.history_shard(ShardId(child + 1)))
+    assert list(late.engine.scan(Family.HISTORY, *within)) == list(first.engine.scan(Family.HISTORY, *within))
 
 
 def test_a_snapshot_that_goes_on_with_a_leader_before_the_split_loses_no_document() -> None:
