@@ -252,12 +252,14 @@ class StoredShard:
         for name, _ in pieces:
             keys.check_record_name(name)
         for name, body in pieces:
+            document = keys.document_of(name)
+            if not self._cache.owns(document.space, document.key):
+                continue  # the sender has not applied a split yet, and nothing would clear this record away
             self._records.put_named(turn.batch, partial.generation, name, body)
             with suppress(StorageDamaged):  # whoever uses the record is told
                 through = max(through, LogIndex(decode_head(body).applied_through))
             waiting = waiting_of(body)
             if waiting != NOT_WAITING:
-                document = keys.document_of(name)
                 self._records.index(turn.batch, partial.generation, document, NOT_WAITING, waiting)
         after = pieces[-1][0] if pieces else partial.after
         interval_end = min(filter(None, (partial.interval_end, interval_end)), default=0)

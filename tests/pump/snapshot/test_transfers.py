@@ -490,6 +490,30 @@ def test_a_snapshot_that_goes_on_with_a_leader_before_the_split_loses_no_documen
         assert len({node.pump.replicas[shard].cache.get("tally", key).position for node in (late, second)}) == 1, key
 
 
+def test_a_snapshot_brings_no_documents_that_have_left_the_receiver() -> None:
+    """Its sender applied the split during the transfer. What it had sent until then stayed, and was listed by both shards."""
+    world, _ = tallies(*KEYS, nodes=4, shards=1, compaction=CUT, pump=SMALL_CHUNKS)
+    write(world, 20)
+    tap, child = Tap(world), ShardId(SHARD + 1)
+    first, new = world.leader(KEYS[0]), world.nodes[NodeId("n4")]
+    second = next(node for node in world.others(first) if node is not new)
+    copy, second.pump._splits._copy = second.pump._splits._copy, lambda shard, now_ms: None  # so it cannot apply the split
+    world.tell_system("split", {"shard": SHARD, "at": sorted(key_hash("tally", key) for key in KEYS)[len(KEYS) // 2]})
+    world.run_until(lambda: has_split(first, child))
+    tap.loses = lambda chunk: chunk.sender != second.pump.replicas[SHARD].replica or bool(chunk.end)
+    first.pump.changes.move_step(SHARD, None, new.name, world.now_ms)
+    world.run_until(lambda: SHARD in new.pump.replicas)
+    first.pump.changes.transfer(SHARD, second.name, world.now_ms)
+    world.run_until(lambda: partial_of(new) == b"tally\0" + KEYS[-1].encode())
+    second.pump._splits._copy = copy
+    world.run_until(lambda: has_split(second, child))
+    tap.loses = lambda chunk: False
+    replica = new.pump.replicas[SHARD]
+    world.run_until(lambda: replica.cache.generation > 0 and not replica.incomplete and replica.stored.leaving is None)
+    names = [keys.document_of(name) for name, _ in replica.stored.read(replica.cache.generation, b"", 1 << 20)]
+    assert [name.key for name in names] == [key for key in KEYS if replica.cache.owns("tally", key)]
+
+
 def has_split(node: SimulatedNode, child: ShardId) -> bool:
     """Whether a node has the new shard, and all history is where it belongs."""
     replicas = node.pump.replicas
