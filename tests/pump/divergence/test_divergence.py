@@ -92,7 +92,7 @@ def test_a_document_that_is_compared_while_it_leaves_memory_keeps_its_commands()
     world.client(leader.name).submit(Kind.SEND, "a", "claim", {"cell": 1, "owner": MARKER}, space="board")
     world.run_until(lambda: len(leader.pump.divergences._states[replica.id].ahead) == 2)
     leader.pump._apply_waiting = apply
-    world.run_until(lambda: replica.cache.peek("board", "a") is not None)
+    world.run_until(lambda: bool(replica.cache.unsaved))
     world.run_until(lambda: not replica.cache.unsaved)
     assert state(leader)["board"][1]["owner"] == MARKER
     world.run_until(lambda: healed(world))
