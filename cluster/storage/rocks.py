@@ -330,6 +330,9 @@ class RocksEngine:
         assert self._reserve_log is not None
         self._reserve_log.write(batch, mark(self._process, self._durable))
         self._overlay.write(batch)
+        for family, key, _, end in batch.operations:
+            if family is Family.BUNDLES and end is not None and key < end:
+                self._erased.add(key, end)
 
     def _open_again(self) -> None:
         """Raises StorageFull, and the engine has failed then."""

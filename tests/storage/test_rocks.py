@@ -444,6 +444,24 @@ engine.close()
     assert said == ["False", "nothing", "False", "True", "nothing", "True"] + ["v"] * 5
 
 
+def test_a_file_that_is_erased_while_the_disk_is_full_leaves_it_too(shim: Path, tmp_path: Path) -> None:
+    """What went to the reserve was not noted, so its bytes stayed for weeks."""
+    said = run_with_faults(
+        shim,
+        tmp_path,
+        WITH_RESERVE
+        + """
+put(b"b")
+batch = Batch()
+batch.delete_range(Family.BUNDLES, b"film", b"filn")
+engine.write(batch)
+print(*[start.decode() for start, _ in engine._erased.ranges])
+crash()
+""",
+    )
+    assert said == ["film"]
+
+
 def test_a_sync_of_the_reserve_that_fails_is_final(shim: Path, tmp_path: Path) -> None:
     said = run_with_faults(
         shim,
