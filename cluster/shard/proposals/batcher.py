@@ -38,6 +38,7 @@ from cluster.errors import (
     StorageDamaged,
     StorageError,
     UnknownDocument,
+    UploadLost,
 )
 from cluster.ids import MOOT_AUTHORITY, DocumentId, Principal, check_key, check_space
 from cluster.session.failures import failure_of
@@ -362,7 +363,7 @@ class Batcher:
         """The answer to one of the `refused`, now that it is certain that nobody led later when it arrived. None if it can run
         after all.
 
-        A message that ran before its document was upgraded may not fit the new code. It gets its first answer again.
+        What has run before may not fit newer code, or name an upload whose time is over. It gets its first answer again.
         """
         try:
             try:
@@ -371,7 +372,7 @@ class Batcher:
                 raise
             except ClusterError as error:
                 told = self._for_strangers(operation, error)
-                return self._answered_before(operation) or Reply(operation.id, 0, 0, b"", failure_of(told))
+                return self._answered_before(operation, error) or Reply(operation.id, 0, 0, b"", failure_of(told))
         except StorageDamaged as error:
             self.cache.unreadable = error.message
             return Reply(operation.id, failure=failure_for_clients(error))
@@ -381,15 +382,23 @@ class Batcher:
             return Reply(operation.id, 0, 0, b"", failure_of(error))
         return None
 
-    def _answered_before(self, operation: Operation) -> Reply | None:
+    def _answered_before(self, operation: Operation, error: ClusterError) -> Reply | None:
         remembered = self._remembered(operation)
         if remembered is None:
             return None
         live, verdict, stored, expected = remembered
-        if stored is not None and stored.epoch == live.epoch and stored.index > live.upgraded_index:
+        if stored is not None and not isinstance(error, UploadLost) and self._same_code(operation, live, stored):
             return None  # the code is the same, so that was another message
         verdict = Verdict.REPEAT if stored is not None else verdict
         return reply_to_verdict(operation.id, ASKED[operation.kind], live, verdict, stored, expected)
+
+    def _same_code(self, operation: Operation, live: LiveDocument, stored: Answer) -> bool:
+        """Whether an operation was checked against the code that gave a stored answer."""
+        if stored.epoch != live.epoch or stored.index <= live.upgraded_index:
+            return False
+        if live.alive and operation.kind != Kind.CREATE:
+            return live.id not in self.upgrades.in_flight
+        return not live.epoch or live.code_hash == self.directory.code_for(operation.space, operation.key)
 
     def _remembered(self, operation: Operation) -> tuple[LiveDocument, Verdict, Answer | None, int] | None:
         """The document, and what its session table says of this operation. None if the operation did not run before."""

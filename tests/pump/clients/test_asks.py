@@ -7,7 +7,8 @@ import pytest
 from cluster.ids import ShardId
 from cluster.shard.persistence import cache
 from cluster.shard.proposals import asks
-from tests.pump.waiting import Worker, answer, clocks, leader_of, make, send, view, with_clock
+from tests.pump.tally import session_id
+from tests.pump.waiting import SOURCE, Worker, answer, clocks, leader_of, make, send, view, with_clock
 from tests.pump.world import Client, World, failure_of
 
 
@@ -127,6 +128,18 @@ def test_after_a_change_of_leaders_an_ask_is_handed_out_again_and_concluded_once
     assert answer(again.client, "a", ask, "because", "bob").failure is None
     assert failure_of(answer(again.client, "a", ask, "too late", "bob")).reason == "ASK_CLOSED"
     assert view(again.client, "a")["answers"] == ["bob:because"]
+
+
+def test_a_repeated_answer_is_recognised_in_a_spelling_that_only_its_open_ask_explains() -> None:
+    """The leader wrote the first one in the spelling of its type. It could not do so again, and that was KEY_REUSED."""
+    source = SOURCE.replace("import timedelta", "import datetime, timedelta").replace("Maybe[str]", "Maybe[datetime]")
+    world, client = with_clock(source=source.replace('value.value == "unfit"', "False"))
+    asks = [asked(world, client, "a") for _ in range(2)]
+    first, again, other = (
+        answer(client, "a", ask, "2026-01-31 12:00:00+0100", "bob", session=session_id(1)) for ask in (asks[0], *asks)
+    )
+    assert (first.failure, again.failure, again.index) == (None, None, first.index)
+    assert failure_of(other).reason == "KEY_REUSED"
 
 
 def test_what_orders_no_work_is_refused() -> None:

@@ -384,6 +384,10 @@ class Book(Document, version=VERSION):
     gate = anyone
     total: int = field.public(0)
 
+    @on.construct
+    def open(self, ctx: Command, PARAMETERS) -> None:
+        pass
+
     @on.message
     def write(self, ctx: Command, PARAMETERS) -> int:
         self.total += one + two
@@ -402,7 +406,7 @@ class _Books:
         self.world = World(loader=lambda node: AnyLoader())
         self.client = self.world.start()
         self.deploy(1, "one: int, two: int")
-        self.ask(Kind.CREATE)
+        assert self.create(session_id(4)) == (1, 1, None)
 
     def deploy(self, version: int, parameters: str) -> None:
         source = SPELT.replace("VERSION", str(version)).replace("PARAMETERS", parameters)
@@ -412,6 +416,10 @@ class _Books:
 
     def ask(self, kind: Kind) -> None:
         assert self.client.insist(kind, "b", "", {}, space="book").failure is None
+
+    def create(self, key: bytes) -> tuple[int, int, Failure | None]:
+        reply = self.client.insist(Kind.CREATE, "b", "", {"one": 1, "two": 2}, space="book", session=key)
+        return reply.epoch, reply.index, reply.failure
 
     def write(self, sequence: int) -> tuple[int, int, bytes, Failure | None]:
         numbers, session = {"one": 1, "two": 2}, session_id(3)
@@ -428,7 +436,7 @@ def test_a_repeat_is_recognised_although_other_code_spells_it_in_other_bytes() -
     assert books.write(2) == (1, 4, b"6", None), "the upgrade came first"
     assert books.write(1) == told
     books.ask(Kind.DELETE)
-    books.ask(Kind.CREATE)
+    assert books.create(session_id(5)) == (2, 1, None)
     assert books.write(1) == told
 
 
@@ -438,6 +446,29 @@ def test_a_repeat_to_a_deleted_document_is_recognised_though_its_space_has_other
     told = books.write(1)
     books.ask(Kind.DELETE)
     books.deploy(2, "two: int, one: int")
+    assert books.write(1) == told
+
+
+REORDERED, STRICTER = "two: int, one: int", "one: int, two: int, three: int"
+
+
+@pytest.mark.parametrize("parameters", [REORDERED, STRICTER])
+def test_a_repeated_creation_gets_its_first_answer_though_new_documents_get_other_code_meanwhile(parameters: str) -> None:
+    """It was told KEY_REUSED or INVALID_PAYLOAD, and that nothing had happened."""
+    books = _Books()
+    books.deploy(2, parameters)
+    assert books.create(session_id(4)) == (1, 1, None)
+
+
+@pytest.mark.parametrize("deleted", [False, True])
+def test_a_repeat_gets_its_first_answer_though_code_refuses_it_that_the_document_has_not_got(deleted: bool) -> None:
+    """It was told that nothing had happened: if its document was deleted, or the upgrade that it caused was on its way."""
+    books = _Books()
+    told = books.write(1)
+    if deleted:
+        books.ask(Kind.DELETE)
+    books.deploy(2, STRICTER)
+    books.world.sync_ms = lambda: 10.0  # a leader is confirmed sooner than an entry is committed
     assert books.write(1) == told
 
 

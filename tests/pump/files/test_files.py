@@ -23,6 +23,7 @@ from cluster.storage.engine import Batch, Family
 from cluster.storage.files import PART_BYTES
 from cluster.storage.memory import MemoryEngine
 from tests.pump.files.album import ALBUM, begin, bring, film, hang, has, opened, read, uploaded
+from tests.pump.tally import session_id
 from tests.pump.world import Client, World, failure_of
 
 MINUTE_MS = 60_000
@@ -304,3 +305,14 @@ def test_a_file_that_gets_a_name_while_it_is_looked_for_stays() -> None:
     assert has(node, sent["hash"])
     assert list(keeping._look_at([sent["hash"]]))
     assert not has(node, sent["hash"]), "nothing names it now"
+
+
+def test_a_repeated_message_gets_its_first_answer_when_the_hour_of_its_upload_has_passed() -> None:
+    """It was told UPLOAD_LOST: that nothing had happened, and to send the message anew."""
+    world, client, sent = with_upload()
+    payload, session = {"name": "a", "film": sent}, session_id(1)
+    first = client.insist(Kind.SEND, "wall", "hang", payload, session=session, sequence=1, **ALBUM)
+    later(world, HOLD_MS + MINUTE_MS)
+    again, new = (client.insist(Kind.SEND, "wall", "hang", payload, session=session, sequence=n, **ALBUM) for n in (1, 2))
+    assert (first.failure, again.failure, again.index) == (None, None, first.index)
+    assert failure_of(new).reason == UploadLost.reason
