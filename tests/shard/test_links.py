@@ -42,8 +42,9 @@ class Memory(dict[tuple[str, str], Any]):
 
     def add(self, key: str, *sources: str) -> Any:
         links = SimpleNamespace(wanted=dict.fromkeys(sources), lacks=lambda payload: True, wakes=False)
+        instance = SimpleNamespace(links=links)
         live = SimpleNamespace(
-            id=DocumentId("room", key), epoch=1, frozen="", code_hash=b"", instance=SimpleNamespace(links=links)
+            id=DocumentId("room", key), epoch=1, upgraded_index=0, frozen="", code_hash=b"", instance=instance
         )
         self["room", key] = live
         return live

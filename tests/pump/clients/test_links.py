@@ -10,7 +10,7 @@ import pytest
 
 import chaos.sim.documents.mirror
 from cluster.access import Role
-from cluster.documents.deploy.bundle import from_path
+from cluster.documents.deploy.bundle import from_path, from_source
 from cluster.ids import DocumentId, NodeId, ShardId
 from cluster.session.operations import Kind
 from cluster.shard.model.document import decode_record
@@ -196,6 +196,72 @@ def test_a_document_with_a_handler_for_a_link_is_told_while_nobody_uses_it(crash
         client = world.go_on_without(world.leader_of(world.shard_of("m", SPACE)))
     ask(client, Kind.SEND, "m", "put", number=7)
     world.run_until(lambda: heard(world, "a") == 7)
+
+
+BADGE = """
+from cluster import Command, Document, anyone, field, link, on, read
+
+class Source(Document, space="badge"):
+    gate = anyone
+    number: int = field.public(0)
+
+    @on.message
+    def put(self, ctx: Command, number: int) -> None:
+        self.number = number
+
+    @read.export
+    def shown(self) -> int:
+        return self.number
+
+class Badge(Source, space="badge", version={version}):
+    heard: int = field.public(0)
+"""
+LINKED = """
+    other = link(Source.shown, key=lambda self: "" if self.number else "source")
+
+    @read.view
+    def seen(self) -> int:
+        return self.other.get(0)
+"""
+TOLD = """
+    @on.link(other)
+    def hear(self, ctx: Command) -> None:
+        self.heard = self.other.get(0)
+"""
+
+
+def badges(*later: str, **options: Any) -> tuple[World, Client]:
+    """A document that follows another one. Then each of these is deployed as the end of their class, while nobody uses it."""
+    world, client = authored("badge", BADGE.format(version=1) + LINKED, shards=1, **options)
+    ask(client, Kind.CREATE, "source", space="badge")
+    ask(client, Kind.SEND, "source", "put", space="badge", number=1)
+    ask(client, Kind.CREATE, "a", space="badge")
+    world.run(100)
+    for version, code in enumerate(later, 2):
+        client.deploy("badge", from_source(BADGE.format(version=version) + code).encode())
+    world.run(100)
+    return world, client
+
+
+def test_a_document_whose_new_code_has_a_handler_for_a_link_is_told_while_nobody_uses_it() -> None:
+    """The leader went on taking it for one that needs no news when it has left memory."""
+    world, client = badges(LINKED + TOLD, cache_bytes_max=1)
+    ask(client, Kind.READ, "a", space="badge")
+    world.run(3_000)
+    for number in (2, 3):
+        ask(client, Kind.SEND, "source", "put", space="badge", number=number)
+        world.run(3_000)
+    stored = world.leader("a", "badge").pump.replicas[ShardId(1)].cache.record(DocumentId("badge", "a"))
+    assert stored is not None
+    assert msgspec.msgpack.decode(decode_record(stored).state)["heard"] == 3
+
+
+def test_a_link_that_one_version_drops_and_the_next_has_again_gets_its_value() -> None:
+    """Both upgrades are in one entry. The leader saw no change, and the source did not send again what it had sent."""
+    world, client = badges("", LINKED)
+    ask(client, Kind.READ, "a", space="badge")
+    world.run(500)
+    assert ask(client, Kind.READ, "a", space="badge")["seen"] == 1
 
 
 def test_a_space_with_owners_exports_to_spaces_that_have_one_in_common() -> None:
