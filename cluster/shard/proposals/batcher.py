@@ -170,6 +170,7 @@ class Batcher:
         "_compilations",
         "_creating",
         "_decoded",
+        "_deleting",
         "_entropy",
         "_now_ms",
         "_on_failure",
@@ -203,6 +204,8 @@ class Batcher:
         self._principals: dict[str, None] = NO_ENTRIES
         self._creating: dict[tuple[str, str], bytes] = NO_ENTRIES
         """Code of documents whose creation is in flight. Messages that follow the creation are checked against it."""
+        self._deleting: dict[tuple[str, str], None] = NO_ENTRIES
+        """Those of them whose deletion is in flight, too. Messages that follow it must not create them again."""
 
         self._now_ms = 0
         """The shard's time in the last step."""
@@ -214,6 +217,7 @@ class Batcher:
     def forget_creating(self, space: str, key: str) -> None:
         """The creation was applied or refused."""
         self._creating.pop((space, key), None)
+        self._deleting.pop((space, key), None)
 
     def forget_creations(self, commands: list[Command]) -> None:
         """These commands were applied, or refused by Raft."""
@@ -228,6 +232,7 @@ class Batcher:
     def reset(self) -> None:
         """Leadership ended, so nothing is in flight here any more."""
         self._creating.clear()
+        self._deleting.clear()
         self._refused = NO_ENTRIES
         self.upgrades.reset()
 
@@ -460,6 +465,8 @@ class Batcher:
         self._check_files(command)
         if kind in _CREATES:
             self._creates(name, draft.code_hash)
+        elif name in self._creating and kind == CommandKind.DELETE:
+            self._deleting = {**self._deleting, name: None}
         return command
 
     def _check_files(self, command: Command) -> None:
@@ -607,18 +614,20 @@ class Batcher:
             if live.instance is not None and live.instance.links is not None:
                 self.cache.touch((operation.space, operation.key))  # it may be loaded for a command that changes nothing
             return self.upgrades.code_of(live)
-        creating = self._creating.get((operation.space, operation.key))
+        name = (operation.space, operation.key)
+        never = live is None or not live.epoch
+        sends = operation.kind == _SEND and operation.channel != ADDED_CHANNEL
+        if never and sends and name not in self._deleting and self.creates_missing(*name):
+            # Also behind a creation in flight: that may be refused, for example because it is a stranger's.
+            check_handler(operation.channel)
+            code_hash = self.upgrades.code_for(*name)
+            self.check_payload(operation, operation.channel, code_hash)
+            self._creates(name, code_hash)
+            self.upgrades.queue(creation(*name, operation.principal, code_hash))
+        creating = self._creating.get(name)
         if creating is not None:
             return creating
-        code_hash = self.directory.code_for(operation.space, operation.key)
-        if live is None or not live.epoch:
-            sends = operation.kind == _SEND and operation.channel != ADDED_CHANNEL
-            if sends and self.creates_missing(operation.space, operation.key):
-                check_handler(operation.channel)
-                code_hash = self.upgrades.code_for(operation.space, operation.key)
-                self.check_payload(operation, operation.channel, code_hash)
-                self._creates((operation.space, operation.key), code_hash)
-                self.upgrades.queue(creation(operation.space, operation.key, operation.principal, code_hash))
-                return code_hash
+        code_hash = self.directory.code_for(*name)
+        if never:
             raise UnknownDocument(f"{operation.space}/{operation.key} was never created")
         return code_hash

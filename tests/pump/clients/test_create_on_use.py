@@ -8,7 +8,7 @@ import pytest
 from cluster.session.operations import Kind
 from tests.pump.test_real_documents import Speaker, Viewer, through_a_storm
 from tests.pump.waiting import authored
-from tests.pump.world import SHORT_LOGS, World
+from tests.pump.world import SHORT_LOGS, World, failure_of
 from tests.seeds import share
 
 SOURCE = """
@@ -71,3 +71,23 @@ def test_a_read_that_waits_for_its_document_is_answered_although_the_leader_dies
     assert reply.failure is None or reply.failure.retryable
     view = msgspec.json.decode(client.insist(Kind.READ, "one", space="book", principal="bob@acme").payload)
     assert view["owner"] in ("alice@acme", "bob@acme")
+
+
+def test_a_message_creates_its_document_although_a_stranger_has_just_tried_in_vain() -> None:
+    """It counted on the stranger's creation, and was told UNKNOWN_DOCUMENT."""
+    gate = """
+    @read.gate
+    def admits(self, who: Principal) -> bool:
+        return who.authority == "acme"
+"""
+    _, client = authored(
+        "book", SOURCE.replace("anyone, field, on", "field, on, read").replace("    gate = anyone\n", "") + gate
+    )
+    stranger, member = (
+        client.operation(Kind.SEND, "one", "write", {"number": 1}, space="book", principal=who)
+        for who in ("eve@outside", "alice@acme")
+    )
+    client.submit_all(stranger, member)
+    assert failure_of(client.reply_to(stranger.id)).reason == "UNKNOWN_DOCUMENT"
+    assert client.reply_to(member.id).failure is None
+    assert client.result(Kind.READ, "one", space="book") == {"owner": "alice@acme", "written": [1]}

@@ -291,6 +291,14 @@ def test_creations_on_first_use_do_not_count_as_upgrades(monkeypatch: pytest.Mon
     assert [len(commands) for commands in entries] == [6 * TOUCHED_AT_ONCE]
 
 
+def test_a_message_behind_a_creation_and_a_deletion_in_flight_creates_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(TallyProgram, "creates_missing", True)
+    parts = ready()
+    send = parts.operation(Kind.SEND, "b", "add")
+    _, (commands,) = parts.make_entries(send, parts.operation(Kind.DELETE, "b"), send)
+    assert [CommandKind(command.kind).name for command in commands] == ["CREATE", "SEND", "DELETE", "SEND"]
+
+
 def test_what_ran_before_an_upgrade_gets_its_first_answer_though_the_new_code_refuses_it() -> None:
     parts = ready()
     first = parts.apply(parts.add("a", 5, session=session_id(1), sequence=1))
