@@ -38,6 +38,7 @@ from cluster.errors import (
     StorageDamaged,
     StorageError,
     UnknownDocument,
+    UploadLost,
 )
 from cluster.ids import MOOT_AUTHORITY, DocumentId, Principal, check_key, check_space
 from cluster.session.failures import failure_of
@@ -169,6 +170,7 @@ class Batcher:
         "_compilations",
         "_creating",
         "_decoded",
+        "_deleting",
         "_entropy",
         "_now_ms",
         "_on_failure",
@@ -202,6 +204,8 @@ class Batcher:
         self._principals: dict[str, None] = NO_ENTRIES
         self._creating: dict[tuple[str, str], bytes] = NO_ENTRIES
         """Code of documents whose creation is in flight. Messages that follow the creation are checked against it."""
+        self._deleting: dict[tuple[str, str], None] = NO_ENTRIES
+        """Those of them whose deletion is in flight, too. Messages that follow it must not create them again."""
 
         self._now_ms = 0
         """The shard's time in the last step."""
@@ -213,6 +217,7 @@ class Batcher:
     def forget_creating(self, space: str, key: str) -> None:
         """The creation was applied or refused."""
         self._creating.pop((space, key), None)
+        self._deleting.pop((space, key), None)
 
     def forget_creations(self, commands: list[Command]) -> None:
         """These commands were applied, or refused by Raft."""
@@ -227,6 +232,7 @@ class Batcher:
     def reset(self) -> None:
         """Leadership ended, so nothing is in flight here any more."""
         self._creating.clear()
+        self._deleting.clear()
         self._refused = NO_ENTRIES
         self.upgrades.reset()
 
@@ -362,7 +368,7 @@ class Batcher:
         """The answer to one of the `refused`, now that it is certain that nobody led later when it arrived. None if it can run
         after all.
 
-        A message that ran before its document was upgraded may not fit the new code. It gets its first answer again.
+        What has run before may not fit newer code, or name an upload whose time is over. It gets its first answer again.
         """
         try:
             try:
@@ -371,7 +377,7 @@ class Batcher:
                 raise
             except ClusterError as error:
                 told = self._for_strangers(operation, error)
-                return self._answered_before(operation) or Reply(operation.id, 0, 0, b"", failure_of(told))
+                return self._answered_before(operation, error) or Reply(operation.id, 0, 0, b"", failure_of(told))
         except StorageDamaged as error:
             self.cache.unreadable = error.message
             return Reply(operation.id, failure=failure_for_clients(error))
@@ -381,15 +387,23 @@ class Batcher:
             return Reply(operation.id, 0, 0, b"", failure_of(error))
         return None
 
-    def _answered_before(self, operation: Operation) -> Reply | None:
+    def _answered_before(self, operation: Operation, error: ClusterError) -> Reply | None:
         remembered = self._remembered(operation)
         if remembered is None:
             return None
         live, verdict, stored, expected = remembered
-        if stored is not None and stored.epoch == live.epoch and stored.index > live.upgraded_index:
+        if stored is not None and not isinstance(error, UploadLost) and self._same_code(operation, live, stored):
             return None  # the code is the same, so that was another message
         verdict = Verdict.REPEAT if stored is not None else verdict
         return reply_to_verdict(operation.id, ASKED[operation.kind], live, verdict, stored, expected)
+
+    def _same_code(self, operation: Operation, live: LiveDocument, stored: Answer) -> bool:
+        """Whether an operation was checked against the code that gave a stored answer."""
+        if stored.epoch != live.epoch or stored.index <= live.upgraded_index:
+            return False
+        if live.alive and operation.kind != Kind.CREATE:
+            return live.id not in self.upgrades.in_flight
+        return not live.epoch or live.code_hash == self.directory.code_for(operation.space, operation.key)
 
     def _remembered(self, operation: Operation) -> tuple[LiveDocument, Verdict, Answer | None, int] | None:
         """The document, and what its session table says of this operation. None if the operation did not run before."""
@@ -451,6 +465,8 @@ class Batcher:
         self._check_files(command)
         if kind in _CREATES:
             self._creates(name, draft.code_hash)
+        elif name in self._creating and kind == CommandKind.DELETE:
+            self._deleting = {**self._deleting, name: None}
         return command
 
     def _check_files(self, command: Command) -> None:
@@ -598,18 +614,20 @@ class Batcher:
             if live.instance is not None and live.instance.links is not None:
                 self.cache.touch((operation.space, operation.key))  # it may be loaded for a command that changes nothing
             return self.upgrades.code_of(live)
-        creating = self._creating.get((operation.space, operation.key))
+        name = (operation.space, operation.key)
+        never = live is None or not live.epoch
+        sends = operation.kind == _SEND and operation.channel != ADDED_CHANNEL
+        if never and sends and name not in self._deleting and self.creates_missing(*name):
+            # Also behind a creation in flight: that may be refused, for example because it is a stranger's.
+            check_handler(operation.channel)
+            code_hash = self.upgrades.code_for(*name)
+            self.check_payload(operation, operation.channel, code_hash)
+            self._creates(name, code_hash)
+            self.upgrades.queue(creation(*name, operation.principal, code_hash))
+        creating = self._creating.get(name)
         if creating is not None:
             return creating
-        code_hash = self.directory.code_for(operation.space, operation.key)
-        if live is None or not live.epoch:
-            sends = operation.kind == _SEND and operation.channel != ADDED_CHANNEL
-            if sends and self.creates_missing(operation.space, operation.key):
-                check_handler(operation.channel)
-                code_hash = self.upgrades.code_for(operation.space, operation.key)
-                self.check_payload(operation, operation.channel, code_hash)
-                self._creates((operation.space, operation.key), code_hash)
-                self.upgrades.queue(creation(operation.space, operation.key, operation.principal, code_hash))
-                return code_hash
+        code_hash = self.directory.code_for(*name)
+        if never:
             raise UnknownDocument(f"{operation.space}/{operation.key} was never created")
         return code_hash
