@@ -15,6 +15,7 @@ from typing import Any, Final
 import msgspec
 from msgspec import Raw, Struct
 
+from cluster.decoding import UNDECODABLE
 from cluster.errors import InvalidRequest
 from cluster.shard.reads.changes import Cursor, NextChanges
 from cluster.shardmap.hashing import HASH_SPACE
@@ -79,7 +80,7 @@ def _parsed(after: str, mark: bytes) -> Token:
     if len(after) <= TOKEN_BYTES_MAX:
         try:
             token = _decode_token(base64.urlsafe_b64decode(f"{after}=="))
-        except ValueError:  # also msgspec.DecodeError
+        except (ValueError, *UNDECODABLE):
             raise InvalidRequest("`after` is no token of a feed") from None
         if token.mark != mark:
             raise InvalidRequest("`after` is of another aggregate, or of another cluster")

@@ -243,6 +243,13 @@ def test_what_is_no_token_of_this_feed_is_refused_with_the_reason() -> None:
     assert "another cluster" in other.message
 
 
+def test_a_token_that_is_nested_deeply_is_refused() -> None:
+    """The decoder has an error of its own for that, and it ended the node."""
+    _, client = started(nodes=1)
+    token = msgspec.msgpack.encode([b"", 0, False, [], None])[:-1] + b"\x91" * 100_000 + b"\xc0"
+    assert failure_of(asked(client, base64.urlsafe_b64encode(token).decode())).reason == "INVALID_REQUEST"
+
+
 def test_a_token_without_all_hashes_is_refused() -> None:
     mark = feeds.mark_of(b"", "score", "Scores")
     _, client = started(shards=1)
