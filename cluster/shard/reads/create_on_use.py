@@ -1,7 +1,8 @@
 """The leader creates documents on first use, if their class asks for it: `class X(Document, on_missing="create")`.
 
 If a message comes first, the leader puts a creation before it, in the same entry. A read or a watch waits until a creation is
-applied, and then runs like any other. If nothing was created, it gets the failure of the creation.
+applied, and then runs like any other. If nothing was created, it gets the failure of the creation. Only reads of one principal
+share a creation: the gate or the constructor may refuse one and take the next.
 
 The creation is an ordinary logged CREATE by the principal that came, on MISSING_CHANNEL. The constructor runs. Unless the gate
 then admits the principal, no document is created. If two creations are proposed, the second one finds the document there.
@@ -38,7 +39,8 @@ class Creations:
 
     def __init__(self, watches: WaitingWatches) -> None:
         self._waiting: dict[int, list[Waiting]] = NO_ENTRIES
-        self._by_name: dict[tuple[str, str], int] = NO_ENTRIES
+        self._by_name: dict[tuple[str, str, str], int] = NO_ENTRIES
+        """Creations in flight, by space, key and principal."""
         self._count = 0
         self._last = 0
         self._watches = watches
@@ -47,15 +49,15 @@ class Creations:
         return self._count
 
     def wait(self, stream: StreamKey, operation: Operation) -> Operation | None:
-        """Let a read wait. Returns the operation that creates the document, or None if a creation is in flight. Raises
-        Overloaded.
+        """Let a read wait. Returns the operation that creates the document, or None if one of the same principal is in
+        flight. Raises Overloaded.
         """
         if self._count >= MISSING_MAX:
             raise Overloaded("too many reads wait for documents to be made", retry_after_ms=50, bound="missing_max")
         self._count += 1
         if operation.kind == Kind.WATCH:
             self._watches.add(stream, operation)
-        name = (operation.space, operation.key)
+        name = (operation.space, operation.key, operation.principal)
         known = self._by_name.get(name)
         if known is not None:
             self._waiting[known].append((stream, operation))
@@ -66,7 +68,7 @@ class Creations:
         self._last += 1
         self._waiting[self._last] = [(stream, operation)]
         self._by_name[name] = self._last
-        return Operation(self._last, Kind.CREATE.value, *name, operation.principal, MISSING_CHANNEL, NO_PARAMETERS)
+        return Operation(self._last, Kind.CREATE.value, *name, MISSING_CHANNEL, NO_PARAMETERS)
 
     def concluded(self, replies: list[Reply]) -> list[tuple[Waiting, Failure | None]]:
         """Creations were answered. Takes the reads that waited for them, each with the failure, or None if it can run now."""
@@ -77,7 +79,7 @@ class Creations:
                 continue
             self._count -= len(waiting)
             first = waiting[0][1]
-            del self._by_name[(first.space, first.key)]
+            del self._by_name[(first.space, first.key, first.principal)]
             failure = reply.failure
             if failure is not None and failure.reason == DocumentExists.reason:
                 failure = None  # another client created it first

@@ -8,7 +8,7 @@ import pytest
 from cluster.session.operations import Kind
 from tests.pump.test_real_documents import Speaker, Viewer, through_a_storm
 from tests.pump.waiting import authored
-from tests.pump.world import SHORT_LOGS, World
+from tests.pump.world import SHORT_LOGS, World, failure_of
 from tests.seeds import share
 
 SOURCE = """
@@ -55,6 +55,18 @@ def test_all_who_come_at_once_through_a_storm_come_to_one_document(seed: int) ->
         assert own == [1000 * place + number for number in range(1, MESSAGES + 1)]
     assert all(viewer.view == view for viewer in viewers)
     world.run_until(lambda: len(set(world.records("one", "book"))) == 1)
+
+
+@pytest.mark.parametrize("kind", [Kind.READ, Kind.WATCH])
+def test_nobody_gets_the_refusal_of_a_stranger_who_came_just_before(kind: Kind) -> None:
+    """All who waited for a document shared the creation of the first one, and its failure."""
+    gate = '@read.gate\n    def enter(self, who: Principal) -> bool:\n        return who.authority == "acme"\n'
+    _, client = authored("book", SOURCE.replace("anyone, field, on", "field, on, read").replace("gate = anyone", gate), nodes=1)
+    asked = [client.submit(kind, "one", space="book", principal=who) for who in ("eve@other", "alice@acme", "bob@acme")]
+    eve, alice, bob = map(client.reply_to, asked)
+    assert failure_of(eve).reason == "PERMISSION_DENIED"
+    assert alice.failure is bob.failure is None
+    assert (bob.epoch, bob.index) == (1, 1), "one creation"
 
 
 @pytest.mark.parametrize("after_ms", [0, 1, 2, 4])
