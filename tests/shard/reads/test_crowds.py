@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.documents.runtime import Emission
+from cluster.errors import InvalidArguments
 from cluster.ids import NodeId, Principal, ShardId
 from cluster.session.operations import Delta
 from cluster.shard.apply.events import note_events
@@ -90,6 +91,21 @@ def test_a_crowd_whose_node_is_slow_gets_what_it_missed_in_one_patch() -> None:
     parts.fanout.grant((NODES[0], TO_CROWDS), sent.watch, sent.credit_bytes, turn)
     (later,) = turn.earlier[0][(NODES[0], TO_CROWDS)]
     assert (later.from_index, later.index, later.reset) == (sent.index, sent.index + 2, False)
+
+
+def test_a_viewer_whose_arguments_are_refused_gets_what_its_crowd_has_missed() -> None:
+    """It left the crowd and was not served. If it was the only one at its node, it lacked that until the next change."""
+    parts = Crowded(4, CrowdLimits(4, 1, 1))
+    stream = parts.streams[3]
+    parts.fanout.close_stream(parts.streams[1])
+    (sent,) = parts.change()[(NODES[1], TO_CROWDS)]
+    assert (NODES[1], TO_CROWDS) not in parts.change()
+    turn = Turn()
+    with pytest.raises(InvalidArguments):
+        parts.fanout.arguments(stream, 1, b'{"no":1}', 1, turn)
+    parts.fanout.grant((NODES[1], TO_CROWDS), sent.watch, sent.credit_bytes, turn)
+    later = [delta for part in (*turn.earlier, turn.deltas) for deltas in part.values() for delta in deltas]
+    assert [delta.index for delta in later] == [sent.index + 1]
 
 
 def test_events_reach_everybody_who_takes_more_also_if_their_node_is_slow(monkeypatch: pytest.MonkeyPatch) -> None:
