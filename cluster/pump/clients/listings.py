@@ -45,6 +45,9 @@ _page_decoder = msgspec.json.Decoder(_Page)
 class Listing:
     """Where a listing stands: the shard whose turn it is, its interval as far as is known here, the key that was listed last in
     it, and the parts behind it.
+
+    foreign: the token begins inside this shard. Either its gateway knew of a split, and the leader refuses and tells of it; or it
+    is no token.
     """
 
     shard: ShardId
@@ -52,6 +55,7 @@ class Listing:
     end: int
     after: str
     later: tuple[tuple[int, str], ...]
+    foreign: bool
 
 
 def check_may_list(directory: Directory, space: str, caller: str) -> None:
@@ -73,17 +77,19 @@ def listing_of(token: bytes, shards: ShardMap) -> Listing:
     """Where a listing goes on. Raises InvalidRequest."""
     parts = [part.partition(":") for part in token.decode("ascii", "replace").split("|")] if token else [("0", ":", "")]
     starts = [int(start) if start.isdecimal() and len(start) <= 10 else -1 for start, _, _ in parts]
-    first = next(iter(shards.starting_in(starts[0], starts[0] + 1)), None)
+    first = next(reversed(shards.starting_in(0, starts[0] + 1)), None)
     if first is None or len(parts) > PARTS_MAX or starts != sorted(set(starts)) or starts[-1] >= HASH_SPACE:
         raise InvalidRequest("the page token is not one of ours")
     later = list(zip(starts, [after for _, _, after in parts], strict=True))[1:]
     if first.end < HASH_SPACE and (not later or first.end < later[0][0]):
         later.insert(0, (first.end, parts[0][2]))  # this part has more shards than one
-    return Listing(first.shard, first.start, first.end, parts[0][2], tuple(later))
+    return Listing(first.shard, first.start, first.end, parts[0][2], tuple(later), first.start != starts[0])
 
 
 def next_page(reply: Reply, listing: Listing) -> Reply:
     """Point the token of a page at the rest of its shard, or behind it."""
+    if listing.foreign:
+        return Reply(reply.id, failure=failure_of(InvalidRequest("the page token is not one of ours")))
     try:
         page = _page_decoder.decode(reply.payload)
     except UNDECODABLE:

@@ -17,7 +17,7 @@ from cluster.storage.engine import Batch, Family
 from cluster.storage.memory import MemoryEngine
 from tests.pump.actors import Actor, ReaderOf, Watcher, Writer, go_on, settle, written_once
 from tests.pump.replicas.test_lost_logs import lose_store
-from tests.pump.world import SHORT_LOGS, Client, SimulatedNode, World, tallies
+from tests.pump.world import SHORT_LOGS, Client, SimulatedNode, World, failure_of, tallies
 
 PARENT, CHILD = ShardId(1), ShardId(2)
 KEYS = [f"k{number}" for number in range(12)]
@@ -102,6 +102,22 @@ def test_a_listing_that_meets_a_split_tells_every_document_once() -> None:
         if not token:
             break
     assert sorted(listed) == sorted(KEYS)
+
+
+def test_a_listing_goes_on_at_a_gateway_that_has_not_heard_of_a_split() -> None:
+    """The token named a shard that this gateway did not know, and was refused for good."""
+    world, client = started()
+    behind = world.others(client.node)[-1]
+    world.cut_off(behind.name)
+    world.run(2_000)
+    assert client.decide("split", shard=PARENT, at=AT).failure is None
+    world.run_until(lambda: client.node.pump.router.map.get(CHILD) is not None)
+    first = client.result(Kind.LIST, "", "", b"")
+    world.reconnect()
+    second = world.client(behind.name).result(Kind.LIST, "", "", first["next_page_token"].encode())
+    assert sorted(document["key"] for page in (first, second) for document in page["documents"]) == sorted(KEYS)
+    for wrong in (b"5:", b"x:"):
+        assert failure_of(client.insist(Kind.LIST, "", "", wrong)).reason == "INVALID_REQUEST"
 
 
 def test_a_replica_that_sleeps_through_a_split_carries_it_out_when_it_is_back() -> None:
