@@ -83,7 +83,7 @@ class _Live:
 
     answer, about, state: what is shown, what `LiveParts.merge` says of it, and its number. at: the last position that anybody
     was given. patch: makes it of the state before; empty if everybody gets the whole. view: the whole, once it is needed. late:
-    watchers who may lack something.
+    watchers who may lack something. ahead: whether somebody was given a newer answer than this state.
     next_ms: when the next change may be shown. pace_ms: the last pause. wakes_ms: its timer.
     """
 
@@ -103,6 +103,7 @@ class _Live:
     at: int = 0
     patch: bytes = b""
     view: bytes = b""
+    ahead: bool = False
     next_ms: float = 0.0
     pace_ms: float = PACE_MS
     wakes_ms: float = math.inf
@@ -353,9 +354,10 @@ class LiveQueries:
                 for name, value in about.items()
                 if value != live.about.get(name, value)
             ]
-            if live.answer is None or (patch and shows):
+            differs = bool(patch) or live.ahead  # what somebody was given early may be undone by now
+            if live.answer is None or (differs and shows):
                 live.patch = b"" if live.answer is None else _encode(patch)
-                live.answer, live.about, live.view = answer, about, b""
+                live.answer, live.about, live.view, live.ahead = answer, about, b"", False
                 live.state += 1
                 live.at += 1
                 self._position(live, now_ms)
@@ -366,13 +368,13 @@ class LiveQueries:
                 live.parts.changed = False
             elif patch:
                 early = _encode({**about, **answer.result()})
-            else:
+            elif not differs:
                 live.parts.changed = False
         if comes and (not early or len(live.coming) <= SERVED_AT_ONCE):  # many wait for the next change
             for watcher in filter(live.has, live.coming):
                 watcher.welcome = True
                 if early:
-                    watcher.state = -live.state
+                    watcher.state, live.ahead = -live.state, True
                     self._tell(live, watcher, self._position(live, now_ms), early)
                     self._open(live, watcher)
                 else:

@@ -23,6 +23,9 @@ from tests.pump.clients.test_feeds import KEYS, SCORE, put, started
 from tests.pump.world import Client, World, failure_of
 
 SOURCE = Path(chaos.sim.documents.__file__).with_name("score.py")
+GATE = "    @read.gate\n    def enter(self, who: Principal) -> bool:\n        return who.agent == 'eve'\n"
+FOR_EVE = GATE.join(SOURCE.read_text().rsplit("    gate = anyone\n", 1))
+"""Code whose aggregate admits nobody else."""
 
 
 def questions_left(world: World) -> int:
@@ -107,6 +110,23 @@ def test_the_first_rows_have_all_that_was_acknowledged_before() -> None:
         late.end()
 
 
+def test_who_came_between_two_changes_is_told_when_what_it_saw_is_undone() -> None:
+    """A newcomer got rows that the others had not been shown yet. They were undone before the next change was due. So there was
+    no change for the others, and the newcomer kept these rows.
+    """
+    world, client = started(shards=1, nodes=1)
+    first = first_page(client, 3)
+    put(client, "k0", 100)
+    world.run_until(lambda: first.keys == KEYS[1:4])
+    put(client, "brief", 1)
+    second = first_page(client, 3)
+    assert second.keys[0] == "brief"
+    assert client.insist(Kind.DELETE, "brief", **SCORE).failure is None
+    third = first_page(client, 3)
+    assert third.keys == first.keys == KEYS[1:4]
+    agree(world, first, second, third)
+
+
 def test_a_watch_ends_everywhere_with_the_last_who_watches() -> None:
     world, client = started(shards=2)
     pages = [Page(client, limit=3), Page(client, limit=3), Page(world.client("n2"), limit=3)]
@@ -159,9 +179,7 @@ def test_new_code_may_refuse_who_watches() -> None:
     world, client = started()
     watch = client.submit(Kind.WATCH, "", "Scores", credit=1 << 20, **SCORE)
     world.run_until(lambda: watch in client.replies)
-    gate = "    @read.gate\n    def enter(self, who: Principal) -> bool:\n        return who.agent == 'eve'\n"
-    before, _, after = SOURCE.read_text().rpartition("    gate = anyone\n")
-    deploy(world, before + gate + after)
+    deploy(world, FOR_EVE)
     world.run_until(lambda: client.deltas[-1].failure is not None)
     assert client.deltas[-1].failure.reason == "PERMISSION_DENIED"
     assert not len(client.node.pump.live_queries)
