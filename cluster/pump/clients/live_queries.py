@@ -336,6 +336,7 @@ class LiveQueries:
         for watcher in filter(live.has, concerned):
             if not failure.retryable or (not watcher.answered and now_ms >= watcher.answer_by_ms):
                 self._refuse(watcher, failure)
+        live.coming, live.next = list(filter(live.has, live.coming)), list(filter(live.has, live.next))  # this may last hours
         if live.watchers:
             self._wake(live, now_ms + PACE_MS)
 

@@ -127,6 +127,25 @@ def test_who_came_between_two_changes_is_told_when_what_it_saw_is_undone() -> No
     agree(world, first, second, third)
 
 
+def test_those_who_gave_up_while_a_shard_has_no_leader_are_forgotten() -> None:
+    """They were kept until all shards had answered, and looked at with each refusal. Clients try again all the time."""
+    world, client = started(shards=1)
+    page = first_page(client, 3)
+    for node in world.others(client.node):
+        node.crash()
+    world.run(2_000)
+    for _ in range(20):
+        other = Page(client, limit=3)
+        world.run(20)
+        other.end()
+    world.run(200)
+    (live,) = client.node.pump.live_queries._lives.values()
+    assert live.coming == live.next == []
+    world.boot_all()
+    put(client, "k0", 100)
+    agree(world, page)
+
+
 def test_a_watch_ends_everywhere_with_the_last_who_watches() -> None:
     world, client = started(shards=2)
     pages = [Page(client, limit=3), Page(client, limit=3), Page(world.client("n2"), limit=3)]
