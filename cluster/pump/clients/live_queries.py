@@ -24,7 +24,7 @@ import msgspec
 
 from cluster.documents.runtime import Aggregated, Followed
 from cluster.documents.views.indexes import spelled
-from cluster.errors import ClusterError, InvalidArguments, Overloaded, PermissionDenied, TooLarge
+from cluster.errors import ClusterError, InvalidArguments, InvalidRequest, Overloaded, PermissionDenied, TooLarge
 from cluster.ids import Principal
 from cluster.pump.clients.aggregates import Aggregates, Question
 from cluster.pump.clients.inflight import REMOTE_OPERATION_TIMEOUT_MS
@@ -208,7 +208,10 @@ class LiveQueries:
     def _want(self, number: int, operation: Operation, now_ms: float) -> None:
         watch = operation.id if operation.kind in (Kind.WATCH, Kind.UNWATCH) else operation.watch
         if not self.owns(number, watch):
-            return  # it has ended
+            if operation.kind in (Kind.ARGUMENTS, Kind.PRESENT):  # the others have the id of the watch, which was answered
+                ended = failure_of(InvalidRequest(f"no watch {watch} is open"))
+                self._streams.reply(number, Reply(operation.id, failure=ended))
+            return
         failure = None
         try:
             if operation.kind == Kind.UNWATCH:

@@ -146,6 +146,16 @@ def test_those_who_gave_up_while_a_shard_has_no_leader_are_forgotten() -> None:
     agree(world, page)
 
 
+def test_other_arguments_are_answered_also_if_their_watch_is_refused_in_the_same_frame() -> None:
+    """They got no answer, and the gateway kept them among the open operations of the session."""
+    _, client = started(nodes=1)
+    watch = client.operation(Kind.WATCH, "", "Scores.ranked", {"limit": 0}, **SCORE)
+    other = client.operation(Kind.ARGUMENTS, "", payload={"limit": 3}, **SCORE)
+    other.watch, other.version = watch.id, 1
+    client.submit_all(watch, other)
+    assert [failure_of(client.reply_to(each.id)).reason for each in (watch, other)] == ["INVALID_REQUEST"] * 2
+
+
 def test_a_watch_ends_everywhere_with_the_last_who_watches() -> None:
     world, client = started(shards=2)
     pages = [Page(client, limit=3), Page(client, limit=3), Page(world.client("n2"), limit=3)]
