@@ -315,7 +315,7 @@ class LiveQueries:
             if failure is not None:
                 self._fail(live, failure, now_ms)
         if live.parts.whole:
-            self._merge(live, answer, now_ms)
+            self._merge(live, aggregate, answer, now_ms)
         self._serve(live, aggregate, now_ms)
         if not live.watchers:
             return  # all were refused, and its stream is closed
@@ -345,7 +345,7 @@ class LiveQueries:
 
     # -- what is shown -----------------------------------------------------------------------------------------------
 
-    def _merge(self, live: _Live, answer: Followed, now_ms: float) -> None:
+    def _merge(self, live: _Live, aggregate: Aggregated, answer: Followed, now_ms: float) -> None:
         """Make one answer of the parts if it is time for the next change, or somebody waits for it. answer: an empty one."""
         comes = bool(live.coming) and not live.parts.round_runs
         shows = now_ms >= live.next_ms and not live.late
@@ -377,12 +377,12 @@ class LiveQueries:
         if comes and (not early or len(live.coming) <= SERVED_AT_ONCE):  # many wait for the next change
             for watcher in filter(live.has, live.coming):
                 watcher.welcome = True
-                if early:
+                if not early:
+                    live.late.append(watcher)
+                elif self._admits(live, aggregate, watcher):
                     watcher.state, live.ahead = -live.state, True
                     self._tell(live, watcher, self._position(live, now_ms), early)
                     self._open(live, watcher)
-                else:
-                    live.late.append(watcher)
             live.coming = []
 
     def _position(self, live: _Live, now_ms: float) -> int:
@@ -397,13 +397,8 @@ class LiveQueries:
             return
         for _ in range(min(SERVED_AT_ONCE, len(live.late))):
             watcher = live.late.popleft()
-            if not (watcher.welcome and live.has(watcher)):
+            if not (watcher.welcome and live.has(watcher) and self._admits(live, aggregate, watcher)):
                 continue
-            if watcher.code_hash != live.code_hash:
-                if not aggregate.admits(Principal.parse(watcher.principal)):
-                    self._refuse(watcher, failure_of(PermissionDenied("the aggregate's gate says no")))
-                    continue
-                watcher.code_hash = live.code_hash
             if live.lacks(watcher) and (watcher.credit > 0 or not watcher.answered):
                 if live.patch and watcher.state == live.state - 1 != _NONE:
                     self._tell(live, watcher, live.at, b"")
@@ -412,6 +407,15 @@ class LiveQueries:
                     self._tell(live, watcher, self._position(live, now_ms), live.view)
                 watcher.state = live.state
             self._open(live, watcher)
+
+    def _admits(self, live: _Live, aggregate: Aggregated, watcher: _Watcher) -> bool:
+        """Whether the code that has made the answer admits a watcher. If not, the watch ends."""
+        if watcher.code_hash != live.code_hash:
+            if not aggregate.admits(Principal.parse(watcher.principal)):
+                self._refuse(watcher, failure_of(PermissionDenied("the aggregate's gate says no")))
+                return False
+            watcher.code_hash = live.code_hash
+        return True
 
     def _tell(self, live: _Live, watcher: _Watcher, at: int, view: bytes) -> None:
         """Send a whole view, or the patch if there is none."""

@@ -214,6 +214,33 @@ def test_new_code_may_refuse_who_watches() -> None:
     assert not len(client.node.pump.live_queries)
 
 
+def test_who_waited_while_new_code_came_is_shown_nothing_unless_its_gate_admits(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A newcomer between two changes gets a view of its own. For that one the gate was not asked again."""
+    monkeypatch.setattr(totals, "SLICE_BYTES", 1)  # counting takes some turns
+    world, client = started(shards=1, nodes=1)
+    client.submit(Kind.WATCH, "", "Scores", principal="eve@acme", **SCORE)
+    world.run(1)
+    watch = client.submit(Kind.WATCH, "", "Scores", **SCORE)
+    deploy(world, FOR_EVE)
+    for number in range(100, 300):
+        client.submit(Kind.SEND, "k0", "put", {"number": number}, **SCORE)
+        world.run(1)
+    assert [delta for delta in client.deltas if delta.watch == watch] == []
+    assert failure_of(client.reply_to(watch)).reason == "PERMISSION_DENIED"
+
+
+def test_a_single_question_that_waited_while_new_code_came_meets_its_gate_too(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The old code admitted it, and the new code answered."""
+    monkeypatch.setattr(totals, "SLICE_BYTES", 1)  # counting takes some turns
+    world, client = started(shards=1, nodes=1)
+    client.submit(Kind.QUERY, "", "Scores", b"", principal="eve@acme", **SCORE)
+    world.run(1)
+    asked = client.submit(Kind.QUERY, "", "Scores", b"", **SCORE)
+    deploy(world, FOR_EVE)
+    assert failure_of(client.reply_to(asked)).retryable
+    assert failure_of(client.insist(Kind.QUERY, "", "Scores", b"", **SCORE)).reason == "PERMISSION_DENIED"
+
+
 def test_pages_say_how_many_documents_they_lack_also_if_none_of_their_rows_has_changed() -> None:
     world, client = started(shards=2)
     deploy(world, SOURCE.read_text().replace("Given(self.name,", "Given(self.name * (5_000 if self.number > 100 else 1),"))
