@@ -301,10 +301,14 @@ class LiveQueries:
         """Do all that can be done for one question now."""
         try:
             code_hash, aggregate, index = self._aggregates.find(live.question.space, live.question.name)
-            answer = aggregate.page(index, live.question.page) if index else aggregate.total()
+            page = aggregate.page(index, live.question.page) if index else None
         except ClusterError as error:
             self._fail(live, failure_for_clients(error), now_ms)
             return
+        if page is not None and page.personal and not live.question.who:
+            self._divide(live, now_ms)
+            return
+        answer = aggregate.total() if page is None else page
         if not live.parts.fits(self._router.map, code_hash):
             if code_hash != live.code_hash:  # its gate may refuse, and its answers may look different
                 live.code_hash, live.answer = code_hash, None
@@ -327,6 +331,16 @@ class LiveQueries:
             self._stirred[live] = None
         shows = live.parts.changed and live.parts.whole
         self._wake(live, min(live.parts.deadline_ms, live.next_ms if shows else math.inf))
+
+    def _divide(self, live: _Live, now_ms: float) -> None:
+        """New code shows everybody only their own documents in this index. So each watcher has a question of their own."""
+        for watcher in list(live.watchers.values()):
+            again = Operation(0, Kind.ARGUMENTS, live.question.space, "", watcher.principal)
+            again.page, again.version = live.question.page, watcher.version
+            try:
+                self._join(watcher.asker, again, now_ms)
+            except ClusterError as error:
+                self._refuse(watcher, failure_for_clients(error))
 
     def _wake(self, live: _Live, at_ms: float) -> None:
         if at_ms < live.wakes_ms:

@@ -241,6 +241,17 @@ def test_a_single_question_that_waited_while_new_code_came_meets_its_gate_too(mo
     assert failure_of(client.insist(Kind.QUERY, "", "Scores", b"", **SCORE)).reason == "PERMISSION_DENIED"
 
 
+def test_a_page_goes_on_when_new_code_shows_everybody_only_their_own() -> None:
+    """All watchers went on with the question that they shared, and so with the documents of nobody."""
+    world, client = started(nodes=1)
+    page = first_page(client, 3)
+    deploy(
+        world, SOURCE.read_text().replace('ranked = measure.index("number")', 'ranked = measure.index("number", of="owner")')
+    )
+    world.run(500)
+    assert page.keys == KEYS[:3]
+
+
 def test_pages_say_how_many_documents_they_lack_also_if_none_of_their_rows_has_changed() -> None:
     world, client = started(shards=2)
     deploy(world, SOURCE.read_text().replace("Given(self.name,", "Given(self.name * (5_000 if self.number > 100 else 1),"))
