@@ -46,8 +46,8 @@ class Listing:
     """Where a listing stands: the shard whose turn it is, its interval as far as is known here, the key that was listed last in
     it, and the parts behind it.
 
-    foreign: the token begins inside this shard. Either its gateway knew of a split, and the leader refuses and tells of it; or it
-    is no token.
+    foreign: the token begins inside this shard. Either its gateway knew of a split, and the leader refuses and tells of it; or
+    it is no token.
     """
 
     shard: ShardId
@@ -55,7 +55,7 @@ class Listing:
     end: int
     after: str
     later: tuple[tuple[int, str], ...]
-    foreign: bool
+    foreign: bool = False
 
 
 def check_may_list(directory: Directory, space: str, caller: str) -> None:
