@@ -24,7 +24,7 @@ import msgspec
 
 from cluster.documents.runtime import Aggregated, Followed
 from cluster.documents.views.indexes import spelled
-from cluster.errors import ClusterError, InvalidArguments, Overloaded, PermissionDenied, TooLarge
+from cluster.errors import ClusterError, InvalidArguments, InvalidRequest, Overloaded, PermissionDenied, TooLarge
 from cluster.ids import Principal
 from cluster.pump.clients.aggregates import Aggregates, Question
 from cluster.pump.clients.inflight import REMOTE_OPERATION_TIMEOUT_MS
@@ -83,7 +83,7 @@ class _Live:
 
     answer, about, state: what is shown, what `LiveParts.merge` says of it, and its number. at: the last position that anybody
     was given. patch: makes it of the state before; empty if everybody gets the whole. view: the whole, once it is needed. late:
-    watchers who may lack something.
+    watchers who may lack something. ahead: whether somebody was given a newer answer than this state.
     next_ms: when the next change may be shown. pace_ms: the last pause. wakes_ms: its timer.
     """
 
@@ -103,6 +103,7 @@ class _Live:
     at: int = 0
     patch: bytes = b""
     view: bytes = b""
+    ahead: bool = False
     next_ms: float = 0.0
     pace_ms: float = PACE_MS
     wakes_ms: float = math.inf
@@ -207,7 +208,10 @@ class LiveQueries:
     def _want(self, number: int, operation: Operation, now_ms: float) -> None:
         watch = operation.id if operation.kind in (Kind.WATCH, Kind.UNWATCH) else operation.watch
         if not self.owns(number, watch):
-            return  # it has ended
+            if operation.kind in (Kind.ARGUMENTS, Kind.PRESENT):  # the others have the id of the watch, which was answered
+                ended = failure_of(InvalidRequest(f"no watch {watch} is open"))
+                self._streams.reply(number, Reply(operation.id, failure=ended))
+            return
         failure = None
         try:
             if operation.kind == Kind.UNWATCH:
@@ -297,10 +301,14 @@ class LiveQueries:
         """Do all that can be done for one question now."""
         try:
             code_hash, aggregate, index = self._aggregates.find(live.question.space, live.question.name)
-            answer = aggregate.page(index, live.question.page) if index else aggregate.total()
+            page = aggregate.page(index, live.question.page) if index else None
         except ClusterError as error:
             self._fail(live, failure_for_clients(error), now_ms)
             return
+        if page is not None and page.personal and not live.question.who:
+            self._divide(live, now_ms)
+            return
+        answer = aggregate.total() if page is None else page
         if not live.parts.fits(self._router.map, code_hash):
             if code_hash != live.code_hash:  # its gate may refuse, and its answers may look different
                 live.code_hash, live.answer = code_hash, None
@@ -311,7 +319,7 @@ class LiveQueries:
             if failure is not None:
                 self._fail(live, failure, now_ms)
         if live.parts.whole:
-            self._merge(live, answer, now_ms)
+            self._merge(live, aggregate, answer, now_ms)
         self._serve(live, aggregate, now_ms)
         if not live.watchers:
             return  # all were refused, and its stream is closed
@@ -324,6 +332,16 @@ class LiveQueries:
         shows = live.parts.changed and live.parts.whole
         self._wake(live, min(live.parts.deadline_ms, live.next_ms if shows else math.inf))
 
+    def _divide(self, live: _Live, now_ms: float) -> None:
+        """New code shows everybody only their own documents in this index. So each watcher has a question of their own."""
+        for watcher in list(live.watchers.values()):
+            again = Operation(0, Kind.ARGUMENTS, live.question.space, "", watcher.principal)
+            again.page, again.version = live.question.page, watcher.version
+            try:
+                self._join(watcher.asker, again, now_ms)
+            except ClusterError as error:
+                self._refuse(watcher, failure_for_clients(error))
+
     def _wake(self, live: _Live, at_ms: float) -> None:
         if at_ms < live.wakes_ms:
             live.wakes_ms = at_ms
@@ -335,12 +353,13 @@ class LiveQueries:
         for watcher in filter(live.has, concerned):
             if not failure.retryable or (not watcher.answered and now_ms >= watcher.answer_by_ms):
                 self._refuse(watcher, failure)
+        live.coming, live.next = list(filter(live.has, live.coming)), list(filter(live.has, live.next))  # this may last hours
         if live.watchers:
             self._wake(live, now_ms + PACE_MS)
 
     # -- what is shown -----------------------------------------------------------------------------------------------
 
-    def _merge(self, live: _Live, answer: Followed, now_ms: float) -> None:
+    def _merge(self, live: _Live, aggregate: Aggregated, answer: Followed, now_ms: float) -> None:
         """Make one answer of the parts if it is time for the next change, or somebody waits for it. answer: an empty one."""
         comes = bool(live.coming) and not live.parts.round_runs
         shows = now_ms >= live.next_ms and not live.late
@@ -353,9 +372,10 @@ class LiveQueries:
                 for name, value in about.items()
                 if value != live.about.get(name, value)
             ]
-            if live.answer is None or (patch and shows):
+            differs = bool(patch) or live.ahead  # what somebody was given early may be undone by now
+            if live.answer is None or (differs and shows):
                 live.patch = b"" if live.answer is None else _encode(patch)
-                live.answer, live.about, live.view = answer, about, b""
+                live.answer, live.about, live.view, live.ahead = answer, about, b"", False
                 live.state += 1
                 live.at += 1
                 self._position(live, now_ms)
@@ -366,17 +386,17 @@ class LiveQueries:
                 live.parts.changed = False
             elif patch:
                 early = _encode({**about, **answer.result()})
-            else:
+            elif not differs:
                 live.parts.changed = False
         if comes and (not early or len(live.coming) <= SERVED_AT_ONCE):  # many wait for the next change
             for watcher in filter(live.has, live.coming):
                 watcher.welcome = True
-                if early:
-                    watcher.state = -live.state
+                if not early:
+                    live.late.append(watcher)
+                elif self._admits(live, aggregate, watcher):
+                    watcher.state, live.ahead = -live.state, True
                     self._tell(live, watcher, self._position(live, now_ms), early)
                     self._open(live, watcher)
-                else:
-                    live.late.append(watcher)
             live.coming = []
 
     def _position(self, live: _Live, now_ms: float) -> int:
@@ -391,13 +411,8 @@ class LiveQueries:
             return
         for _ in range(min(SERVED_AT_ONCE, len(live.late))):
             watcher = live.late.popleft()
-            if not (watcher.welcome and live.has(watcher)):
+            if not (watcher.welcome and live.has(watcher) and self._admits(live, aggregate, watcher)):
                 continue
-            if watcher.code_hash != live.code_hash:
-                if not aggregate.admits(Principal.parse(watcher.principal)):
-                    self._refuse(watcher, failure_of(PermissionDenied("the aggregate's gate says no")))
-                    continue
-                watcher.code_hash = live.code_hash
             if live.lacks(watcher) and (watcher.credit > 0 or not watcher.answered):
                 if live.patch and watcher.state == live.state - 1 != _NONE:
                     self._tell(live, watcher, live.at, b"")
@@ -406,6 +421,15 @@ class LiveQueries:
                     self._tell(live, watcher, self._position(live, now_ms), live.view)
                 watcher.state = live.state
             self._open(live, watcher)
+
+    def _admits(self, live: _Live, aggregate: Aggregated, watcher: _Watcher) -> bool:
+        """Whether the code that has made the answer admits a watcher. If not, the watch ends."""
+        if watcher.code_hash != live.code_hash:
+            if not aggregate.admits(Principal.parse(watcher.principal)):
+                self._refuse(watcher, failure_of(PermissionDenied("the aggregate's gate says no")))
+                return False
+            watcher.code_hash = live.code_hash
+        return True
 
     def _tell(self, live: _Live, watcher: _Watcher, at: int, view: bytes) -> None:
         """Send a whole view, or the patch if there is none."""

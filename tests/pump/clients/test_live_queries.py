@@ -23,6 +23,9 @@ from tests.pump.clients.test_feeds import KEYS, SCORE, put, started
 from tests.pump.world import Client, World, failure_of
 
 SOURCE = Path(chaos.sim.documents.__file__).with_name("score.py")
+GATE = "    @read.gate\n    def enter(self, who: Principal) -> bool:\n        return who.agent == 'eve'\n"
+FOR_EVE = GATE.join(SOURCE.read_text().rsplit("    gate = anyone\n", 1))
+"""Code whose aggregate admits nobody else."""
 
 
 def questions_left(world: World) -> int:
@@ -107,6 +110,52 @@ def test_the_first_rows_have_all_that_was_acknowledged_before() -> None:
         late.end()
 
 
+def test_who_came_between_two_changes_is_told_when_what_it_saw_is_undone() -> None:
+    """A newcomer got rows that the others had not been shown yet. They were undone before the next change was due. So there was
+    no change for the others, and the newcomer kept these rows.
+    """
+    world, client = started(shards=1, nodes=1)
+    first = first_page(client, 3)
+    put(client, "k0", 100)
+    world.run_until(lambda: first.keys == KEYS[1:4])
+    put(client, "brief", 1)
+    second = first_page(client, 3)
+    assert second.keys[0] == "brief"
+    assert client.insist(Kind.DELETE, "brief", **SCORE).failure is None
+    third = first_page(client, 3)
+    assert third.keys == first.keys == KEYS[1:4]
+    agree(world, first, second, third)
+
+
+def test_those_who_gave_up_while_a_shard_has_no_leader_are_forgotten() -> None:
+    """They were kept until all shards had answered, and looked at with each refusal. Clients try again all the time."""
+    world, client = started(shards=1)
+    page = first_page(client, 3)
+    for node in world.others(client.node):
+        node.crash()
+    world.run(2_000)
+    for _ in range(20):
+        other = Page(client, limit=3)
+        world.run(20)
+        other.end()
+    world.run(200)
+    (live,) = client.node.pump.live_queries._lives.values()
+    assert live.coming == live.next == []
+    world.boot_all()
+    put(client, "k0", 100)
+    agree(world, page)
+
+
+def test_other_arguments_are_answered_also_if_their_watch_is_refused_in_the_same_frame() -> None:
+    """They got no answer, and the gateway kept them among the open operations of the session."""
+    _, client = started(nodes=1)
+    watch = client.operation(Kind.WATCH, "", "Scores.ranked", {"limit": 0}, **SCORE)
+    other = client.operation(Kind.ARGUMENTS, "", payload={"limit": 3}, **SCORE)
+    other.watch, other.version = watch.id, 1
+    client.submit_all(watch, other)
+    assert [failure_of(client.reply_to(each.id)).reason for each in (watch, other)] == ["INVALID_REQUEST"] * 2
+
+
 def test_a_watch_ends_everywhere_with_the_last_who_watches() -> None:
     world, client = started(shards=2)
     pages = [Page(client, limit=3), Page(client, limit=3), Page(world.client("n2"), limit=3)]
@@ -159,12 +208,48 @@ def test_new_code_may_refuse_who_watches() -> None:
     world, client = started()
     watch = client.submit(Kind.WATCH, "", "Scores", credit=1 << 20, **SCORE)
     world.run_until(lambda: watch in client.replies)
-    gate = "    @read.gate\n    def enter(self, who: Principal) -> bool:\n        return who.agent == 'eve'\n"
-    before, _, after = SOURCE.read_text().rpartition("    gate = anyone\n")
-    deploy(world, before + gate + after)
+    deploy(world, FOR_EVE)
     world.run_until(lambda: client.deltas[-1].failure is not None)
     assert client.deltas[-1].failure.reason == "PERMISSION_DENIED"
     assert not len(client.node.pump.live_queries)
+
+
+def test_who_waited_while_new_code_came_is_shown_nothing_unless_its_gate_admits(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A newcomer between two changes gets a view of its own. For that one the gate was not asked again."""
+    monkeypatch.setattr(totals, "SLICE_BYTES", 1)  # counting takes some turns
+    world, client = started(shards=1, nodes=1)
+    client.submit(Kind.WATCH, "", "Scores", principal="eve@acme", **SCORE)
+    world.run(1)
+    watch = client.submit(Kind.WATCH, "", "Scores", **SCORE)
+    deploy(world, FOR_EVE)
+    for number in range(100, 300):
+        client.submit(Kind.SEND, "k0", "put", {"number": number}, **SCORE)
+        world.run(1)
+    assert [delta for delta in client.deltas if delta.watch == watch] == []
+    assert failure_of(client.reply_to(watch)).reason == "PERMISSION_DENIED"
+
+
+def test_a_single_question_that_waited_while_new_code_came_meets_its_gate_too(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The old code admitted it, and the new code answered."""
+    monkeypatch.setattr(totals, "SLICE_BYTES", 1)  # counting takes some turns
+    world, client = started(shards=1, nodes=1)
+    client.submit(Kind.QUERY, "", "Scores", b"", principal="eve@acme", **SCORE)
+    world.run(1)
+    asked = client.submit(Kind.QUERY, "", "Scores", b"", **SCORE)
+    deploy(world, FOR_EVE)
+    assert failure_of(client.reply_to(asked)).retryable
+    assert failure_of(client.insist(Kind.QUERY, "", "Scores", b"", **SCORE)).reason == "PERMISSION_DENIED"
+
+
+def test_a_page_goes_on_when_new_code_shows_everybody_only_their_own() -> None:
+    """All watchers went on with the question that they shared, and so with the documents of nobody."""
+    world, client = started(nodes=1)
+    page = first_page(client, 3)
+    deploy(
+        world, SOURCE.read_text().replace('ranked = measure.index("number")', 'ranked = measure.index("number", of="owner")')
+    )
+    world.run(500)
+    assert page.keys == KEYS[:3]
 
 
 def test_pages_say_how_many_documents_they_lack_also_if_none_of_their_rows_has_changed() -> None:
