@@ -163,9 +163,11 @@ class FileShipper:
         hash = next(iter(self._queue))
         shard = self._queue.pop(hash)
         replica, file = self._replicas.get(shard), self._find(hash)
-        if replica is None or not replica.serves or file is None or file.archived:
+        if replica is None or not replica.serves:
             return None
-        return _Shipment(hash, shard, file)
+        if file is None and replica.stored.names_file(hash):  # it was damaged, and comes again
+            self._absent[hash] = shard
+        return None if file is None or file.archived else _Shipment(hash, shard, file)
 
     def _read(self, shipment: _Shipment, expired: Callable[[], bool]) -> bool:
         """Read the next parts of a file. Returns whether the present piece is complete."""
@@ -185,7 +187,7 @@ class FileShipper:
         self._shipment = None
         if self._find(shipment.hash) == shipment.file:
             self._files.found_damaged(shipment.hash, self._context.turn.batch)
-            self._absent[shipment.hash] = shipment.shard
+        self._queue[shipment.hash] = shipment.shard
 
     def _hand_out(self, shipment: _Shipment, now_ms: float) -> None:
         replica = self._replicas.get(shipment.shard)

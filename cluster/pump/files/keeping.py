@@ -56,7 +56,7 @@ class Keeping:
     @property
     def busy(self) -> bool:
         """Whether something is to be looked at now."""
-        return bool(self._files.unread or self._looks)
+        return bool(self._files.unread or self._looks or self._files.size_lost)
 
     @property
     def deadline_ms(self) -> float:
@@ -78,6 +78,8 @@ class Keeping:
         if now_ms >= self._all_ms:
             self._all_ms = math.inf
             self._looks.append(self._look_at(self._all()))
+        if self._files.size_lost and not self._files.unread:
+            self._files.size_lost, self._files.unread = False, dict.fromkeys(self._replicas)
         while self._files.unread:  # before anything is erased
             self._read_names()
             if expired():

@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 from typing import Final
 
+from cluster.errors import StorageDamaged
 from cluster.ids import NodeId, ShardId
 from cluster.pump.context import PumpContext
 from cluster.shard.messages.files import FilesQuery, FilesReply
@@ -32,7 +33,7 @@ class Newcomers:
     def has_all(self, replica: ShardReplica, node: NodeId, now_ms: float) -> bool:
         """Whether a node has all files that the documents of a shard name. Asks it, if that is not known."""
         name = (replica.id, node)
-        if now_ms - self._complete_ms.get(name, -math.inf) < KNOWN_MS or not replica.stored.named_files(b"", 1)[0]:
+        if now_ms - self._complete_ms.get(name, -math.inf) < KNOWN_MS or not _names_any(replica):
             self._asked_ms.pop(name, None)
             return True
         self._complete_ms.pop(name, None)
@@ -54,3 +55,11 @@ class Newcomers:
         """The node has them all."""
         if (item.shard, node) in self._asked_ms:
             self._complete_ms[item.shard, node] = now_ms
+
+
+def _names_any(replica: ShardReplica) -> bool:
+    """Whether some document of a shard names a large file."""
+    try:
+        return bool(replica.stored.named_files(b"", 1)[0])
+    except StorageDamaged:
+        return True  # the name is there, only its size cannot be read

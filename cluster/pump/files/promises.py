@@ -82,7 +82,7 @@ class Promises:
                 self._turn.send_now(node, HoldQuery(*upload[0], upload[1]) if hold is None else HoldRequest(replica.id, hold))
             elif hold is None:
                 self._files.unknown.setdefault(upload, set()).add(node)
-            elif self._files.store.find(hold.hash) is not None:
+            elif self._files.has(hold.hash):
                 self._turn.files_kept.append(hold.upload)
 
     # -- the other voters --------------------------------------------------------------------------------------------
@@ -107,7 +107,7 @@ class Promises:
 
     def _promise(self, node: NodeId, hold: Hold) -> None:
         """Answer once the bytes are on the disk."""
-        if self._files.store.find(hold.hash) is not None:
+        if self._files.has(hold.hash):
             self._turn.send_after_sync(node, HoldReply(hold.space, hold.key, hold.upload, hold))
         else:
             self._receipts.fetch(hold, node)

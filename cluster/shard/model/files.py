@@ -52,6 +52,8 @@ class Files:
     those of them for which somebody waits. not_archived: what the archive did not have. named_now: files that have got names
     since the archiver looked last. settled: those that have come since then, or are not needed any more.
 
+    size_lost: whether a file was erased whose size only the documents that name it can tell.
+
     generation: the number of this boot. hold_ms: how long the name of an upload is good.
     """
 
@@ -84,6 +86,7 @@ class Files:
         self.settled: dict[str, None] = {}
         self.judged = ""
         self.replica_left = False
+        self.size_lost = False
         self.has_news = True
         """Whether the part of the pump must look at this."""
         self.no_room = ""
@@ -94,6 +97,13 @@ class Files:
         """A number under which no parts were ever stored here."""
         self._receipts += 1
         return b"%b%b" % (self._generation.to_bytes(8, "big"), self._receipts.to_bytes(8, "big"))
+
+    def has(self, hash: str) -> bool:
+        """Whether all of a file is here. If its note is damaged, nobody finds its parts."""
+        try:
+            return self.store.find(hash) is not None
+        except StorageDamaged:
+            return False
 
     # -- promises ----------------------------------------------------------------------------------------------------
 
@@ -179,16 +189,18 @@ class Files:
         """This node should have a file."""
         if hash == self.judged:
             self.judged = ""
-        if hash not in self.away and self.store.find(hash) is None:
+        if hash not in self.away and not self.has(hash):
             self.has_news = True
             self.lacking[hash] = size
 
     def found_damaged(self, hash: str, batch: Batch) -> None:
         """The bytes of a file cannot be read. They come again from another node."""
         size = self.store.erase(batch, hash)
+        self.has_news = True
         if size:
-            self.has_news = True
             self.lacking[hash] = size
+        else:
+            self.size_lost = True
 
     def found_nowhere(self, hash: str, *, certain: bool) -> None:
         """The nodes that can be asked lack a file that this one lacks. certain: these are all."""
@@ -214,6 +226,10 @@ class Files:
 
     def complete(self, hash: str, file: StoredFile, batch: Batch) -> None:
         """All parts of a file are stored, and together they have this hash."""
+        try:
+            self.store.find(hash)
+        except StorageDamaged:
+            self.store.erase(batch, hash)
         self.store.complete(batch, hash, file)
         self.lacks_no_more(hash)
 

@@ -23,13 +23,14 @@ SMALL = CompactionConfig(every_entries=16, kept_entries=4, lagging_entries=64)
 
 class Store:
     """An object store in memory, for all nodes of a world. away: it takes nothing. refuses: the names that it does not take.
-    unreadable: those that it does not give back.
+    unreadable: those that it does not give back. repeated: the folders whose objects may come twice.
     """
 
     def __init__(self, world: World) -> None:
         self.world = world
         self.objects: dict[str, bytes] = {}
         self.away = False
+        self.repeated: tuple[str, ...] = (CODE, NODES, ERASED)
         self.refuses: Callable[[str], bool] = lambda name: False
         self.unreadable: Callable[[str], bool] = lambda name: False
 
@@ -49,7 +50,7 @@ class Store:
             if self.away or self.refuses(upload.name):
                 answers.failed(upload.name, "away", self.world.now_ms)
             else:
-                assert upload.name not in self.objects or upload.name.startswith((CODE, NODES, ERASED)), "no name is used twice"
+                assert upload.name not in self.objects or upload.name.startswith(self.repeated), "no name is used twice"
                 body = upload.encode()
                 if self.objects.setdefault(upload.name, body) == body:
                     answers.stored(upload.name, self.world.now_ms)

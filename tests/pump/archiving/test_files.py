@@ -10,6 +10,7 @@ from cluster.ids import NodeId
 from cluster.pump.archiving import files as shipping
 from cluster.pump.archiving.config import ArchiveConfig
 from cluster.pump.config import PumpConfig
+from cluster.pump.lanes import Lane
 from cluster.restore.catalog import Archive
 from cluster.restore.verify import verify
 from cluster.session.operations import Kind, Reply
@@ -181,3 +182,20 @@ def test_a_leader_with_a_wrong_clock_ships_under_the_day_of_its_shard() -> None:
     store.run(1_000)
     assert world.leader("wall", "album") is leader
     assert [parse_file_name(name).day for name in names(store, hash)] == [day_of(world.wall_ms)]
+
+
+@pytest.mark.parametrize("place", [0, 1], ids=["it is on its way", "it waits"])
+def test_a_file_that_is_found_damaged_before_it_is_shipped_is_shipped_when_it_is_back(
+    place: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Its leader forgot it, and said that the archive lacks nothing."""
+    monkeypatch.setattr(shipping, "PIECE_PARTS", 1)
+    world, store, client = archived()
+    store.repeated += (FILES,)
+    hash = [hung(client, seed)[0] for seed in (1, 2)][place]
+    world.run_until(lambda: all(has(node, hash) for node in world.nodes.values()))
+    leader = world.leader("wall", "album")
+    world.delay_ms = lambda sender, receiver, lane: 300.0 if lane is Lane.BULK else 0.0
+    leader.directory.files.found_damaged(hash, leader.pump._turn.batch)
+    store.run(2_000)
+    assert len(names(store, hash)) == 2

@@ -11,14 +11,17 @@ import pytest
 from cluster.errors import FileGone, InvalidPayload, Overloaded, PermissionDenied, TooLarge, UploadLost
 from cluster.ids import DocumentId, NodeId
 from cluster.placement.move import Action
+from cluster.pump.lanes import Lane
 from cluster.session.operations import Kind, Operation
 from cluster.shard.apply.forks import ForkOrder
 from cluster.shard.compaction import CompactionConfig
+from cluster.shard.messages.files import PartRequest
 from cluster.shard.model import uploads
 from cluster.shard.model.document import decode_record
 from cluster.shard.model.files import HOLD_MS, Files
 from cluster.shard.model.settings import FILE_BYTES
 from cluster.shard.model.uploads import PAUSE_MS_MAX
+from cluster.storage import keys
 from cluster.storage.engine import Batch, Family
 from cluster.storage.files import PART_BYTES
 from cluster.storage.memory import MemoryEngine
@@ -153,6 +156,23 @@ def test_damaged_bytes_come_again_from_another_node() -> None:
     assert read(client, "wall", sent["hash"], sent["size"]) == film(1)
 
 
+@pytest.mark.parametrize("then", ["it is uploaded again", "another node asks for it"])
+def test_a_file_whose_note_is_damaged_comes_again(then: str) -> None:
+    """The upload ended the node. The question made it forget the file, and never fetch it."""
+    world, client, sent = with_upload()
+    hang(client, "wall", "a", sent)
+    world.run_until(lambda: all(has(node, sent["hash"]) for node in world.nodes.values()))
+    leader = world.leader("wall", "album")
+    damaged = world.others(leader)[0]
+    damaged.engine.corrupt(Family.BUNDLES, keys.file_whole(sent["hash"]), b"rotten")
+    if then == "it is uploaded again":
+        uploaded(client, "wall", film(1))
+    else:
+        damaged.receive(leader.name, Lane.RAFT, PartRequest(sent["hash"], 0))
+    world.run(1_000)
+    assert has(damaged, sent["hash"])
+
+
 # What is refused before a byte is taken
 
 
@@ -264,6 +284,21 @@ def test_a_replica_moves_only_with_the_files_that_its_documents_name() -> None:
     world.run_until(moved)
     assert has(joining, sent["hash"])
     assert f"{joining.name} still fetches the files that documents name" in waited
+
+
+def test_a_damaged_name_of_a_file_does_not_stop_a_move() -> None:
+    """The leader reads the first name to know whether it must ask the new node, so every step failed."""
+    world, client, sent = with_upload(nodes=4)
+    hang(client, "wall", "a", sent)
+    shard, leader = world.shard_of("wall", "album"), world.leader("wall", "album")
+    (joining,) = world.others(*world.holders(shard))
+    leaving = world.others(leader, joining)[0]
+    name, _ = next(leader.engine.scan(Family.WAITS, prefix := keys.waits_files(shard, 0), keys.after_prefix(prefix)))
+    leader.engine.corrupt(Family.WAITS, name, b"rotten")
+    world.run_until(
+        lambda: leader.pump.changes.move_step(shard, leaving.name, joining.name, world.now_ms).action is Action.DONE
+    )
+    assert has(joining, sent["hash"])
 
 
 def test_a_snapshot_brings_the_names_of_files_and_the_node_fetches_them() -> None:
