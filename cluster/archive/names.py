@@ -42,7 +42,7 @@ _BASE = re.compile(r"base/(\d{5,})-(\d{4,})/(\d{12,})-([^/]+)-(\d{8,})-(\d{6,})/
 
 
 class LogName(NamedTuple):
-    """day: in UTC, by the clock of the node that shipped it. boot: how often that node had started. number: rises by one."""
+    """day: in UTC, by the clocks of its shards' voters. boot: how often the node had started. number: rises by one."""
 
     day: str
     node: NodeId

@@ -1,7 +1,8 @@
 """Finds out what an archive has of each shard: its bases, the entries behind them, and which objects are wrong.
 
 Objects are read from the newest day back, until every shard was met and has a past without a gap (`cluster.restore.past`). An
-archive grows by thousands of objects a day, and what is older than the newest bases is not needed for the newest moment.
+archive grows by thousands of objects a day, and what is older than the newest bases is not needed for the newest moment. Where
+clocks were wrong, the numbers of a node's objects show that an older day has newer entries.
 
 Invariant: what is in the catalog was read, and its digest fits. An object that is missing, damaged or of another cluster is
 named in `problems`, and nothing of it is used. Nodes may delete outdated objects meanwhile (`cluster.archive.retention`): that
@@ -251,7 +252,7 @@ def read_catalog(archive: Archive, *, whole: bool = False, at_ms: float = math.i
     _note_missing(names, catalog)
     enough = False
     for day, named in reversed([(day, list(named)) for day, named in groupby(names, _day_of)]):
-        if enough and not whole:
+        if enough and not whole and not _hides_newer(names, day):
             catalog.whole = False
             break
         enough = _is_enough(catalog)  # one day more: the clocks of two nodes differ at midnight
@@ -290,6 +291,12 @@ def _note_missing(names: list[str], catalog: Catalog) -> None:
 
 def _day_of(name: str) -> str:
     return name.split("/")[1]
+
+
+def _hides_newer(names: list[str], day: str) -> bool:
+    """Whether some node wrote an object up to this day after one of a later day, because clocks were wrong."""
+    written = sorted([(found.node, found.boot, found.number, found.day) for name in names if (found := parse_log_name(name))])
+    return any(one[0] == other[0] and other[-1] <= day < one[-1] for one, other in pairwise(written))
 
 
 def _is_enough(catalog: Catalog) -> bool:

@@ -16,13 +16,13 @@ from cluster.ids import LogIndex
 MARKS: Final = 16
 """How many marks there are in the time for which they are kept."""
 Marks = tuple[tuple[int, LogIndex], ...]
-"""When each of some bases was begun, Unix milliseconds, and its point: by then the log was so far. The oldest comes first."""
+"""When each of some bases was begun, by the shard's time, and its point: by then the log was so far. The oldest comes first."""
 
 
 class Archived(Struct, frozen=True, array_like=True, order=True):
     """line: how often the shard was recovered without a majority (`cluster.archive.logs`). through: all entries of that line up
     to here have arrived, as far as there are any. base: the point of the newest complete base behind which no entry up to
-    `through` is missing; 0 if there is none. based_ms: when it was begun, Unix milliseconds. marks: see `Marks`; only where
+    `through` is missing; 0 if there is none. based_ms: when it was begun, by the shard's time. marks: see `Marks`; only where
     documents leave the disks.
     """
 
@@ -35,6 +35,7 @@ class Archived(Struct, frozen=True, array_like=True, order=True):
 
 def marked(marks: Marks, at_ms: int, index: LogIndex, keep_ms: float) -> Marks:
     """Add a mark, and drop those that say nothing of the last `keep_ms`, or little more than another one."""
+    marks = tuple([mark for mark in marks if mark[0] <= at_ms])  # clocks were ahead at the others
     if len(marks) > 1 and marks[-1][0] - marks[-2][0] < keep_ms / MARKS:
         marks = marks[:-1]
     older = [mark for mark in marks if mark[0] <= at_ms - keep_ms]

@@ -190,12 +190,24 @@ def test_only_days_since_the_newest_bases_are_read() -> None:
     assert not set(bucket.was_read) & set(names[:6]), "one day more than is needed, because clocks differ"
 
 
+@pytest.mark.parametrize("days", [(0, 1, 2, -365), (365, 366, 367, 0)], ids=["falls behind", "was ahead"])
+def test_the_newest_entries_are_found_whatever_the_clock_of_their_node_showed(days: tuple[int, ...]) -> None:
+    """The days before the newest ones were not read, and nothing said that entries were missing."""
+    bucket = Bucket()
+    for number, day in enumerate(days):
+        for shard in (0, 1):
+            bucket.log(10 * number + 1, 10 * number + 10, shard, day=day)
+    for shard in (0, 1):
+        bucket.base(25, 25, shard, day=days[2])
+    assert bucket.past().last == 40
+
+
 def test_what_an_idle_shard_has_behind_its_base_is_looked_for_in_older_days() -> None:
     bucket = Bucket()
     names = [bucket.log(10 * day + 1, 10 * day + 10, 0, day=day) for day in range(6)]
     bucket.base(50, 50, shard=0, day=5)
     bucket.base(7, 7)
-    bucket.log(8, 9, day=1)
+    bucket.log(8, 9, day=1, node="n2")
     bucket.log(10, 9, day=5)  # its leader says that there is nothing behind entry 9
     assert entries(bucket.past()) == [(1, 8, 9)]
     assert names[1] in bucket.was_read

@@ -111,7 +111,7 @@ def idle() -> Bucket:
     for day in range(6):
         bucket.log(10 * day + 1, 10 * day + 10, 0, day=day)
     bucket.base(50, 50, shard=0, day=5)
-    bucket.log(1, 9)
+    bucket.log(1, 9, node="n2")
     bucket.base(9, 9)
     bucket.log(10, 9, day=5)
     return bucket

@@ -68,6 +68,7 @@ class Archiver:
             self._unreadable,
             config.every_ms,
             config.object_bytes,
+            context.clocks.stamp,
         )
         self._bases = BaseWriter(context, config, boot, bundle, self.uploads, self._written)
         self.history = HistoryShipper(context.directory, context.node, boot, self.uploads, config.kept_ms)

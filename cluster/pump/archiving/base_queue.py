@@ -83,5 +83,6 @@ class BaseQueue:
         elif replica.commands_run - hold.commands_based >= self._commands:
             due_ms = now_ms
         else:
-            due_ms = self._clocks.at_ms(hold.archived.based_ms + self._every_ms)
+            age_ms = abs(self._clocks.time_of(replica, now_ms) - hold.archived.based_ms)  # all clocks may have been ahead
+            due_ms = now_ms + self._every_ms - age_ms
         return max(due_ms, self._postponed.get(replica.id, due_ms))

@@ -65,7 +65,7 @@ class Base:
     """A base that is being written.
 
     led_term: in which this node leads the shard. term: of the entry at the point. time_ms: the shard's time there. began_ms:
-    when it was begun, Unix milliseconds. commands: how many the replica had run then.
+    when it was begun, by the same time. commands: how many the replica had run then.
 
     saved: no record on disk lacks entries up to the point. files: hashes of the large files that documents named then.
     files_after: how far these are read; None at the end. after: records up to this name are read. through: none of them
@@ -190,7 +190,7 @@ class BaseWriter:
                 term=raft.term_of(point),
                 time_ms=replica.time_ms,
                 interval=replica.cache.interval,
-                began_ms=self._context.clocks.wall_ms(now_ms),
+                began_ms=self._context.clocks.time_of(replica, now_ms),
                 commands=replica.commands_run,
                 through=point,
             )

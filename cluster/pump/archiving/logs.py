@@ -34,7 +34,9 @@ Unreadable = Callable[[ShardReplica, StorageDamaged, float], None]
 
 
 class LogShipper:
-    """boot: how often this node has started. every_ms: between two objects. object_bytes: an object ends at this size."""
+    """boot: how often this node has started. every_ms: between two objects. object_bytes: an object ends at this size.
+    stamp: see `Clocks.stamp`.
+    """
 
     def __init__(
         self,
@@ -47,6 +49,7 @@ class LogShipper:
         unreadable: Unreadable,
         every_ms: float,
         object_bytes: int,
+        stamp: Callable[[ShardReplica, int], int],
     ) -> None:
         self._node = node
         self._boot = boot
@@ -57,6 +60,7 @@ class LogShipper:
         self._unreadable = unreadable
         self._every_ms = every_ms
         self._object_bytes = object_bytes
+        self._stamp = stamp
         self.behind: dict[ShardId, None] = {}
         """Shards led here with entries that the archive lacks, for the next object."""
         self._due: dict[ShardId, None] = {}
@@ -148,7 +152,9 @@ class LogShipper:
             return
         self._number += 1
         self._on_its_way = True
-        name = log_name(wall_ms, self._node, self._boot, self._number)
+        replicas = [self._replicas[part.shard] for part, _ in pieces if part.shard in self._replicas]
+        at_ms = max([self._stamp(replica, wall_ms) for replica in replicas], default=wall_ms)  # restores read the newest days
+        name = log_name(at_ms, self._node, self._boot, self._number)
         cluster = self._directory.cluster_id.hex()
         encode = partial(encode_log, cluster, self._directory.semantics, pieces)
         notes = list(notes_of(cluster, pieces, self._replicas))

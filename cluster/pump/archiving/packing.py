@@ -146,22 +146,21 @@ class Packer:
         if now_ms >= self._again_ms:
             self._again_ms = now_ms + min(PAUSE_MS_MAX, self._cold_ms / LOOKS)
             self._queue = list(self._context.replicas) if RULES[self._context.directory.semantics].shelves else []
-        before_ms = self._context.clocks.wall_ms(now_ms) - self._cold_ms
         while self._queue:
             replica = self._context.replicas.get(self._queue.pop())
-            search = None if replica is None else self._search_in(replica, before_ms)
+            search = None if replica is None else self._search_in(replica, now_ms)
             if search is not None:
                 return search
             if expired():
                 break
         return None
 
-    def _search_in(self, replica: ShardReplica, before_ms: float) -> _Search | None:
-        """A search in this shard, if it may have documents that nobody used since `before_ms`, Unix milliseconds."""
+    def _search_in(self, replica: ShardReplica, now_ms: float) -> _Search | None:
+        """A search in this shard, if it may have documents that have become cold."""
         term = replica.intake.led_term
         if replica.id == SYSTEM_SHARD or replica.archive is None or term is None or not replica.serves or replica.cache.doubted:
             return None
-        cut = last_before(replica.archive.archived.marks, before_ms)
+        cut = last_before(replica.archive.archived.marks, self._context.clocks.time_of(replica, now_ms) - self._cold_ms)
         if cut <= self._searched.get(replica.id, 0):
             return None
         if self._lacks(replica):

@@ -107,6 +107,17 @@ def started(archive: ArchiveConfig | None = None, history_ms: float = math.inf, 
     return world, Store(world), client
 
 
+def with_wrong_leader(archive: ArchiveConfig, ahead_ms: int) -> tuple[World, Store, Client]:
+    """A world in which the clock of the node that leads `a` goes wrong, and a client there. Of two clocks either may be the
+    wrong one, so that node goes on leading.
+    """
+    world, _ = tallies("a", nodes=2, shards=2, pump=PumpConfig(archive=archive), compaction=SMALL)
+    store, leader = Store(world), world.leader("a")
+    store.run(200)
+    leader.clock_ahead_ms = ahead_ms
+    return world, store, world.client(leader.name)
+
+
 def add(client: Client, store: Store, times: int) -> None:
     for _ in range(times):
         assert client.insist(Kind.SEND, "a", "add", {"amount": 1}).failure is None

@@ -26,6 +26,7 @@ class Shards:
         archived = Archived(0, LogIndex(applied), LogIndex(base), based_ms)
         replica = SimpleNamespace(id=ShardId(shard), serves=True, applied=applied, commands_run=commands)
         replica.cache, replica.archive = [shard] * in_use, LogHold(archived, Backlog())
+        replica.time_at = lambda now_ms, wall_ms: wall_ms
         self.replicas[shard] = replica
         self.queue.look_at(replica, NOW_MS)
         return replica
@@ -62,6 +63,12 @@ def test_a_shard_is_due_a_day_after_its_base_if_it_has_changed() -> None:
     changed.archive.archived = Archived(0, LogIndex(100), LogIndex(90), NOW_MS + 5)
     assert shards.take(NOW_MS + DAY_MS) is None, "another node has written one meanwhile"
     assert shards.take(NOW_MS + DAY_MS + 5) == 2
+
+
+def test_a_base_that_was_begun_by_clocks_far_ahead_does_not_put_off_the_next_one() -> None:
+    shards = Shards()
+    shards.add(1, base=50, based_ms=NOW_MS + 365 * DAY_MS)
+    assert shards.take() == 1
 
 
 def test_a_busy_shard_does_not_keep_others_waiting() -> None:

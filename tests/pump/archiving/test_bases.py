@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.archive.bases import decode_code
-from cluster.archive.names import BASES, CODE, LOGS, code_name, parse_base_name
+from cluster.archive.names import BASES, CODE, DAY_MS, LOGS, code_name, parse_base_name
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.pump.archiving import bases
 from cluster.pump.archiving.config import ArchiveConfig
@@ -16,7 +16,7 @@ from cluster.shard.system.program import bundle_hash
 from cluster.shardmap.hashing import key_hash
 from cluster.storage.engine import Batch, Family
 from cluster.storage.keys import document_of, history_shard
-from tests.pump.archiving.store import Store, add, leader_of, shard_of, started
+from tests.pump.archiving.store import Store, add, leader_of, shard_of, started, with_wrong_leader
 from tests.pump.recoveries import recover
 from tests.pump.tally import BUNDLE
 from tests.pump.world import World
@@ -303,3 +303,14 @@ def test_a_recovered_shard_gets_a_base_in_its_new_line() -> None:
         assert {base.line for base, _, _ in store.bases(shard)} == {0, 1}
         base, end, _ = store.bases(shard)[-1]
         assert (base.line, len(end.recovered)) == (1, 1)
+
+
+def test_bases_go_on_after_a_leader_whose_clock_was_ahead() -> None:
+    """The next one was due a day after the time that this clock had shown, at every later leader."""
+    world, store, client = with_wrong_leader(ArchiveConfig(every_ms=100, base_every_ms=500), 365 * DAY_MS)
+    shard = shard_of(world)
+    for _ in range(2):
+        before = len(store.bases(shard))
+        add(client, store, 100)
+        assert 1 <= len(store.bases(shard)) - before <= 3
+        client.node.clock_ahead_ms = 0

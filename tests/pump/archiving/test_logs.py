@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.archive.logs import LogPart, decode_log
-from cluster.archive.names import LOGS
+from cluster.archive.names import DAY_MS, LOGS, day_of
 from cluster.archive.objects import semantics_of
 from cluster.ids import NodeId, ShardId
 from cluster.pump.archiving import logs
@@ -144,7 +144,9 @@ def test_a_part_ends_where_the_log_does_not_go_on(change: dict[str, object], shi
     uploads, arrived = Uploads(), []
     calls = (lambda parts, *_: arrived.extend(parts), lambda *_: None)
     directory = SimpleNamespace(cluster_id=b"", semantics=1)
-    shipper = logs.LogShipper(NodeId("n1"), 1, directory, {SHARD: replica}, uploads, *calls, 0, 1000)
+    shipper = logs.LogShipper(
+        NodeId("n1"), 1, directory, {SHARD: replica}, uploads, *calls, 0, 1000, lambda _, wall_ms: wall_ms
+    )
     shipper.look_at(replica, 0)
     for step in range(10):
         if step == 2:
@@ -389,3 +391,16 @@ def test_an_erasure_is_noted_where_the_history_that_would_prove_it_cannot_be_rea
     piece = (LogPart(SHARD, (), parts.index, parts.index), [Run(parts.index, 1, [entry])])
     replica = SimpleNamespace(cache=parts.cache, incomplete=False, stored=SimpleNamespace(history=parts.history))
     assert [note.name for note in notes_of("", [piece], {SHARD: replica})] == ["erased/00001-0000-000000000004-000"]
+
+
+def test_a_leader_with_a_wrong_clock_ships_under_the_day_of_the_other_voters() -> None:
+    """A restore reads the newest days only. So it ended without a word where that node had begun to lead."""
+    world, store, _ = started()
+    store.run(300)
+    leader = world.leader("a")
+    world.others(leader)[0].crash()  # of two clocks either may be wrong, so it goes on leading
+    leader.clock_ahead_ms = -365 * DAY_MS
+    add(world.client(leader.name), store, 30)
+    store.run(300)
+    assert world.leader("a") is leader
+    assert {name.split("/")[1] for name in store.names(LOGS)} == {day_of(world.wall_ms)}

@@ -9,10 +9,10 @@ from typing import Any
 import msgspec
 import pytest
 
-from cluster.archive.names import PACKS
+from cluster.archive.names import DAY_MS, PACKS, day_of
 from cluster.errors import Unavailable
 from cluster.gateway.admin import to_dict
-from cluster.ids import DocumentId
+from cluster.ids import DocumentId, LogIndex
 from cluster.node.admin import documents
 from cluster.node.admin.context import EpochsRead
 from cluster.pump import old_history
@@ -20,9 +20,10 @@ from cluster.pump.archiving.config import ArchiveConfig
 from cluster.pump.archiving.fetching import PATIENCE_MS
 from cluster.pump.config import PumpConfig
 from cluster.session.operations import Consistency, Kind
+from cluster.shard.archived import Marks, last_before, marked
 from cluster.shard.model.document import STUB_FORMAT, decode_head, decode_record
 from cluster.v1 import admin_pb2
-from tests.pump.archiving.store import Store, ask, leader_of, shard_of, started
+from tests.pump.archiving.store import Store, ask, leader_of, shard_of, started, with_wrong_leader
 from tests.pump.archiving.test_history import at_once
 from tests.pump.tally import session_id
 from tests.pump.world import Client, World, failure_of
@@ -243,3 +244,20 @@ def test_nodes_that_start_again_and_every_follower_know_where_a_record_is() -> N
     store.run(100)
     failures.append(ask(store, world.client(), Kind.CREATE, "a").failure)
     assert [failure.reason for failure in failures if failure] == ["UNAVAILABLE", "DOCUMENT_EXISTS"]
+
+
+def test_a_leader_with_a_wrong_clock_names_packs_by_the_day_of_its_shard() -> None:
+    """A pack that looks a year old is deleted at once, unless a base names it. No disk has its documents then."""
+    world, store, client = with_wrong_leader(COLD, -365 * DAY_MS)
+    store.run(3 * COLD_MS)
+    assert world.leader("a") is client.node
+    assert is_shelved(world, "a")
+    assert {name.split("/")[1] for name in store.names(PACKS)} == {day_of(world.wall_ms)}
+
+
+def test_documents_leave_the_disks_after_a_base_was_begun_by_clocks_that_were_ahead() -> None:
+    """The mark of that base took the place of all later ones, until its time had come."""
+    marks: Marks = ()
+    for index, at_ms in enumerate([0, 365 * DAY_MS, *range(DAY_MS, 9 * DAY_MS, DAY_MS)], 1):
+        marks = marked(marks, at_ms, LogIndex(index), 3 * DAY_MS)
+    assert last_before(marks, 5 * DAY_MS) == 7
