@@ -29,10 +29,9 @@ from cluster.archive.packs import Pack, decode_pack
 from cluster.errors import ArchiveDamaged
 from cluster.ids import LogIndex, ShardId
 from cluster.raft.messages import Run
-from cluster.restore.past import Base, Division, Line, Past, Stretch, past_of
+from cluster.restore.past import Base, Division, Line, Past, Stretch, comes_later, past_of
 from cluster.shard.model.entries import SEMANTICS, SPLIT_MARK, decode_split, entry_time_ms
 from cluster.storage.bundles import bundle_hash
-from cluster.storage.keys import INDEX_MAX
 
 Mapped = Callable[[Callable[[str], Any], Iterable[str]], Iterable[Any]]
 """`map`, or a function like it that works ahead in threads: most of the time goes by until a store answers."""
@@ -180,7 +179,7 @@ class Catalog:
         found, missing = {}, {}
         for shard in map(ShardId, self.shards):
             try:
-                found[shard] = past_of(self.lines, self.divisions, shard, self.cuts)
+                found[shard] = past_of(self.lines, self.divisions, shard, self.cuts, self.at_ms)
             except ArchiveDamaged as error:
                 missing[shard] = error.message
         return found, missing
@@ -193,7 +192,7 @@ class Catalog:
             child: each
             for child, each in self.divisions.items()
             if (each.line == len(newest[each.shard]) or each.at < newest[each.shard][each.line])
-            and each.at <= self.cuts.get((each.shard, each.line), INDEX_MAX)
+            and not comes_later(self.divisions, child, self.cuts)
         }
 
     @property
@@ -224,6 +223,17 @@ class Catalog:
             for base in sorted(line.bases):
                 bases.setdefault(base.name.shard, []).append(base)
         return max([_reached_ms(each) for each in bases.values()], default=0)
+
+    def note_later_recovery(self, shard: ShardId, last: LogIndex) -> None:
+        """After the moment that is restored, a shard went on from a log that ended with `last`. If the line before has more
+        than that log, or commands after the moment, the shard ends in that line.
+        """
+        lines = {key: line for key, line in sorted(self.lines.items()) if key[0] == shard}
+        later = {key: line for key, line in lines.items() if max(line.recovered, default=0) > last}
+        before = [line for key, line in lines.items() if key not in later]
+        if before and any(each.last > last or each.time_ms > self.at_ms for each in before[-1].stretches):
+            for key, line in later.items():
+                self.cuts[key] = min(self.cuts.get(key, last), LogIndex(line.recovered[-1] - 1))
 
     def note_wrong(self, name: str, error: ArchiveDamaged) -> None:
         """An object cannot be used. If it is gone since it was listed, it was outdated."""
@@ -303,6 +313,8 @@ def _is_enough(catalog: Catalog) -> bool:
     """Whether every shard has a past, up to the last entry that its leader has told, and no older entry can be too late."""
     if catalog.at_ms < math.inf and catalog.since >= day_of(catalog.at_ms):
         return False
+    if catalog.at_ms < math.inf and not all(line.stretches for line in catalog.lines.values()):
+        return False  # the moment may be in a line that ended days ago
     met = {shard for (shard, _), line in catalog.lines.items() if line.stretches}
     _cut(catalog, lambda later: LogIndex(later.first - 1))  # the exact place does not matter here
     return bool(met) and met.issuperset(catalog.shards) and not catalog.pasts()[1]

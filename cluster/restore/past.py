@@ -13,6 +13,7 @@ An earlier moment is restored in the same way, from another end of the log. `Cut
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from types import MappingProxyType
@@ -123,16 +124,17 @@ class Line:
                 return [each._replace(last=min(each.last, until)) for each in chain if each.first <= until]
         return []
 
-    def base(self, begins: LogIndex | None, until: LogIndex | None, interval: Interval | None) -> Base | None:
+    def base(self, begins: LogIndex | None, until: LogIndex | None, interval: Interval | None, at_ms: float) -> Base | None:
         """The newest base behind which no entry is missing, if there are entries from `begins` on.
 
-        until: it must not contain later ones.
+        until: it must not contain later ones. at_ms: nor later commands; what is left of the entries may not show these.
         """
         fitting = [
             each
             for each in self.bases
             if (begins is None or each.name.point >= begins - 1)
             and (until is None or each.end.through <= until)
+            and each.end.now_ms <= at_ms
             and each.covers(interval)
         ]
         return max(fitting, key=lambda each: each.name.point, default=None)
@@ -175,8 +177,13 @@ def past_of(
     divisions: Mapping[ShardId, Division],
     shard: ShardId,
     cuts: Cuts = NO_CUTS,
+    at_ms: float = math.inf,
+    interval: Interval | None = None,
 ) -> Past:
-    """Raises ArchiveDamaged if entries of the shard are missing, or if there was no such shard yet."""
+    """at_ms: the moment of the cuts. interval: what the base must have, if that is more than the shard had in the end.
+
+    Raises ArchiveDamaged if entries of the shard are missing, or if there was no such shard yet.
+    """
     owner, number = shard, max([line for each, line in lines if each == shard], default=-1)
     while (
         number > 0
@@ -185,9 +192,8 @@ def past_of(
     ):
         number -= 1  # that recovery came later
     until = cuts.get((shard, number))
-    interval: Interval | None = None
     division = divisions.get(shard)
-    if division is not None and cuts.get((division.shard, division.line), INDEX_MAX) < division.at:
+    if comes_later(divisions, shard, cuts):
         raise ArchiveDamaged(f"shard {shard} was not split off yet", object=f"shard {shard}")
     if number < 0:
         if division is None:
@@ -201,7 +207,7 @@ def past_of(
         chain = line.chain(until)
         entries = chain + entries
         begins = chain[0].first if chain else None if until is None else LogIndex(until + 1)
-        base = line.base(begins, until, interval)
+        base = line.base(begins, until, interval, at_ms)
         if base is not None or begins == 1:
             break
         if begins is None:
@@ -218,6 +224,15 @@ def past_of(
     behind = [each._replace(first=max(each.first, LogIndex(point + 1))) for each in entries if each.last > point]
     newest = [each.last for each in behind[-1:]] + [point if base is None else base.end.through, *recovered]
     return Past(base, behind, recovered, max(newest), later)
+
+
+def comes_later(divisions: Mapping[ShardId, Division], shard: ShardId, cuts: Cuts) -> bool:
+    """Whether a shard was split off behind the cuts, or one from which it stems."""
+    while (division := divisions.get(shard)) is not None:
+        if cuts.get((division.shard, division.line), INDEX_MAX) < division.at:
+            return True
+        shard = division.shard
+    return False
 
 
 def _missing(line: Line, until: LogIndex) -> str:

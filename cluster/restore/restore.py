@@ -35,7 +35,7 @@ from cluster.restore.decisions import REPLICA, SystemDocument, replay_decisions,
 from cluster.restore.erased import Erased, erased_later
 from cluster.restore.past import Past, Stretch, past_of
 from cluster.shard.apply.shelving import whole_record
-from cluster.shard.model.directory import Decisions, Isolated
+from cluster.shard.model.directory import Decisions
 from cluster.shard.model.document import STUB_FORMAT, decode_head, decode_record, waiting_of
 from cluster.shard.model.entries import FirstRow, decode_row, encode_row
 from cluster.shard.persistence.snapshot import ShardMetadata
@@ -108,6 +108,10 @@ def plan_restore(archive: Archive, at_ms: float = math.inf) -> Plan:
 
 def planned(archive: Archive, catalog: Catalog) -> Plan:
     """The plan that follows from a catalog. Raises ArchiveDamaged."""
+    newest = _newest_decisions(archive, catalog)
+    for recovery in () if newest is None else newest.recoveries:
+        for row in recovery.shards if recovery.at_ms > catalog.at_ms else ():
+            catalog.note_later_recovery(row.shard, row.last_index)
     pasts, missing = catalog.pasts()
     if SYSTEM_SHARD not in pasts:
         raise ArchiveDamaged(missing.get(SYSTEM_SHARD, "the archive is empty"), object=f"shard {SYSTEM_SHARD}")
@@ -120,25 +124,29 @@ def planned(archive: Archive, catalog: Catalog) -> Plan:
     if lacking:
         why = [missing.get(shard, f"nothing of shard {shard} is in the archive") for shard in lacking]
         raise ArchiveDamaged("; ".join(why), object=f"shard {lacking[0]}")
+    for each in shard_map.shards:
+        base, owned = pasts[each.shard].base, (each.start, each.end)
+        if each.shard != SYSTEM_SHARD and base is not None and not base.covers(owned):  # it arrived sooner than a split
+            pasts[each.shard] = past_of(catalog.lines, catalog.divisions, each.shard, catalog.cuts, catalog.at_ms, owned)
     codes = system.bundles.keys() | archive.codes
     for code_hash in {deployed.code_hash for space in system.decisions.spaces for deployed in space.walked} - codes:
         raise ArchiveDamaged(f"{code_name(code_hash)} is missing", object=code_name(code_hash))
-    decisions = replace(system.decisions, isolated=_isolated(archive, catalog, system))
+    decisions = replace(system.decisions, isolated=(newest or system.decisions).isolated)
     return Plan(
         catalog, system, decisions, shard_map, pasts, erased_later(archive, pasts), any(True for _ in archive.names(FILES))
     )
 
 
-def _isolated(archive: Archive, catalog: Catalog, system: SystemDocument) -> tuple[Isolated, ...]:
-    """The commands that must not run, as the newest decisions have them.
+def _newest_decisions(archive: Archive, catalog: Catalog) -> Decisions | None:
+    """What an earlier moment must know of later ones; None if the newest moment is restored, or cannot be.
 
-    A command is isolated after it was logged. So an earlier moment has it, and does not know yet that it ends nodes.
+    A command is isolated after it was logged. So an earlier moment has it, and does not know yet that it ends nodes. And only
+    the decisions say when a shard was recovered: its entry has no time.
     """
     if catalog.cuts:
         with suppress(ArchiveDamaged):
-            newest = past_of(catalog.lines, catalog.divisions, SYSTEM_SHARD)
-            return replay_decisions(archive, newest).decisions.isolated
-    return system.decisions.isolated
+            return replay_decisions(archive, past_of(catalog.lines, catalog.divisions, SYSTEM_SHARD)).decisions
+    return None
 
 
 class Restore:

@@ -181,6 +181,17 @@ def test_a_split_that_a_recovery_has_lost_did_not_happen() -> None:
     assert bucket.catalog().splits == {}
 
 
+def test_a_shard_that_was_not_split_off_yet_has_not_been_split_either() -> None:
+    """Nothing was written to it between the two splits, so its log did not tell that the second one came later."""
+    bucket = Bucket()
+    bucket.log(1, 5)
+    bucket.log(6, 10, day=1)
+    divided(bucket, 11, 2, HASH_SPACE // 2)
+    divided(bucket, 12, 3, HASH_SPACE // 4 * 3, shard=2)
+    catalog = read_catalog(Archive(bucket, CLUSTER), at_ms=NOON_MS)
+    assert (catalog.splits, set(catalog.pasts()[0])) == ({}, {1})
+
+
 def test_only_days_since_the_newest_bases_are_read() -> None:
     bucket = Bucket()
     names = [bucket.log(10 * day + 1, 10 * day + 10, shard, day=day) for day in range(6) for shard in (0, 1)]

@@ -9,7 +9,7 @@ import pytest
 
 from cluster.archive.logs import decode_log, encode_log
 from cluster.archive.names import BASES, CODE, LOGS, PACKS, parse_base_name
-from cluster.errors import ArchiveDamaged
+from cluster.errors import ArchiveDamaged, InvalidRequest
 from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
 from cluster.pump import old_history
 from cluster.pump.archiving.config import ArchiveConfig
@@ -321,6 +321,21 @@ def test_a_split_that_did_not_come_into_the_archive_is_undone() -> None:
     assert {key: record(after, key) for key in KEYS} == before
 
 
+def test_a_base_behind_a_split_that_did_not_come_into_the_archive_is_not_used() -> None:
+    """It arrived sooner than the log. The documents that had left were in no shard of the restored cluster."""
+    world, store, client = started(ArchiveConfig(every_ms=100, base_commands=30))
+    fill(client, store, 3)
+    store.run(500)
+    before = {key: record(world, key) for key in KEYS}
+    store.refuses = lambda name: name.startswith(LOGS)
+    split(world, store)
+    fill(client, store, 30, first=4, keys=next(key for key in KEYS if world.shard_of(key) == PARENT))
+    store.run(500)
+    assert store.bases(PARENT)[-1][1].end < 1 << 31
+    after = restored(store)
+    assert {key: record(after, key) for key in KEYS} == before
+
+
 def test_a_base_that_is_newer_than_all_entries_is_enough() -> None:
     """The building burnt down when the base was complete, and what was shipped at the same time was not."""
     _, store, client = started(ArchiveConfig(every_ms=100, base_commands=30))
@@ -362,3 +377,63 @@ def test_a_shard_that_was_recovered_before_comes_back_in_a_later_epoch(based: bo
     check_equal(after, world)
     epochs = [each.client("n1").insist(Kind.SEND, "a", "add", {"amount": 1}).epoch for each in (world, after)]
     assert epochs == [1_000_001, 2_000_001]
+
+
+def test_a_moment_before_a_recovery_has_what_the_survivor_lacked() -> None:
+    """No command of the old line was later than the moment, so the new line was taken for the present one."""
+    world, store, client = started()
+    fill(client, store, 2)
+    store.run(300)
+    client = world.go_on_without(world.nodes[NODE])
+    fill(client, store, 2, first=3)
+    store.run(500)
+    before, at_ms = {key: record(world, key) for key in KEYS}, world.wall_ms
+    for name in ("n2", "n3"):
+        world.nodes[name].crash()
+    world.nodes[NODE].boot()
+    store.run(1_000)
+    recover(world, "n2", "n3")
+    store.run(500)
+    after = restored(store, at_ms=at_ms)
+    assert {key: record(after, key) for key in KEYS} == before
+    check_equal(restored(store, at_ms=world.wall_ms), world)
+
+
+def test_a_moment_before_a_recovery_has_no_later_commands_of_shards_that_rested() -> None:
+    """The log of the survivor was empty, so nothing in the new line told that it began later."""
+    world, store, client = started()
+    fill(client, store, 2)
+    before, at_ms = {key: record(world, key) for key in KEYS}, world.wall_ms
+    store.run(300)
+    fill(client, store, 2, first=3)
+    store.run(300)
+    pump = world.nodes[NODE].pump
+    for replica in 2 * list(pump.replicas.values()):  # as after two days
+        replica.cut_old_log(world.now_ms, pump._turn)
+    crash_and_recover(world, store)
+    store.run(500)
+    after = restored(store, at_ms=at_ms)
+    assert {key: record(after, key) for key in KEYS} == before
+
+
+def test_a_moment_before_the_oldest_bases_is_refused() -> None:
+    """Nothing was written while they were made, so they were taken for that moment."""
+    world, store, client = started(ArchiveConfig(every_ms=100, base_every_ms=300))
+    fill(client, store, 2)
+    store.run(500)
+    at_ms = world.wall_ms
+    store.run(100)
+    fill(client, store, 2, first=3)
+    store.run(1_000)
+    for shard in (PARENT, ShardId(2)):  # as when they are outdated
+        *older, newest = [base for base, _, _ in store.bases(shard)]
+        for base in older:
+            del store.objects[base.end]
+        for name in store.names(LOGS):
+            pieces = decode_log(name, store.objects[name], "")
+            store.objects[name] = encode_log("", 1, [each for each in pieces if each[0].shard != shard])
+        assert newest.point == world.leader_of(shard).pump.replicas[shard].applied
+    fill(client, store, 1, first=5)
+    store.run(200)
+    with pytest.raises(InvalidRequest, match="the archive reaches back to"):
+        plan_restore(Archive(store, ""), at_ms)
