@@ -1,7 +1,8 @@
 """Finds out what an archive has of each shard: its bases, the entries behind them, and which objects are wrong.
 
 Objects are read from the newest day back, until every shard was met and has a past without a gap (`cluster.restore.past`). An
-archive grows by thousands of objects a day, and what is older than the newest bases is not needed for the newest moment.
+archive grows by thousands of objects a day, and what is older than the newest bases is not needed for the newest moment. Where
+clocks were wrong, the numbers of a node's objects show that an older day has newer entries.
 
 Invariant: what is in the catalog was read, and its digest fits. An object that is missing, damaged or of another cluster is
 named in `problems`, and nothing of it is used. Nodes may delete outdated objects meanwhile (`cluster.archive.retention`): that
@@ -28,10 +29,9 @@ from cluster.archive.packs import Pack, decode_pack
 from cluster.errors import ArchiveDamaged
 from cluster.ids import LogIndex, ShardId
 from cluster.raft.messages import Run
-from cluster.restore.past import Base, Division, Line, Past, Stretch, past_of
+from cluster.restore.past import Base, Division, Line, Past, Stretch, comes_later, past_of
 from cluster.shard.model.entries import SEMANTICS, SPLIT_MARK, decode_split, entry_time_ms
 from cluster.storage.bundles import bundle_hash
-from cluster.storage.keys import INDEX_MAX
 
 Mapped = Callable[[Callable[[str], Any], Iterable[str]], Iterable[Any]]
 """`map`, or a function like it that works ahead in threads: most of the time goes by until a store answers."""
@@ -179,7 +179,7 @@ class Catalog:
         found, missing = {}, {}
         for shard in map(ShardId, self.shards):
             try:
-                found[shard] = past_of(self.lines, self.divisions, shard, self.cuts)
+                found[shard] = past_of(self.lines, self.divisions, shard, self.cuts, self.at_ms)
             except ArchiveDamaged as error:
                 missing[shard] = error.message
         return found, missing
@@ -192,7 +192,7 @@ class Catalog:
             child: each
             for child, each in self.divisions.items()
             if (each.line == len(newest[each.shard]) or each.at < newest[each.shard][each.line])
-            and each.at <= self.cuts.get((each.shard, each.line), INDEX_MAX)
+            and not comes_later(self.divisions, child, self.cuts)
         }
 
     @property
@@ -224,6 +224,17 @@ class Catalog:
                 bases.setdefault(base.name.shard, []).append(base)
         return max([_reached_ms(each) for each in bases.values()], default=0)
 
+    def note_later_recovery(self, shard: ShardId, last: LogIndex) -> None:
+        """After the moment that is restored, a shard went on from a log that ended with `last`. If the line before has more
+        than that log, or commands after the moment, the shard ends in that line.
+        """
+        lines = {key: line for key, line in sorted(self.lines.items()) if key[0] == shard}
+        later = {key: line for key, line in lines.items() if max(line.recovered, default=0) > last}
+        before = [line for key, line in lines.items() if key not in later]
+        if before and any(each.last > last or each.time_ms > self.at_ms for each in before[-1].stretches):
+            for key, line in later.items():
+                self.cuts[key] = min(self.cuts.get(key, last), LogIndex(line.recovered[-1] - 1))
+
     def note_wrong(self, name: str, error: ArchiveDamaged) -> None:
         """An object cannot be used. If it is gone since it was listed, it was outdated."""
         if not isinstance(error, ObjectGone):
@@ -251,7 +262,7 @@ def read_catalog(archive: Archive, *, whole: bool = False, at_ms: float = math.i
     _note_missing(names, catalog)
     enough = False
     for day, named in reversed([(day, list(named)) for day, named in groupby(names, _day_of)]):
-        if enough and not whole:
+        if enough and not whole and not _hides_newer(names, day):
             catalog.whole = False
             break
         enough = _is_enough(catalog)  # one day more: the clocks of two nodes differ at midnight
@@ -292,10 +303,18 @@ def _day_of(name: str) -> str:
     return name.split("/")[1]
 
 
+def _hides_newer(names: list[str], day: str) -> bool:
+    """Whether some node wrote an object up to this day after one of a later day, because clocks were wrong."""
+    written = sorted([(found.node, found.boot, found.number, found.day) for name in names if (found := parse_log_name(name))])
+    return any(one[0] == other[0] and other[-1] <= day < one[-1] for one, other in pairwise(written))
+
+
 def _is_enough(catalog: Catalog) -> bool:
     """Whether every shard has a past, up to the last entry that its leader has told, and no older entry can be too late."""
     if catalog.at_ms < math.inf and catalog.since >= day_of(catalog.at_ms):
         return False
+    if catalog.at_ms < math.inf and not all(line.stretches for line in catalog.lines.values()):
+        return False  # the moment may be in a line that ended days ago
     met = {shard for (shard, _), line in catalog.lines.items() if line.stretches}
     _cut(catalog, lambda later: LogIndex(later.first - 1))  # the exact place does not matter here
     return bool(met) and met.issuperset(catalog.shards) and not catalog.pasts()[1]

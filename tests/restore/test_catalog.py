@@ -181,6 +181,17 @@ def test_a_split_that_a_recovery_has_lost_did_not_happen() -> None:
     assert bucket.catalog().splits == {}
 
 
+def test_a_shard_that_was_not_split_off_yet_has_not_been_split_either() -> None:
+    """Nothing was written to it between the two splits, so its log did not tell that the second one came later."""
+    bucket = Bucket()
+    bucket.log(1, 5)
+    bucket.log(6, 10, day=1)
+    divided(bucket, 11, 2, HASH_SPACE // 2)
+    divided(bucket, 12, 3, HASH_SPACE // 4 * 3, shard=2)
+    catalog = read_catalog(Archive(bucket, CLUSTER), at_ms=NOON_MS)
+    assert (catalog.splits, set(catalog.pasts()[0])) == ({}, {1})
+
+
 def test_only_days_since_the_newest_bases_are_read() -> None:
     bucket = Bucket()
     names = [bucket.log(10 * day + 1, 10 * day + 10, shard, day=day) for day in range(6) for shard in (0, 1)]
@@ -190,12 +201,24 @@ def test_only_days_since_the_newest_bases_are_read() -> None:
     assert not set(bucket.was_read) & set(names[:6]), "one day more than is needed, because clocks differ"
 
 
+@pytest.mark.parametrize("days", [(0, 1, 2, -365), (365, 366, 367, 0)], ids=["falls behind", "was ahead"])
+def test_the_newest_entries_are_found_whatever_the_clock_of_their_node_showed(days: tuple[int, ...]) -> None:
+    """The days before the newest ones were not read, and nothing said that entries were missing."""
+    bucket = Bucket()
+    for number, day in enumerate(days):
+        for shard in (0, 1):
+            bucket.log(10 * number + 1, 10 * number + 10, shard, day=day)
+    for shard in (0, 1):
+        bucket.base(25, 25, shard, day=days[2])
+    assert bucket.past().last == 40
+
+
 def test_what_an_idle_shard_has_behind_its_base_is_looked_for_in_older_days() -> None:
     bucket = Bucket()
     names = [bucket.log(10 * day + 1, 10 * day + 10, 0, day=day) for day in range(6)]
     bucket.base(50, 50, shard=0, day=5)
     bucket.base(7, 7)
-    bucket.log(8, 9, day=1)
+    bucket.log(8, 9, day=1, node="n2")
     bucket.log(10, 9, day=5)  # its leader says that there is nothing behind entry 9
     assert entries(bucket.past()) == [(1, 8, 9)]
     assert names[1] in bucket.was_read
