@@ -165,7 +165,7 @@ class Controller:
             draft.uneven = yield from balance.is_uneven(draft, shards)
             return
         measured_ms = self._load_moved_ms + LOAD_PERIODS_MAX * self._rules.split_load_after_ms
-        if draft.now_ms >= measured_ms and leaders.balance_load(draft, shards):
+        if leaders.balance_load(draft, shards, measured_ms):
             self._load_moved_ms = draft.now_ms
         yield from leaders.balance_counts(draft, shards)
         yield from balance.balance_replicas(draft, shards)

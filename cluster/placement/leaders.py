@@ -160,8 +160,9 @@ def _possible_successors(draft: Draft, shards: list[ShardId]) -> Successors:
     return successors
 
 
-def balance_load(draft: Draft, shards: list[ShardId]) -> bool:
-    """Transfer one busy shard from a node that leads too many of them to one with less to do. False when no transfer helps.
+def balance_load(draft: Draft, shards: list[ShardId], due_ms: float) -> bool:
+    """Transfer one busy shard from a node that leads too many of them to one with less to do. False when no transfer helps, and
+    before `due_ms`.
 
     Even counts are not enough: both halves of a shard that was split for its load could stay on one node.
     """
@@ -184,6 +185,9 @@ def balance_load(draft: Draft, shards: list[ShardId]) -> bool:
             if highest < loads[leader] - LOAD_GAIN_MIN * limit and draft.leads[to] <= draft.leads[leader]:
                 best = min(best or (highest, shard, to), (highest, shard, to))
     if best is None:
+        return False
+    if draft.now_ms < due_ms:
+        draft.look_again(due_ms)  # a steady load is no news
         return False
     _, shard, to = best
     busy = draft.known[shard].status.leader

@@ -206,3 +206,12 @@ def test_load_is_spread_over_leaders_and_comes_to_rest(seed: int) -> None:
     assert cluster.moves["transfers"] == transfers
     leads = cluster.leads().values()
     assert max(leads) - min(leads) <= 1
+
+
+def test_a_transfer_for_load_that_has_to_wait_is_made_without_further_news() -> None:
+    """Plans are made when something is reported, and a steady load is reported once. So the transfer never came."""
+    half = Weight(HALF, load_permille=200)
+    cluster = soon(Executor(nodes("abc"), {1: list("abc"), 2: list("bca"), 3: list("cab"), 4: list("abc")}))
+    cluster.shards[ShardId(1)].weight = cluster.shards[ShardId(4)].weight = half
+    cluster.settle()
+    assert cluster.shards[ShardId(1)].leader != cluster.shards[ShardId(4)].leader
