@@ -113,7 +113,8 @@ class LoadMeter:
         if counted is not None and counted[0] in self._intervals:
             shard, estimate = counted
             start, end = self._intervals[shard]
-            at = estimate.middle(start, end).at if end - start > 1 else 0
+            divisible = end - start > 1 and estimate.documents > 1
+            at = estimate.middle(start, end).at if divisible else 0
             self._report(shard, replace(self._before(shard), documents=estimate.documents, bytes=estimate.bytes, at=at))
         if now_ms >= self._window_began_ms + WINDOW_MS:
             ran = self._ran_ms
@@ -173,6 +174,7 @@ class LoadMeter:
             abs(now.bytes - before.bytes) > REPORTED_CHANGE * rules.split_bytes
             or abs(now.documents - before.documents) > REPORTED_CHANGE * rules.split_documents
             or (now.bytes > rules.split_bytes) != (before.bytes > rules.split_bytes)
+            or (now.bytes > rules.split_bytes and bool(now.at) != bool(before.at))
             or (now.documents > rules.split_documents) != (before.documents > rules.split_documents)
             or abs(now.load_permille - before.load_permille) > REPORTED_CHANGE * 1000 * rules.split_load
             or bool(now.load_at) != bool(before.load_at)
@@ -243,7 +245,7 @@ class SizeCounter:
             records = replica.stored.read(replica.cache.generation, estimate.after, COUNT_BYTES)
         estimate.take(records)
         enough = estimate.bytes > self._rules.split_bytes or estimate.documents > self._rules.split_documents
-        if not estimate.complete and not enough:
+        if not estimate.complete and not (enough and estimate.documents > 1):  # one document has no middle
             return None
         rest_ms = max(REST_MS, 2 * (now_ms - self._running.began_ms))
         self._last[replica.id] = _Count(replica.commands_run, estimate.documents, now_ms + rest_ms)

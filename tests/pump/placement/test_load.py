@@ -148,3 +148,16 @@ def test_an_impossible_weight_is_garbage(weight: Weight) -> None:
     item = ReportItem(0, 1, [msgspec.structs.replace(state, weight=weight)], [], [])
     node.receive(NodeId("n2"), Lane.RAFT, item)
     assert node.pump.garbage_frames == garbage + 1
+
+
+def test_a_shard_is_not_split_again_and_again_for_one_large_document() -> None:
+    """Each split left the document whole, and made an empty shard. Shards never merge."""
+    world = grown(1, split_bytes=200)
+    client = world.client()
+    for _ in range(3):
+        numbers = [client.submit(Kind.SEND, "d0", "add", {"amount": 1 << 40}) for _ in range(COMMANDS_MIN)]
+        world.run_until(lambda numbers=numbers: all(number in client.replies for number in numbers))
+        world.run(REST_MS + 5_000)
+    assert not cuts(world)
+    create(world, [f"e{number}" for number in range(COMMANDS_MIN)])
+    world.run_until(lambda: bool(cuts(world)), within_ms=10_000)
