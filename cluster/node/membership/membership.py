@@ -349,9 +349,13 @@ class Membership:
             else:
                 self._introduced = True
 
+        clock_s, looked_s = asyncio.get_running_loop().time, 0.0
         try:
             while True:
                 await self._pause_for(self._found, RECHECK_S if self._introduced else FIND_RETRY_S)
+                if clock_s() >= looked_s + RECHECK_S:
+                    looked_s = clock_s()
+                    self._try_other_addresses()
                 if self._introduced and self._pump.connected:
                     continue
                 for place in {*self._configured, *self._relocated.addresses} - refused:
@@ -360,6 +364,12 @@ class Membership:
         finally:
             for task in asked.values():
                 task.cancel()
+
+    def _try_other_addresses(self) -> None:
+        """A node that is not reached at the address that it told may be back at the registered one."""
+        for each in self._others:
+            self._relocated.look(each.node, reached=each.node in self._pump.connected)
+            self._transport.connect(each.node, *self._relocated.address_of(each))
 
     @property
     def nodes(self) -> tuple[RegisteredNode, ...]:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import socket
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -17,6 +18,7 @@ from cluster.cli.ports import choose_ports
 from cluster.config import InitialNode
 from cluster.gossip.messages import State
 from cluster.ids import NodeId
+from cluster.node.membership import membership
 from cluster.node.membership.relocated import Relocated
 from cluster.node.node import Node
 from cluster.security.secrets import Secrets
@@ -94,3 +96,25 @@ def test_an_address_that_a_node_told_counts_until_the_registry_has_a_newer_one()
     assert relocated.address_of(at("old")) == ("new", 7401)
     assert relocated.address_of(at("newer")) == ("newer", 7401)
     assert relocated.address_of(at("old")) == ("old", 7401)
+
+
+async def test_a_node_is_found_at_its_old_address_after_a_start_with_a_wrong_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The wrong one was never registered, for lack of a majority. So nothing replaced it, and the other dialled it for ever."""
+    monkeypatch.setattr(membership, "RECHECK_S", 0.5)
+    places = dict(zip(NAMES, choose_ports(2, 3), strict=False))
+    begins = {"initial_nodes": listed(places), "replication_factor": 1}
+    async with running(tmp_path, places, dict.fromkeys(places, begins)) as nodes:
+        await comes(lambda: all(seen_by(node) and all(each.directory for each in node._members.nodes) for node in nodes))
+
+    first, second = {"n1": places["n1"]}, {"n2": places["n2"]}
+    with socket.socket() as deaf:
+        deaf.bind(("127.0.0.1", 0))
+        async with running(tmp_path, first, {"n1": {}}) as (n1,):
+            async with running(tmp_path, second, {"n2": {"advertise_peer_port": deaf.getsockname()[1]}}):
+                await comes(lambda: bool(n1._members._relocated.addresses))
+            async with running(tmp_path, second, {"n2": {}}) as (n2,), asyncio.timeout(25):
+                await comes(lambda: "n2" in n1.pump.connected)
+                await n2._system_document.send("placement", {"frozen": True})
+                await comes(lambda: all(seen_by(node) == peer_ports(places) for node in (n1, n2)))
