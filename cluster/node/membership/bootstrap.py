@@ -574,7 +574,7 @@ def peer_addresses(cluster_file: ClusterFile, node: NodeId) -> PeerAddresses:
 
 
 def save_peers(path: Path, cluster_file: ClusterFile, nodes: Nodes, own: InitialNode) -> ClusterFile:
-    """Write the nodes of the cluster to the file if they changed; returns its new content.
+    """Write the nodes of the cluster to the file if they changed; returns what the file has then.
 
     own: this node as it is configured. The registry may still have the place where it was before this start. But only the
     registry may know the host of a node that listens on all addresses.
@@ -586,5 +586,12 @@ def save_peers(path: Path, cluster_file: ClusterFile, nodes: Nodes, own: Initial
     if peers == cluster_file.peers or not peers:
         return cluster_file
     changed = replace(cluster_file, peers=peers)
-    store_cluster_file(path, changed)
+    try:
+        store_cluster_file(path, changed)
+    except OSError as error:  # a full disk must not end the node; the store has the registry too
+        _log.warning(
+            "the addresses of the nodes are written with a later decision: %(why)s",
+            log_event("peers_not_saved", why=error.strerror),
+        )
+        return cluster_file
     return changed

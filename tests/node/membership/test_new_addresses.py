@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import socket
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -16,14 +17,15 @@ import pytest
 
 from cluster.cli.ports import choose_ports
 from cluster.config import InitialNode
+from cluster.durable_files import replace_file
 from cluster.gossip.messages import State
 from cluster.ids import NodeId
-from cluster.node.membership import membership
+from cluster.node.membership import cluster_file, membership
 from cluster.node.membership.relocated import Relocated
 from cluster.node.node import Node
 from cluster.security.secrets import Secrets
 from cluster.shardmap.nodes import RegisteredNode, Standing
-from tests.node.membership.test_bootstrap import STEADY, comes, configured
+from tests.node.membership.test_bootstrap import STEADY, a_cluster, comes, configured
 
 NAMES = ("n1", "n2", "n3")
 Ports = tuple[int, ...]
@@ -118,3 +120,24 @@ async def test_a_node_is_found_at_its_old_address_after_a_start_with_a_wrong_one
                 await comes(lambda: "n2" in n1.pump.connected)
                 await n2._system_document.send("placement", {"frozen": True})
                 await comes(lambda: all(seen_by(node) == peer_ports(places) for node in (n1, n2)))
+
+
+async def test_a_node_whose_disk_is_full_goes_on_when_another_one_joins(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It ended, because it could not write the addresses of its peers for its next start."""
+    places = new_places()
+    async with a_cluster(tmp_path) as (n1, address):
+
+        def replace_unless_full(path: Path, data: bytes) -> None:
+            if path.parent.name == "n1":
+                raise OSError(errno.ENOSPC, "No space left on device")
+            replace_file(path, data)
+
+        monkeypatch.setattr(cluster_file, "replace_file", replace_unless_full)
+        async with asyncio.timeout(10), running(tmp_path, {"n2": places["n2"]}, {"n2": {"join": (address,)}}):
+            await comes(lambda: "n2" in n1.pump.connected)
+            monkeypatch.undo()
+            await n1._system_document.send("placement", {"frozen": True})
+            await comes(lambda: [each.node_id for each in n1._cluster_file.peers] == ["n1", "n2"])
+        assert cluster_file.load_cluster_file(tmp_path / "n1") == n1._cluster_file
