@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
+import socket
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -15,13 +17,15 @@ import pytest
 
 from cluster.cli.ports import choose_ports
 from cluster.config import InitialNode
+from cluster.durable_files import replace_file
 from cluster.gossip.messages import State
 from cluster.ids import NodeId
+from cluster.node.membership import cluster_file, membership
 from cluster.node.membership.relocated import Relocated
 from cluster.node.node import Node
 from cluster.security.secrets import Secrets
 from cluster.shardmap.nodes import RegisteredNode, Standing
-from tests.node.membership.test_bootstrap import STEADY, comes, configured
+from tests.node.membership.test_bootstrap import STEADY, a_cluster, comes, configured
 
 NAMES = ("n1", "n2", "n3")
 Ports = tuple[int, ...]
@@ -94,3 +98,46 @@ def test_an_address_that_a_node_told_counts_until_the_registry_has_a_newer_one()
     assert relocated.address_of(at("old")) == ("new", 7401)
     assert relocated.address_of(at("newer")) == ("newer", 7401)
     assert relocated.address_of(at("old")) == ("old", 7401)
+
+
+async def test_a_node_is_found_at_its_old_address_after_a_start_with_a_wrong_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The wrong one was never registered, for lack of a majority. So nothing replaced it, and the other dialled it for ever."""
+    monkeypatch.setattr(membership, "RECHECK_S", 0.5)
+    places = dict(zip(NAMES, choose_ports(2, 3), strict=False))
+    begins = {"initial_nodes": listed(places), "replication_factor": 1}
+    async with running(tmp_path, places, dict.fromkeys(places, begins)) as nodes:
+        await comes(lambda: all(seen_by(node) and all(each.directory for each in node._members.nodes) for node in nodes))
+
+    first, second = {"n1": places["n1"]}, {"n2": places["n2"]}
+    with socket.socket() as deaf:
+        deaf.bind(("127.0.0.1", 0))
+        async with running(tmp_path, first, {"n1": {}}) as (n1,):
+            async with running(tmp_path, second, {"n2": {"advertise_peer_port": deaf.getsockname()[1]}}):
+                await comes(lambda: bool(n1._members._relocated.addresses))
+            async with running(tmp_path, second, {"n2": {}}) as (n2,), asyncio.timeout(25):
+                await comes(lambda: "n2" in n1.pump.connected)
+                await n2._system_document.send("placement", {"frozen": True})
+                await comes(lambda: all(seen_by(node) == peer_ports(places) for node in (n1, n2)))
+
+
+async def test_a_node_whose_disk_is_full_goes_on_when_another_one_joins(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It ended, because it could not write the addresses of its peers for its next start."""
+    places = new_places()
+    async with a_cluster(tmp_path) as (n1, address):
+
+        def replace_unless_full(path: Path, data: bytes) -> None:
+            if path.parent.name == "n1":
+                raise OSError(errno.ENOSPC, "No space left on device")
+            replace_file(path, data)
+
+        monkeypatch.setattr(cluster_file, "replace_file", replace_unless_full)
+        async with asyncio.timeout(10), running(tmp_path, {"n2": places["n2"]}, {"n2": {"join": (address,)}}):
+            await comes(lambda: "n2" in n1.pump.connected)
+            monkeypatch.undo()
+            await n1._system_document.send("placement", {"frozen": True})
+            await comes(lambda: [each.node_id for each in n1._cluster_file.peers] == ["n1", "n2"])
+        assert cluster_file.load_cluster_file(tmp_path / "n1") == n1._cluster_file
