@@ -65,6 +65,8 @@ def obstacle(replica: ShardReplica) -> str:
         return "its replicas are changing"
     if raft.transferring_to is not None:
         return "it is being handed over"
+    if replica.stored.expects_history:  # else all replicas of the new shard might lack theirs
+        return "its leader still gets history"
     if replica.cache.held:
         return "documents are compared with those of other replicas"
     return ""

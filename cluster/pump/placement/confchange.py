@@ -26,6 +26,7 @@ from cluster.pump.context import PumpContext
 from cluster.raft.configuration import highest_of
 from cluster.raft.events import ChangeConfiguration, Event, Transfer
 from cluster.raft.messages import Places
+from cluster.shard.persistence.split_data import NO_HEIR
 from cluster.shard.replica import ShardReplica
 
 REPLACING_MS = 1_000.0
@@ -191,6 +192,9 @@ class ConfigurationChanges:
             return Step(Action.WAIT, f"{joining} has not said yet that it lost no replica")
         if new is not None and new.replica in status.learners and not self.has_files(replica, new.node, now_ms):
             return Step(Action.WAIT, f"{joining} still fetches the files that documents name")
+        gives_up = leaving is not None and step.action in (Action.CHANGE, Action.TRANSFER) and not step.places
+        if gives_up and self._waits_for_history(replica, status):
+            return Step(Action.WAIT, f"history is still on its way at {self._node}")
         try:
             if step.action is Action.CHANGE:
                 goal = ChangeConfiguration(step.voters, step.learners, step.places)
@@ -203,6 +207,17 @@ class ConfigurationChanges:
         except (ChangePending, LearnerBehind, Transferring, Unavailable) as wait:
             return Step(Action.WAIT, wait.message)
         return step
+
+    def _waits_for_history(self, replica: ShardReplica, status: ConfigurationStatus) -> bool:
+        """Whether no replica may go yet. One is only removed by a leader that stays, so a history that this leader has, or has
+        handed to a new shard, is not lost. But the repair of a shard that misses a node comes first.
+        """
+        stored = replica.stored
+        hands_over = stored.leaving is not None and stored.leaving.heir.shard != NO_HEIR and not replica.health.damaged
+        if not (hands_over or stored.expects_history):
+            return False
+        others = [member.node for member in status.members if member.node != self._node]
+        return len(status.voters) == 1 or all(map(self._liveness.acknowledges, others))
 
     def _vouched(self, replica: ShardReplica, node: NodeId) -> bool:
         """Whether a node has acknowledged this replica as leader. A node that lost its replica of the shard never does."""

@@ -32,6 +32,9 @@ PAUSE_MS = 10.0
 REPORT_AGAIN_MS = 250.0
 """Time between two reports to the system shard that a split is done."""
 
+INHERITS_MS = 2_000.0
+"""After this time without a slice, the new shard stops counting on the old one for its history."""
+
 _NEVER = float("inf")
 
 
@@ -133,7 +136,7 @@ class SplitExecutor:
         for shard in list(self._copying):
             self._copy(shard, now_ms)
         for shard in list(self._erasing):
-            self._erase(shard)
+            self._erase(shard, now_ms)
 
     def _report_done(self, split: Split, child: ShardReplica, now_ms: float) -> None:
         if child.serves:
@@ -164,17 +167,10 @@ class SplitExecutor:
             self._replica_changed(replica, now_ms)
         if replica.raft.leader is None:
             self._locate(replica.id)
-        elif replica.leads and not (obstacle(replica) or self._inherits(replica)) and propose(replica, now_ms, self._turn):
+        elif replica.leads and not obstacle(replica) and propose(replica, now_ms, self._turn):
             self._replica_changed(replica, now_ms)
 
-    def _inherits(self, replica: ShardReplica) -> bool:
-        """Whether a new shard still gets its history from the old one here. If it were split now, all replicas of the next
-        shard might lack theirs, and none could give it to the others.
-        """
-        leftovers = [self._replicas[shard].stored.leaving for shard in self._erasing if shard in self._replicas]
-        return replica.stored.lacking is not None and any(each and each.heir.shard == replica.id for each in leftovers)
-
-    def _erase(self, shard: ShardId) -> None:
+    def _erase(self, shard: ShardId, now_ms: float) -> None:
         """Erase the next slice of documents that left a shard."""
         replica = self._replicas.get(shard)
         leaving = replica.stored.leaving if replica is not None else None
@@ -190,6 +186,8 @@ class SplitExecutor:
         except StorageDamaged as error:
             replica.found_unreadable(error.message, self._turn)
             return
+        if child is not None:
+            child.stored.inherits_until_ms = now_ms + INHERITS_MS
         lacking = child.stored.lacking if child is not None else None
         if child is None or lacking is None or (lacking.first, lacking.last) != (0, child.shard.configured):
             return

@@ -25,6 +25,8 @@ from cluster.shard.replica import ShardReplica
 _NEVER = float("inf")
 PULLS_MAX = 2
 PAUSE_MAX_MS = 60_000.0
+IN_VAIN_PATIENCES = 32
+"""When the pause has grown to this multiple of `patience_ms`, moves and splits stop waiting for the history."""
 
 
 @dataclass(slots=True)
@@ -70,7 +72,13 @@ class HistoryPuller:
         if replica.stored.lacking is not None and replica.id not in self._searches:
             patience = AdaptiveTimeout(self._patience_ms, self._patience_ms * 4)
             self._searches[replica.id] = search = _Search(replica, patience, self._patience_ms)
+            self._hope(search)
             self._plan(search, now_ms)
+
+    def _hope(self, search: _Search) -> None:
+        """The history is on its way, so the pauses begin anew."""
+        search.pause_ms = self._patience_ms
+        search.replica.stored.asked_in_vain = False
 
     def _plan(self, search: _Search, due_ms: float) -> None:
         search.due_ms = due_ms
@@ -109,6 +117,10 @@ class HistoryPuller:
         lacking = replica.stored.lacking
         if search is None or lacking is None or search.peer != chunk.sender or lacking.after != chunk.after:
             return
+        if chunk.later:
+            self._hope(search)
+            if not chunk.refused:
+                return
         if chunk.last and chunk.last != lacking.last:
             self._pull(search, now_ms, turn)  # a snapshot was installed since this was asked for: more is lacking now
             return
@@ -124,6 +136,7 @@ class HistoryPuller:
         except InvalidName:
             self._refused(search, now_ms)
             return
+        self._hope(search)
         if not chunk.ended:
             self._pull(search, now_ms, turn)
             return
@@ -146,6 +159,8 @@ class HistoryPuller:
             self._pull(search, now_ms, turn)
             return
         stored, kept_since_ms = replica.stored, replica.time_at(now_ms, 0.0) - self._keep_ms()
+        if now_ms < stored.inherits_until_ms:
+            self._hope(search)
         if search.pause_ms == PAUSE_MAX_MS and stored.lacks_only_older(kept_since_ms) and not stored.ahead_of_log:
             stored.history_complete(turn)
             del self._searches[replica.id]
@@ -153,6 +168,7 @@ class HistoryPuller:
         search.refused = frozenset()
         self._plan(search, now_ms + search.pause_ms)
         search.pause_ms = min(search.pause_ms * 2, PAUSE_MAX_MS)
+        stored.asked_in_vain = search.pause_ms >= min(self._patience_ms * IN_VAIN_PATIENCES, PAUSE_MAX_MS)
 
     def _pull(self, search: _Search, now_ms: float, turn: Turn) -> None:
         replica = search.replica

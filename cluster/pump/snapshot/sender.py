@@ -230,8 +230,12 @@ class SnapshotSender:
             for place in [place for place in places if place[0] == shard]:
                 del places[place]
 
-    def on_history_pull(self, replica: ShardReplica, pull: HistoryPull) -> None:
+    def on_history_pull(self, replica: ShardReplica, pull: HistoryPull, turn: Turn) -> None:
         """A replica requests history. This node need not lead its shard."""
+        node = replica.members.node_of(pull.sender)
+        if node is not None and (replica.id, pull.sender) in self._history:  # snapshots come first, and may take long
+            head = (replica.id, replica.replica, pull.sender, pull.after)
+            turn.send_bulk(node, HistoryChunk(*head, [], b"", False, False, pull.last, later=True))
         self._history[(replica.id, pull.sender)] = (replica, pull)
 
     def tick(self, now_ms: float, turn: Turn) -> None:
@@ -289,7 +293,8 @@ class SnapshotSender:
         wanted = Lacking(pull.first, pull.last, pull.after)
         try:
             if not _has_history(replica, wanted):
-                turn.send_bulk(node, HistoryChunk(*head, [], b"", False, True, pull.last))
+                later = now_ms < replica.stored.inherits_until_ms
+                turn.send_bulk(node, HistoryChunk(*head, [], b"", False, True, pull.last, later=later))
                 return
             rows, through, read_bytes = replica.stored.read_history(wanted, self._chunk_bytes)
         except StorageDamaged:

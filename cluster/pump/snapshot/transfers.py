@@ -123,7 +123,7 @@ class Transfers:
         elif isinstance(item, SnapshotRequest):
             self._sending.on_request(replica, item.sender, now_ms, turn)
         elif isinstance(item, HistoryPull):
-            self._sending.on_history_pull(replica, item)
+            self._sending.on_history_pull(replica, item, turn)
         else:
             self._history.on_chunk(replica, item, now_ms, turn)
 

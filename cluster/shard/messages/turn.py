@@ -305,6 +305,9 @@ class HistoryChunk(Struct, frozen=True, array_like=True, tag=21):
     rows: (stored name, history row). through: the last name that the sender has read. ended: nothing follows it. refused: the
     sender lacks this history too; the receiver must ask another replica. last: as in the request. end: where the interval of
     the sender's shard ends. 0.1.0 says neither of these two, so they are 0.
+
+    later: the sender will have something to give. With `refused`, it still gets the history from a shard that was split.
+    Without, this is no answer yet: the request waits for the sender's rate limit.
     """
 
     shard: ShardId
@@ -317,6 +320,7 @@ class HistoryChunk(Struct, frozen=True, array_like=True, tag=21):
     refused: bool
     last: LogIndex = LogIndex(0)
     end: int = 0
+    later: bool = False
 
 
 MemberItem = AbsentItem | InviteItem | RemovedItem | InquiryItem | LossItem | LostItem

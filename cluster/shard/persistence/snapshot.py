@@ -81,6 +81,9 @@ class StoredShard:
     partial: an unfinished snapshot; None if there is none. lacking: history that must be fetched; None if none. damaged: why
     the live generation cannot be used; empty if it can. leaving: leftovers of documents that left with a split; None if none.
     old_history: keeps what histories without a beginning need; None if all are whole.
+
+    asked_in_vain: whether the other replicas have not given the lacking history for a while. inherits_until_ms: the old shard
+    on this node counts as handing it over until then, by this node's clock.
     """
 
     __slots__ = (
@@ -88,7 +91,9 @@ class StoredShard:
         "_history",
         "_log",
         "_records",
+        "asked_in_vain",
         "damaged",
+        "inherits_until_ms",
         "lacking",
         "leaving",
         "old_history",
@@ -103,6 +108,8 @@ class StoredShard:
         self.partial = self._load_partial()
         self.lacking = self._load_lacking()
         cache.awaits_history = self.lacking is not None
+        self.asked_in_vain = False
+        self.inherits_until_ms = 0.0
         self.damaged = self._load_damage()
         self.leaving = self._load_leaving()
         self.old_history: OldHistory | None = None
@@ -111,6 +118,11 @@ class StoredShard:
     def history(self) -> HistoryStore:
         """The commands of the shard's documents, and their results."""
         return self._history
+
+    @property
+    def expects_history(self) -> bool:
+        """Whether history is lacking that is likely to come."""
+        return self.lacking is not None and not self.asked_in_vain
 
     @property
     def newest_entry(self) -> LogIndex:

@@ -231,10 +231,12 @@ def test_no_history_is_handed_to_a_replica_that_has_left() -> None:
     """It stayed on that disk for ever, out of reach of erasures."""
     world = handing_over(4)
     node = next(node for node in world.holders(CHILD) if node is not world.leader_of(CHILD))
+    erase, node.pump._splits._erase = node.pump._splits._erase, lambda shard, now_ms: None  # it is slower than the leader
     while CHILD in node.pump.replicas:
         assert with_history(node, PARENT), "the replica leaves before it has all"
         world.leader_of(CHILD).pump.changes.move_step(CHILD, node.name, NodeId("n4"), world.now_ms)
         world.run(10)
+    node.pump._splits._erase = erase
     world.run_until(lambda: node.pump.replicas[PARENT].stored.leaving is None)
     assert with_history(node, PARENT) == with_history(node, CHILD) == set()
 

@@ -1,0 +1,85 @@
+"""History comes later than the documents. Moves and splits leave none of it behind, and do not wait for what nobody has."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.ids import DocumentId, NodeId, ShardId
+from cluster.pump.config import PumpConfig
+from cluster.session.operations import Kind
+from cluster.storage import keys
+from cluster.storage.engine import Family
+from tests.pump.moving import KEY, SHARD, followers, holders, leader_of, move, replica_at, started
+from tests.pump.world import SHORT_LOGS, World, tallies
+
+CHILD = ShardId(2)
+DOCUMENT = DocumentId("tally", KEY)
+MANY = [f"many{number}" for number in range(150)]
+
+
+def with_long_history(nodes: int, replicas: int) -> World:
+    """A snapshot is quick here, and the history takes seconds."""
+    slow = PumpConfig(snapshot_bytes_per_second=4_000, snapshot_chunk_bytes=400)
+    world = started(nodes=nodes, replication_factor=replicas, compaction=SHORT_LOGS, pump=slow)
+    client = world.client()
+    for amount in range(100):
+        client.result(Kind.SEND, KEY, "add", {"amount": amount})
+    return world
+
+
+def move_all(world: World) -> None:
+    old = holders(world)
+    for leaving, joining in zip(old, [name for name in world.names if name not in old], strict=True):
+        move(world, leaving, joining)
+
+
+@pytest.mark.parametrize("replicas", [1, 3])
+def test_history_survives_quick_moves_of_all_replicas(replicas: int) -> None:
+    """The last replica that had it was removed while the new ones still fetched it."""
+    world = with_long_history(2 * replicas, replicas)
+    move_all(world)
+    stored = [node.pump.replicas[SHARD].stored for node in world.holders(SHARD)]
+    world.run_until(lambda: all(each.lacking is None for each in stored))
+    assert sum(count for _, count, _ in stored[-1].history.read(DOCUMENT, 1, 1, 1_000)) == 101
+
+
+def test_history_that_nobody_can_read_does_not_hold_up_a_move_for_ever() -> None:
+    world = with_long_history(2, 1)
+    engine, prefix = leader_of(world).engine, keys.history_document(SHARD, DOCUMENT)
+    engine.corrupt(Family.HISTORY, next(iter(engine.scan(Family.HISTORY, prefix, keys.after_prefix(prefix))))[0], b"rotten")
+    move_all(world)
+    assert leader_of(world).pump.replicas[SHARD].stored.lacking is not None
+
+
+def test_a_dead_replica_is_replaced_while_the_leader_fetches_history() -> None:
+    world = with_long_history(5, 3)
+    first, second = [name for name in world.names if name not in holders(world)]
+    move(world, followers(world)[0], first)
+    dead = next(name for name in followers(world) if name != first)
+    leader_of(world).pump.changes.transfer(SHARD, first, world.now_ms)
+    world.run_until(lambda: replica_at(world, first).serves)
+    world.nodes[NodeId(dead)].crash()
+    world.run(2 * world.pump.election_timeout_ms)
+    assert replica_at(world, first).stored.lacking is not None
+    steps = move(world, dead, second)
+    assert not [step for step in steps if "history" in step.why]
+
+
+@pytest.mark.parametrize("moved", [SHARD, CHILD], ids=["old", "new"])
+def test_a_shard_that_is_moved_right_after_a_split_takes_no_history_with_it(moved: ShardId) -> None:
+    """The replica was erased while the old shard still handed histories to the new one."""
+    world, client = tallies(nodes=2, shards=1, replication_factor=1)
+    client.submit_all(*[client.operation(Kind.CREATE, key) for key in MANY])
+    world.run_until(lambda: len(client.replies) >= len(MANY))
+    (old,) = world.holders(SHARD)
+    (new,) = world.others(old)
+    client.decide("split", shard=SHARD, at=1)
+    world.run_until(lambda: CHILD in old.pump.replicas and old.pump.replicas[CHILD].serves)
+    while moved in old.pump.replicas:
+        for node in world.holders(moved):
+            if node.pump.replicas[moved].leads:
+                node.pump.changes.move_step(moved, old.name, new.name, world.now_ms)
+        world.run(10)
+    stored = world.holders(CHILD)[0].pump.replicas[CHILD].stored
+    world.run_until(lambda: stored.lacking is None)
+    assert all(stored.history.first(DocumentId("tally", key)) is not None for key in MANY)
