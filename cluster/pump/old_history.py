@@ -14,7 +14,7 @@ from cluster.ids import SYSTEM_SHARD, DocumentId, ShardId
 from cluster.pump.archiving.history import HistoryShipper
 from cluster.pump.context import PumpContext
 from cluster.shard.persistence.last_rows import drop_packed
-from cluster.shard.persistence.old_history import ANYTHING, OldHistory
+from cluster.shard.persistence.old_history import ANYTHING
 from cluster.shard.replica import ShardReplica
 
 SLICE_MS: Final = 2.0
@@ -88,8 +88,8 @@ class HistoryCutter:
         stored = replica.stored
         if replica.id == SYSTEM_SHARD or stored.lacking is not None or replica.health.damaged:
             return None
-        if stored.old_history is None and self._settings.cuts_history:  # the first such space came after the replica was opened
-            stored.old_history = OldHistory(replica.cache, stored.history)
+        if self._settings.cuts_history:
+            stored.note_cut(self._turn.batch)
         document: DocumentId | None = None
         with suppress(StorageDamaged):  # whoever reads it is told
             document = stored.history.next_document(self._after)

@@ -6,7 +6,7 @@ refuses control characters), so keys also sort by name.
     META     0x00 name                                      node-wide: b"format", b"identity"
              0x01 shard:u32 kind:u8                         per shard: hard state, snapshot, generation, metadata, what a
                                                             snapshot under way has brought, which history is lacking, damage,
-                                                            how far it is in the archive
+                                                            how far it is in the archive, whether histories were cut
              0x02 shard:u32 first_index:u64                 term that begins at this log entry
     LOG      shard:u32 index:u64                            one Raft entry: term:u64 payload
     RECORDS  shard:u32 generation:u32 space 0x00 key        one document's record
@@ -58,6 +58,7 @@ SHARD_DAMAGED = 7
 SHARD_LEAVING = 8
 SHARD_WRITTEN = 9
 SHARD_ARCHIVED = 10
+SHARD_CUT = 11
 
 _FAMILY_SEED = {family: crc32(family.value.encode()) for family in Family}
 _SHARD_INDEX = struct.Struct(">IQ")

@@ -157,3 +157,25 @@ def test_by_default_everything_is_kept() -> None:
     world.run(10_000)
     add(client, 1)
     assert kept(moving.leader_of(world)) == list(range(1, 8))
+
+
+@pytest.mark.parametrize("then", ["nothing", "move", "split"])
+def test_what_is_kept_can_be_run_after_the_setting_is_taken_back(then: str) -> None:
+    """Without the setting, nothing gave the first row its copy when the stored record was replaced."""
+    world, client = started()
+    add(client, 50)
+    world.run(KEEP_MS + 7_000)
+    node = world.leader("a")
+    world.pump = PumpConfig()
+    world.restart_all(lose_unsynced=False)
+    if then == "move":
+        moving.move(world, moving.followers(world)[0], "n4")
+        node = world.nodes[NodeId("n4")]
+    elif then == "split":
+        world.tell_system("split", {"shard": moving.SHARD, "at": 1})
+    world.run(2_000)
+    world.restart_all(lose_unsynced=False)
+    add(world.client(), 1)
+    world.run(7_000)
+    assert kept(node) == [51, 52]
+    assert begins_with(node)[0] == 51

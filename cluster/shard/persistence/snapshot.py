@@ -22,7 +22,7 @@ from cluster.raft.messages import HardState, SnapshotMeta
 from cluster.shard.archived import Archived
 from cluster.shard.messages.turn import Turn
 from cluster.shard.model.document import decode_head, waiting_of
-from cluster.shard.model.entries import is_cut, row_index
+from cluster.shard.model.entries import decode_first_row, is_cut, row_index
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.erased_history import erased_through, erases
 from cluster.shard.persistence.last_rows import as_first
@@ -38,6 +38,7 @@ from cluster.storage.records import NOT_WAITING, RecordStore, Waiting, erase_rec
 
 Piece = tuple[bytes, bytes]
 """(stored name, body) of a record or a history row."""
+_YES = b"\x01"
 
 
 class ShardMetadata(Struct, frozen=True, array_like=True):
@@ -88,6 +89,7 @@ class StoredShard:
 
     __slots__ = (
         "_cache",
+        "_cut",
         "_history",
         "_log",
         "_records",
@@ -112,7 +114,8 @@ class StoredShard:
         self.inherits_until_ms = 0.0
         self.damaged = self._load_damage()
         self.leaving = self._load_leaving()
-        self.old_history: OldHistory | None = None
+        self._cut = self._load_cut()
+        self.old_history = OldHistory(cache, history) if self._cut else None
 
     @property
     def history(self) -> HistoryStore:
@@ -153,6 +156,19 @@ class StoredShard:
     def note_archived(self, archived: Archived, batch: Batch) -> None:
         self._records.put_transfer_note(batch, keys.SHARD_ARCHIVED, msgspec.msgpack.encode(archived))
 
+    def note_cut(self, batch: Batch) -> None:
+        """Histories may lack their beginning from now on. They need `old_history` for good, whatever the settings say later."""
+        if not self._cut:
+            self._cut = True
+            self._records.put_transfer_note(batch, keys.SHARD_CUT, _YES)
+            self.old_history = OldHistory(self._cache, self._history)
+
+    def _load_cut(self) -> bool:
+        try:
+            return self._records.transfer_note(keys.SHARD_CUT) is not None
+        except StorageDamaged:
+            return True
+
     # -- large files -------------------------------------------------------------------------------------------------
 
     def names_file(self, hash: str) -> bool:
@@ -183,6 +199,8 @@ class StoredShard:
         self._cache.narrow(interval)
         self._records.interval = interval
         self._records.put_transfer_note(batch, keys.SHARD_LEAVING, msgspec.msgpack.encode(left))
+        if self._cut and heir != NO_HEIR:
+            self._records.beside(heir).put_transfer_note(batch, keys.SHARD_CUT, _YES)
         self.leaving = SplitLeftovers(left, self._records, self._history)
 
     def clear_away(self, batch: Batch) -> None:
@@ -327,6 +345,8 @@ class StoredShard:
             if self._cache.owns(document.space, document.key) and row_index(_row_of(body)) >= erased:
                 if erases(_row_of(body)):
                     self._history.erase_before(turn.batch, document, *keys.history_position(name))
+                if is_cut(_row_of(body)) and not decode_first_row(_row_of(body)).record:
+                    self.note_cut(turn.batch)
                 self._history.put_named(turn.batch, name, body)
         self._note_lacking(msgspec.structs.replace(self.lacking, after=after), turn.batch)
 
