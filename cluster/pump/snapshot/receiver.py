@@ -155,7 +155,7 @@ class SnapshotReceiver:
             return False
         start, ends = replica.cache.interval
         whole_until = min(end.end, partial.interval_end or end.end)  # an earlier sender may have had a split that this lacks
-        if end.start != start or end.end > ends or whole_until < start:
+        if end.start != start or whole_until < start:
             return False
         replica.install(end.meta, ShardMetadata(end.now_ms), resets_log=resets, now_ms=now_ms, turn=turn)
         if whole_until < ends:

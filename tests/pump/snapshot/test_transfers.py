@@ -514,6 +514,30 @@ def test_a_snapshot_brings_no_documents_that_have_left_the_receiver() -> None:
     assert [name.key for name in names] == [key for key in KEYS if replica.cache.owns("tally", key)]
 
 
+def test_a_replica_that_is_behind_a_split_takes_a_snapshot_from_before_it() -> None:
+    """It refused the snapshot of a leader that had not applied the split, and so the shard had no majority."""
+    world, late = with_laggard()
+    tap, child = Tap(world), ShardId(SHARD + 1)
+    first = world.leader(KEYS[0])
+    second = next(node for node in world.others(first) if node is not late)
+    second.pump._splits._copy = lambda shard, now_ms: None  # so it cannot apply the split
+    tap.loses = lambda chunk: True
+    late.boot()
+    replica = late.pump.replicas[SHARD]
+    world.run_until(lambda: replica.stored.partial is not None)
+    write(world, 25, 1_000)
+    world.tell_system("split", {"shard": SHARD, "at": sorted(key_hash("tally", key) for key in KEYS)[len(KEYS) // 2]})
+    world.run_until(lambda: child in first.pump.replicas)
+    tap.deaf, tap.loses = late.name, lambda chunk: False
+    world.run_until(lambda: replica.cache.generation > 0)
+    first.crash()
+    leader = second.pump.replicas[SHARD]
+    world.run(10)
+    tap.deaf = None
+    assert replica.raft.last_index < leader.raft.snapshot.index
+    world.run_until(lambda: leader.leads and leader.raft.commit_index == leader.raft.last_index)
+
+
 def has_split(node: SimulatedNode, child: ShardId) -> bool:
     """Whether a node has the new shard, and all history is where it belongs."""
     replicas = node.pump.replicas
