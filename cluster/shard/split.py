@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 class Child(Struct, frozen=True):
     """The replica of the new shard on this node. The pump opens it when this turn's batch is written. leads: whether this node
-    leads the old shard.
+    leads the old shard. copied_through: see DocumentCache.
     """
 
     split: Split
@@ -44,6 +44,7 @@ class Child(Struct, frozen=True):
     configuration: Configuration
     term: Term
     leads: bool
+    copied_through: LogIndex
 
 
 def prepare(replica: ShardReplica, split: Split) -> None:
@@ -138,7 +139,7 @@ def _found(replica: ShardReplica, heir: ReplicaId, entry: SplitEntry, index: Log
     last = index if replica.stored.lacking is None else LogIndex(index + 1)
     found_stored(split.child, GENERATION, HardState(term, ReplicaId(0)), meta, replica.time_ms, last, turn.batch)
     shard = Shard(split.child, split.at, entry.end, 1, voters, index)
-    return Child(split, shard, heir, configuration, term, replica.leads)
+    return Child(split, shard, heir, configuration, term, replica.leads, replica.cache.copied_through)
 
 
 def narrow(replica: ShardReplica, interval: Interval, heir: ShardId, turn: Turn) -> None:

@@ -188,6 +188,7 @@ class ReplicaLifecycle:
         children, self._children = self._children, []
         for child in children:
             replica = self._held.open(self._held.records[child.shard.shard], now_ms)
+            replica.cache.copied_through = child.copied_through
             self._liveness.floor_term(replica.id, child.term)
             self._join(replica, now_ms)
             if child.leads:

@@ -241,6 +241,15 @@ def test_no_history_is_handed_to_a_replica_that_has_left() -> None:
     assert with_history(node, PARENT) == with_history(node, CHILD) == set()
 
 
+def test_what_was_copied_in_doubt_is_no_witness_in_the_new_shard_either() -> None:
+    """The new replica began without the mark, so its copy counted for the state that it was copied from."""
+    world, _ = started()
+    node = world.others(world.leader_of(PARENT))[0]
+    copied_through = node.pump.replicas[PARENT].cache.copied_through = node.pump.replicas[PARENT].applied
+    split(world)
+    assert node.pump.replicas[CHILD].cache.copied_through == copied_through > 0
+
+
 def damage_history(node: SimulatedNode, key: str) -> None:
     """Damage the commands of a document on disk."""
     prefix = keys.history_document(PARENT, DocumentId("tally", key))
