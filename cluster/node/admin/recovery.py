@@ -66,7 +66,10 @@ async def append_archived(context: AdminContext, request: Row) -> Row:
 
 
 async def recover_shard(context: AdminContext, request: Row) -> Row:
-    """AdminService.RecoverShard: this node's replica becomes the only voter, and leads."""
+    """AdminService.RecoverShard: this node's replica becomes the only voter, and leads.
+
+    Its log may have a split. That is carried out before the answer, so that the next survey finds the new shard.
+    """
     if request["recovery"] is None:
         raise InvalidRequest("say which shard is to go on, and how")
     pump = context.pump
@@ -78,7 +81,10 @@ async def recover_shard(context: AdminContext, request: Row) -> Row:
 
     def leads() -> bool:
         replica = pump.replicas.get(recovery.shard)
-        return replica is not None and replica.serves
+        if replica is None or not replica.serves:
+            return False
+        lacks_code = bool(replica.health.stalled) and replica.split_staging is None  # that may never come
+        return (replica.applied > recovery.last_index or lacks_code) and not pump.recovery.opens_shards
 
     await wait_until(leads)
     return {"term": pump.replicas[recovery.shard].raft.term}

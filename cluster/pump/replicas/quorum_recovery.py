@@ -52,6 +52,12 @@ class QuorumRecovery:
         self._held = held
         self._outbox = outbox
 
+    @property
+    def opens_shards(self) -> bool:
+        """Whether some replica is stored and does not run yet, so a survey would miss it. A split leaves one for a turn."""
+        closed = self._held.records.keys() - self._replicas.keys() - self._held.reopening.keys()
+        return any(self._held.records[shard].replica for shard in closed)
+
     def survey(self, lost: frozenset[NodeId]) -> Survey:
         """Report the replicas of this node, and what it knows of the nodes that an operator calls lost."""
         shard_map = self._router.map

@@ -24,7 +24,7 @@ from cluster.pump.replicas.held import HeldReplicas
 from cluster.shard.persistence.split_data import NO_HEIR, Heir, forget_staged
 from cluster.shard.replica import ShardReplica
 from cluster.shard.split import obstacle, prepare, propose
-from cluster.shardmap.map import Split
+from cluster.shardmap.map import ShardMap, Split
 
 PAUSE_MS = 10.0
 """Time between two slices."""
@@ -63,6 +63,8 @@ class SplitExecutor:
         self._report = report
         self._divergences = divergences
         self._plans: tuple[Split, ...] = ()
+        self._forgotten: list[Split] = []
+        """Splits that happened, and that the system shard has lost in a recovery."""
         self._copying: dict[ShardId, None] = {}
         """Shards that copy the documents of a new shard."""
         self._erasing = {shard: None for shard, replica in context.replicas.items() if replica.stored.leaving is not None}
@@ -74,7 +76,7 @@ class SplitExecutor:
     @property
     def deadline_ms(self) -> float:
         """When `tick` has something to do."""
-        return self._due_ms if self._plans or self._copying or self._erasing else _NEVER
+        return self._due_ms if self._plans or self._forgotten or self._copying or self._erasing else _NEVER
 
     def decided(self) -> None:
         """Take the planned splits of the newest shard map. Copies for a plan that is gone are erased, unless this node's
@@ -91,6 +93,19 @@ class SplitExecutor:
             child = self._replicas.get(split.child)
             if child is not None:
                 self._route(split, child)
+        recovered = self._directory.decisions.recoveries
+        self._forgotten = self._missing_from(ShardMap(shard_map)) if shard_map is not None and recovered else []
+
+    def _missing_from(self, known: ShardMap) -> list[Split]:
+        """The splits that bring the shards of this node into a map that neither has nor plans them."""
+        planned = {split.child for split in self._plans}
+        missing = [each.shard for shard, each in self._replicas.items() if known.get(shard) is None and shard not in planned]
+        return [
+            Split(parent.shard, child.start, child.shard)
+            for child in missing
+            for parent in known.shards
+            if parent.start < child.start < parent.end
+        ]
 
     def look_at(self, replica: ShardReplica) -> None:
         """Note that a replica copies documents for a split, or has documents to erase after one."""
@@ -123,10 +138,11 @@ class SplitExecutor:
         reports = now_ms >= self._report_due_ms
         if reports:
             self._report_due_ms = now_ms + REPORT_AGAIN_MS
+            for split in (*self._plans, *self._forgotten):
+                child = self._replicas.get(split.child)
+                if child is not None:
+                    self._report_done(split, child, now_ms)
         for split in self._plans:
-            child = self._replicas.get(split.child)
-            if child is not None and reports:
-                self._report_done(split, child, now_ms)
             replica = self._replicas.get(split.shard)
             if replica is None or replica.split_staging is not None or replica.stored.leaving is not None:
                 continue  # an earlier split of this replica may still need what is copied

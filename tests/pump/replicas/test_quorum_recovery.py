@@ -3,10 +3,15 @@
 from __future__ import annotations
 
 import dataclasses
+from collections.abc import Callable
+from types import SimpleNamespace
+from typing import Any
+from unittest import mock
 
 import msgspec
 import pytest
 
+from cluster.cli.shards_recover import _fields
 from cluster.errors import (
     LossIncomplete,
     NodeAlive,
@@ -17,12 +22,13 @@ from cluster.errors import (
     UnknownShard,
 )
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, Term
+from cluster.node.admin import recovery as admin_recovery
 from cluster.placement.rules import PlacementRules
 from cluster.pump.config import PumpConfig
 from cluster.session.operations import Kind
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.health import HealthEvent
-from cluster.shard.messages.turn import InviteItem
+from cluster.shard.messages.turn import InviteItem, RaftItem
 from cluster.shard.model.document import decode_record
 from cluster.shard.model.epochs import EPOCHS_SKIPPED
 from cluster.shard.persistence.split_data import SplitLeftovers
@@ -264,6 +270,36 @@ def test_a_survivor_that_is_being_opened_again_takes_no_invitation_to_what_it_wi
     node.pump.recovery.recover(plan.shards[1], world.now_ms)
     node.pump._lifecycle.on_invite(NodeId("n4"), InviteItem(child, ReplicaId(7), Term(5)), world.now_ms)
     assert child.shard not in node.pump.replicas
+
+
+def test_a_split_that_the_survivor_of_the_system_shard_has_missed_comes_into_the_map() -> None:
+    """Only planned splits were reported. So no node found the new shard after a restart, and its id was given out again."""
+    world, _ = tallies(*"abcdef", shards=1, registry=True)
+    node, child = world.others(world.leader_of(SYSTEM_SHARD), world.leader_of(SHARD))[0], ShardId(2)
+    lost = [other.name for other in world.others(node)]
+    rows = node.pump._inbox.rows
+    late = rows[RaftItem]._replace(handle=lambda peer, item, now_ms: item.shard and rows[RaftItem].handle(peer, item, now_ms))
+    node.pump._inbox.rows = {**rows, RaftItem: late}
+    world.tell_system_at(lost[0], "split", {"shard": SHARD, "at": HASH_SPACE // 2})
+    world.run_until(lambda: child in node.pump.replicas)
+    lose(world, *lost)
+    recover(world, *lost)
+    world.run_until(lambda: child in [each.shard for each in node.directory.decisions.shard_map.shards], 5_000)
+
+
+async def test_a_recovery_is_answered_when_the_survivor_has_finished_its_split() -> None:
+    """It was answered as soon as the survivor led. The next plan did not find the new shard, and the command said done."""
+    world, _ = bereft_in_a_split("n1")
+    node, lost = world.nodes[NodeId("n1")], ("n2", "n3", "n4")
+    order = recover(world, *lost, steps=3).shards[1]
+    context: Any = SimpleNamespace(pump=node.pump, loop=SimpleNamespace(wake=lambda: None))
+
+    async def wait_until(holds: Callable[[], bool]) -> None:
+        world.run_until(holds)
+
+    with mock.patch.object(admin_recovery, "wait_until", wait_until):
+        await admin_recovery.recover_shard(context, {"recovery": _fields(order)})
+    assert [each.shard for each in planned(world, *lost).shards] == [2]
 
 
 def test_of_several_survivors_the_newest_log_counts_and_the_others_are_rebuilt_from_it() -> None:
