@@ -106,23 +106,25 @@ def test_a_history_never_begins_with_a_state_that_other_replicas_have_replaced()
     assert (first.record, first.later, len(kept(parts))) == (None, b"", 32)
 
 
-@pytest.mark.parametrize("used", [False, True])
-def test_so_can_one_that_has_moved_to_a_new_shard_and_is_used_there_before_its_history_comes(used: bool) -> None:
+@pytest.mark.parametrize("earlier", [False, True], ids=["same batch", "earlier"])
+def test_so_can_one_that_has_moved_to_a_new_shard_and_is_used_there_before_its_history_comes(earlier: bool) -> None:
+    """In one batch, neither shard saw what the other one wrote. So each left the copy of the record to the other."""
     parts = resting()
     before = parts.cache.stored(A)
     assert before is not None
     parts.apply(parts.add("a", 1))
     theirs, history = parts.records.beside(HEIR), parts.history.beside(HEIR)
-    theirs.put(batch := Batch(), theirs.generation, A, parts.live("a").record() if used else before)
+    theirs.put(batch := Batch(), theirs.generation, A, parts.live("a").record() if earlier else before)
     parts.engine.write(batch)
     parts.records.interval = (0, 1)
     leaving, is_done = SplitLeftovers(Heir(HEIR, HASH_SPACE), parts.records, parts.history), False
     while not is_done:
         is_done = leaving.step(parts.cache.generation, (0, 1), batch := Batch())
+        theirs.put(batch, theirs.generation, A, parts.live("a").record())
         parts.engine.write(batch)
     first = history.first(A)
     assert first is not None
-    assert decode_first_row(first.body).record == (before if used else b"")
+    assert decode_first_row(first.body).record == before
 
 
 @pytest.mark.parametrize("history", [False, True])
