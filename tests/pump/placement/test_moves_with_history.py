@@ -9,7 +9,7 @@ from cluster.pump.config import PumpConfig
 from cluster.session.operations import Kind
 from cluster.storage import keys
 from cluster.storage.engine import Family
-from tests.pump.moving import KEY, SHARD, followers, holders, leader_of, move, replica_at, started
+from tests.pump.moving import KEY, SHARD, followers, holders, leader_of, move, replica_at, started, step_of
 from tests.pump.world import SHORT_LOGS, World, tallies
 
 CHILD = ShardId(2)
@@ -63,6 +63,19 @@ def test_a_dead_replica_is_replaced_while_the_leader_fetches_history() -> None:
     assert replica_at(world, first).stored.lacking is not None
     steps = move(world, dead, second)
     assert not [step for step in steps if "history" in step.why]
+
+
+def test_a_leader_that_fetches_history_splits_when_it_has_all() -> None:
+    """It split at once. The new shard had no replica that would ever get its history."""
+    world = with_long_history(2, 1)
+    (old,) = world.holders(SHARD)
+    (new,) = world.others(old)
+    while not (SHARD in new.pump.replicas and new.pump.replicas[SHARD].serves):
+        step_of(world, old.name, new.name)
+        world.run(10)
+    world.tell_system("split", {"shard": SHARD, "at": 1})
+    world.run_until(lambda: CHILD in new.pump.replicas and new.pump.replicas[CHILD].stored.lacking is None)
+    assert sum(count for _, count, _ in new.pump.replicas[CHILD].stored.history.read(DOCUMENT, 1, 1, 1_000)) == 101
 
 
 @pytest.mark.parametrize("moved", [SHARD, CHILD], ids=["old", "new"])
