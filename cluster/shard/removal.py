@@ -3,7 +3,7 @@
 Removed: only a committed configuration proves this. The ids up to the highest that a configuration has given out are its
 members, or will never be members again (trap 12). So the proof stays true, and any replica may send it.
 
-Log lost: the log ends before an entry that the replica acknowledged, so its disk lost entries that were synced (traps 11 and
+Log lost: the log does not have an entry that the replica acknowledged, so its disk lost entries that were synced (traps 11 and
 14). The replica cannot know this by itself. Its leader knows what was acknowledged and tells it, and the replica checks the
 claim against its own log. The claim cannot be outdated: within one term a follower never truncates what it acknowledged to the
 leader of that term. A log that cannot be read counts as lost too; the replica finds that out alone.
@@ -15,7 +15,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from cluster.errors import StorageDamaged
-from cluster.ids import LogIndex, NodeId, ReplicaId
+from cluster.ids import LogIndex, NodeId, ReplicaId, Term
 from cluster.raft.configuration import highest_of
 from cluster.raft.core import Raft
 from cluster.raft.messages import AppendEntriesReply
@@ -60,19 +60,34 @@ def short_log_of(leader: ShardReplica, follower: ReplicaId, reply: AppendEntries
     if not leader.leads or reply.term != raft.term:
         return None
     acknowledged = raft.progress.get(follower, LogIndex(0))
-    if reply.hint_index >= acknowledged:
+    if reply.hint_index > acknowledged:
         return None
-    return LogShortItem(leader.id, leader.replica, follower, reply.term, acknowledged)
+    entry_term = _term_at(raft, acknowledged)
+    if reply.hint_index == acknowledged and entry_term in (0, reply.hint_term):
+        return None
+    return LogShortItem(leader.id, leader.replica, follower, reply.term, acknowledged, entry_term)
+
+
+def _term_at(raft: Raft, index: LogIndex) -> Term:
+    """The term of an entry; 0 if the log does not tell it."""
+    try:
+        return raft.term_of(index)
+    except (KeyError, StorageDamaged):
+        return Term(0)
 
 
 def why_log_is_lost(raft: Raft, item: LogShortItem) -> str:
     """Why this replica must be taken down if its own log confirms what the leader says; else empty."""
-    if item.term != raft.term or raft.last_index >= item.acknowledged:
+    if item.term != raft.term:
         return ""
-    return (
-        f"replica {raft.replica} of shard {item.shard} acknowledged entry {item.acknowledged} but its log ends at "
-        f"{raft.last_index}: its disk lost what was synced"
-    )
+    if raft.last_index < item.acknowledged:
+        found = f"its log ends at {raft.last_index}"
+    elif 0 < _term_at(raft, item.acknowledged) < item.entry_term:
+        found = "its log has an older one there"
+    else:
+        return ""
+    who = f"replica {raft.replica} of shard {item.shard}"
+    return f"{who} acknowledged entry {item.acknowledged} but {found}: its disk lost what was synced"
 
 
 def is_on_disk(error: StorageDamaged) -> bool:

@@ -25,6 +25,7 @@ _SINCE_3: Mapping[str, str] = {
     "SnapshotChunk.doubted": "0.3.0: older releases do not look at it, and go by the doubt of the last sender",
     "Partial.doubted": "0.3.0: likewise",
     "SHARD_CUT": "0.3.0: older releases do not look at it, and go by their settings",
+    "LogShortItem.entry_term": "0.3.0: older releases only compare the lengths of logs",
     "HistoryChunk.later": "0.3.0: older releases do not say it, and take it for a refusal",
     "Decisions.protocol": "0.3.0: left out until a role of a delegate is granted; after that, older releases are refused",
     "Decisions.removed_authorities": "0.3.0: likewise, until an authority is removed",

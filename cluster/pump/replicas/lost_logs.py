@@ -1,6 +1,6 @@
 """Takes down replicas that lost their logs, and replaces those of other nodes.
 
-A log is lost if it ends before an entry that the replica acknowledged, or if it cannot be read (see `cluster.shard.removal`).
+A log is lost if it lacks an entry that the replica acknowledged, or if it cannot be read (see `cluster.shard.removal`).
 Such a replica no longer knows what it promised. It is taken down and never votes, acknowledges or leads again. Its node keeps
 running and reports the loss with every heartbeat. The shard's leader then replaces the replica by one with a new id, step by
 step; a new leader goes on from any step (`cluster.placement.move`).
@@ -54,7 +54,7 @@ class LostLogs:
     # -- at the node that lost a log ---------------------------------------------------------------------------------
 
     def on_log_short(self, node: NodeId, item: LogShortItem, now_ms: float) -> None:
-        """The leader says that the log here ends before entries that its replica acknowledged."""
+        """The leader says that the log here lacks entries that its replica acknowledged."""
         replica = self._replicas.get(item.shard)
         if replica is None or item.receiver != replica.replica:
             return

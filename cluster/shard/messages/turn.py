@@ -50,13 +50,17 @@ class RaftItem(Struct, frozen=True, array_like=True, tag=1):
 
 
 class LogShortItem(Struct, frozen=True, array_like=True, tag=12):
-    """A leader tells a replica what it acknowledged in this term, because its log ends before that now."""
+    """A leader tells a replica what it acknowledged in this term, because its log does not have that now.
+
+    entry_term: of the acknowledged entry; 0 if that is unknown.
+    """
 
     shard: ShardId
     sender: ReplicaId
     receiver: ReplicaId
     term: Term
     acknowledged: LogIndex
+    entry_term: Term = Term(0)
 
 
 class AbsentItem(Struct, frozen=True, array_like=True, tag=13):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Callable
 
 import msgspec
@@ -310,6 +311,26 @@ def test_two_stores_lost_one_after_the_other_cost_nothing_that_was_acknowledged(
     for key in "abcdef":
         assert msgspec.json.decode(client.insist(Kind.READ, key).payload) == {"numbers": [0]}
     check_whole(world)
+
+
+def test_a_follower_whose_log_has_old_entries_again_is_replaced() -> None:
+    """Its disk forgot that they were replaced. The log was not too short, so it was rejected for the rest of the term."""
+    world, _ = tallies("a", shards=1)
+    victim = world.leader_of(SHARD)
+    old, client = victim.pump.replicas[SHARD].replica, world.client(victim.name)
+    world.cut_off(victim.name)
+    for amount in range(3):
+        client.submit(Kind.SEND, "a", "add", {"amount": amount})
+        world.run(20)
+    earlier = copy.deepcopy(victim.engine)
+    world.run_until(lambda: world.settled_without(victim))
+    world.reconnect()
+    world.run(2_000)
+    victim.crash(lose_unsynced=False, refused=False)
+    victim.engine = earlier
+    victim.boot()
+    world.run_until(lambda: SHARD in victim.pump.lost, within_ms=10_000)
+    world.run_until(replaced(world, victim, old))
 
 
 def test_the_only_voter_is_not_replaced() -> None:
