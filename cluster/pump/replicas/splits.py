@@ -24,13 +24,16 @@ from cluster.pump.replicas.held import HeldReplicas
 from cluster.shard.persistence.split_data import NO_HEIR, Heir, forget_staged
 from cluster.shard.replica import ShardReplica
 from cluster.shard.split import obstacle, prepare, propose
-from cluster.shardmap.map import Split
+from cluster.shardmap.map import ShardMap, Split
 
 PAUSE_MS = 10.0
 """Time between two slices."""
 
 REPORT_AGAIN_MS = 250.0
 """Time between two reports to the system shard that a split is done."""
+
+INHERITS_MS = 2_000.0
+"""After this time without a slice, the new shard stops counting on the old one for its history."""
 
 _NEVER = float("inf")
 
@@ -60,6 +63,8 @@ class SplitExecutor:
         self._report = report
         self._divergences = divergences
         self._plans: tuple[Split, ...] = ()
+        self._forgotten: list[Split] = []
+        """Splits that happened, and that the system shard has lost in a recovery."""
         self._copying: dict[ShardId, None] = {}
         """Shards that copy the documents of a new shard."""
         self._erasing = {shard: None for shard, replica in context.replicas.items() if replica.stored.leaving is not None}
@@ -71,7 +76,7 @@ class SplitExecutor:
     @property
     def deadline_ms(self) -> float:
         """When `tick` has something to do."""
-        return self._due_ms if self._plans or self._copying or self._erasing else _NEVER
+        return self._due_ms if self._plans or self._forgotten or self._copying or self._erasing else _NEVER
 
     def decided(self) -> None:
         """Take the planned splits of the newest shard map. Copies for a plan that is gone are erased, unless this node's
@@ -88,6 +93,19 @@ class SplitExecutor:
             child = self._replicas.get(split.child)
             if child is not None:
                 self._route(split, child)
+        recovered = self._directory.decisions.recoveries
+        self._forgotten = self._missing_from(ShardMap(shard_map)) if shard_map is not None and recovered else []
+
+    def _missing_from(self, known: ShardMap) -> list[Split]:
+        """The splits that bring the shards of this node into a map that neither has nor plans them."""
+        planned = {split.child for split in self._plans}
+        missing = [each.shard for shard, each in self._replicas.items() if known.get(shard) is None and shard not in planned]
+        return [
+            Split(parent.shard, child.start, child.shard)
+            for child in missing
+            for parent in known.shards
+            if parent.start < child.start < parent.end
+        ]
 
     def look_at(self, replica: ShardReplica) -> None:
         """Note that a replica copies documents for a split, or has documents to erase after one."""
@@ -120,10 +138,11 @@ class SplitExecutor:
         reports = now_ms >= self._report_due_ms
         if reports:
             self._report_due_ms = now_ms + REPORT_AGAIN_MS
+            for split in (*self._plans, *self._forgotten):
+                child = self._replicas.get(split.child)
+                if child is not None:
+                    self._report_done(split, child, now_ms)
         for split in self._plans:
-            child = self._replicas.get(split.child)
-            if child is not None and reports:
-                self._report_done(split, child, now_ms)
             replica = self._replicas.get(split.shard)
             if replica is None or replica.split_staging is not None or replica.stored.leaving is not None:
                 continue  # an earlier split of this replica may still need what is copied
@@ -133,7 +152,7 @@ class SplitExecutor:
         for shard in list(self._copying):
             self._copy(shard, now_ms)
         for shard in list(self._erasing):
-            self._erase(shard)
+            self._erase(shard, now_ms)
 
     def _report_done(self, split: Split, child: ShardReplica, now_ms: float) -> None:
         if child.serves:
@@ -164,17 +183,10 @@ class SplitExecutor:
             self._replica_changed(replica, now_ms)
         if replica.raft.leader is None:
             self._locate(replica.id)
-        elif replica.leads and not (obstacle(replica) or self._inherits(replica)) and propose(replica, now_ms, self._turn):
+        elif replica.leads and not obstacle(replica) and propose(replica, now_ms, self._turn):
             self._replica_changed(replica, now_ms)
 
-    def _inherits(self, replica: ShardReplica) -> bool:
-        """Whether a new shard still gets its history from the old one here. If it were split now, all replicas of the next
-        shard might lack theirs, and none could give it to the others.
-        """
-        leftovers = [self._replicas[shard].stored.leaving for shard in self._erasing if shard in self._replicas]
-        return replica.stored.lacking is not None and any(each and each.heir.shard == replica.id for each in leftovers)
-
-    def _erase(self, shard: ShardId) -> None:
+    def _erase(self, shard: ShardId, now_ms: float) -> None:
         """Erase the next slice of documents that left a shard."""
         replica = self._replicas.get(shard)
         leaving = replica.stored.leaving if replica is not None else None
@@ -190,6 +202,8 @@ class SplitExecutor:
         except StorageDamaged as error:
             replica.found_unreadable(error.message, self._turn)
             return
+        if child is not None:
+            child.stored.inherits_until_ms = now_ms + INHERITS_MS
         lacking = child.stored.lacking if child is not None else None
         if child is None or lacking is None or (lacking.first, lacking.last) != (0, child.shard.configured):
             return

@@ -231,12 +231,23 @@ def test_no_history_is_handed_to_a_replica_that_has_left() -> None:
     """It stayed on that disk for ever, out of reach of erasures."""
     world = handing_over(4)
     node = next(node for node in world.holders(CHILD) if node is not world.leader_of(CHILD))
+    erase, node.pump._splits._erase = node.pump._splits._erase, lambda shard, now_ms: None  # it is slower than the leader
     while CHILD in node.pump.replicas:
         assert with_history(node, PARENT), "the replica leaves before it has all"
         world.leader_of(CHILD).pump.changes.move_step(CHILD, node.name, NodeId("n4"), world.now_ms)
         world.run(10)
+    node.pump._splits._erase = erase
     world.run_until(lambda: node.pump.replicas[PARENT].stored.leaving is None)
     assert with_history(node, PARENT) == with_history(node, CHILD) == set()
+
+
+def test_what_was_copied_in_doubt_is_no_witness_in_the_new_shard_either() -> None:
+    """The new replica began without the mark, so its copy counted for the state that it was copied from."""
+    world, _ = started()
+    node = world.others(world.leader_of(PARENT))[0]
+    copied_through = node.pump.replicas[PARENT].cache.copied_through = node.pump.replicas[PARENT].applied
+    split(world)
+    assert node.pump.replicas[CHILD].cache.copied_through == copied_through > 0
 
 
 def damage_history(node: SimulatedNode, key: str) -> None:
