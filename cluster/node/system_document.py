@@ -109,11 +109,12 @@ async def send_until_answered(
     """Send a command until it is answered.
 
     keyed: send it under one idempotency key. also_retry: the reason of an error that is repeated although it is not retryable.
-    Raises ClusterError; OutcomeUnknown when the command may still run.
+    Raises ClusterError; OutcomeUnknown, or Unavailable with `applied` unknown, when the command may have run or may still.
     """
     operation.session = entropy(IDENTITY_BYTES) if keyed else b""
     began_s = asyncio.get_running_loop().time()
     last: ClusterError = Unavailable("the shard has no leader that answers", retry_after_ms=1000)
+    in_doubt = False
     for _ in range(COMMAND_ATTEMPTS_MAX):
         try:
             reply = await ask(operation, COMMAND_TIMEOUT_MS)
@@ -125,7 +126,10 @@ async def send_until_answered(
         last = error_of(failure)
         if not failure.retryable and failure.reason != also_retry:
             raise last
+        in_doubt |= last.applied is Applied.UNKNOWN
         if failure.reason == CodeMissing.reason and asyncio.get_running_loop().time() - began_s > COMPILING_S:
-            raise last
+            break
         await asyncio.sleep(max(failure.retry_after_ms, PAUSE_MS_MIN) / 1000)
+    if in_doubt:  # callers repeat what has changed nothing, and that would be another command
+        raise Unavailable(last.message, applied=Applied.UNKNOWN, retry_after_ms=last.retry_after_ms) from last
     raise last
