@@ -9,7 +9,7 @@ import msgspec
 
 from cluster.access import CLUSTER_AUTHORITY
 from cluster.documents.deploy.bundle import from_path
-from cluster.errors import InvalidRequest
+from cluster.errors import Applied, ClusterError, InvalidRequest, Unavailable
 from cluster.node.admin import spaces
 from cluster.node.admin.context import AdminContext, Row, list_limit
 from cluster.node.system_document import send_until_answered
@@ -32,7 +32,10 @@ async def fund_space(context: AdminContext, request: Row) -> Row:
     wanted = {name: request[name] for name in ("space", "steps", "daily", "reason")}
     answer = await context.system_document.decide("fund", {**wanted, "limited": not request["unlimited"]})
     await spaces.wait_until_known(context, answer["version"])
-    return {"balance": await _balance(context, space)}
+    try:
+        return {"balance": await _balance(context, space)}
+    except ClusterError as error:  # it says that nothing has changed, and the caller would pay again
+        raise Unavailable(f"it is paid, but the balance cannot be read now: {error.message}", applied=Applied.YES) from error
 
 
 async def get_usage(context: AdminContext, request: Row) -> Row:
