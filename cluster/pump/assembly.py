@@ -111,6 +111,7 @@ def open_pump(around: PumpSurroundings) -> Pump:
     directory = Directory(bundles, around.loader, {SYSTEM_CODE: SystemProgram(around.loader, bundles)}, files)
     directory.connection_grace_ms = around.connection_grace_ms
     directory.cluster_id = around.cluster_id
+    directory.named = bundles.named()
     directory.shares.clock = directory.traces.clock = around.clock
     directory.traces.node = around.node
     directory.settings.history_ms = around.pump.history_ms

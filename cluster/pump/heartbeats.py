@@ -50,6 +50,8 @@ class Heartbeats:
         """Peers that have named the data directory known here, since their connection last broke. Until then their Raft
         messages are dropped, which Raft repairs: a wiped node must not vote before it is fenced (trap 11).
         """
+        self.lacking_code: set[NodeId] = set()
+        """Peers whose last heartbeat said that they still fetch code."""
 
     def on_frame(self, node: NodeId, frame: bytes, now_ms: float) -> None:
         """A frame on a peer's liveness lane. Raises InvalidRequest for garbage."""
@@ -80,6 +82,10 @@ class Heartbeats:
 
     def _on_heartbeat(self, node: NodeId, beat: Heartbeat, now_ms: float) -> None:
         self._decision_sync.heard(node, beat.decided, now_ms)
+        if beat.lacks_code:
+            self.lacking_code.add(node)
+        else:
+            self.lacking_code.discard(node)
         wall_ms, cluster_ms = self._clocks.wall_ms(now_ms), self._cluster_time.news(now_ms)
         reply, restarted = self._liveness.on_heartbeat(node, beat, now_ms, wall_ms, cluster_ms)
         if reply is not None:

@@ -327,7 +327,7 @@ class Inbox:
         self._context.turn.send_bulk(node, BundleReply(item.code_hash, bundle or b""))
 
     def _on_bundle(self, node: NodeId, item: BundleReply, now_ms: float) -> None:
-        if self._bundles.receive(item.code_hash, item.bundle, self._context.turn.batch):
+        if self._bundles.receive(node, item.code_hash, item.bundle, self._context.turn.batch):
             self._compilations.retry_apply()
 
 

@@ -50,6 +50,7 @@ class Heartbeat(Struct, frozen=True, array_like=True, tag=1):
     store_id: names the sender's data directory. digest: of the list `led`, which is None if the receiver should have it.
     urgent: a read waits for the acknowledgement. Otherwise it may leave with the receiver's own next round.
     decided: the version of the system shard's decisions that the sender knows.
+    lacks_code: a peer may have code that the sender should have, and has not fetched yet.
     """
 
     generation: int
@@ -59,6 +60,7 @@ class Heartbeat(Struct, frozen=True, array_like=True, tag=1):
     led: Led | None
     urgent: bool = False
     decided: int = 0
+    lacks_code: bool = False
 
 
 class HeartbeatReply(Struct, frozen=True, array_like=True, tag=2):
@@ -249,6 +251,8 @@ class NodeLiveness:
         self._standstills: list[tuple[float, float]] = []
         self.decided = 0
         """The version of the system shard's decisions that this node knows."""
+        self.lacks_code = False
+        """See Heartbeat."""
 
     # -- what this node leads ----------------------------------------------------------------------------------------
 
@@ -323,9 +327,11 @@ class NodeLiveness:
             peer = self._peer(node)
             led = None if peer.sent_list == self._digest else self._list
             peer.sent_list = self._digest
-            beat = Heartbeat(self.generation, self.store_id, self.round, self._digest, led, urgent, self.decided)
+            beat = Heartbeat(
+                self.generation, self.store_id, self.round, self._digest, led, urgent, self.decided, self.lacks_code
+            )
             beats.append((node, beat))
-        again = Heartbeat(self.generation, self.store_id, self.round, self._digest, None, False, self.decided)
+        again = Heartbeat(self.generation, self.store_id, self.round, self._digest, None, False, self.decided, self.lacks_code)
         self.repeatable = Repeatable(tuple(peers), again)
         if self._standstills:
             oldest_ms = now_ms - 2 * self.standstill_ms_max

@@ -10,6 +10,7 @@ from __future__ import annotations
 from hashlib import blake2b
 
 from cluster.errors import InvalidBundle, StorageDamaged
+from cluster.storage import keys
 from cluster.storage.engine import Batch, Engine, Family
 
 HASH_BYTES = 32
@@ -21,6 +22,12 @@ _BUNDLES = Family.BUNDLES
 def bundle_hash(body: bytes) -> bytes:
     """The hash that names a bundle: BLAKE2b-256."""
     return blake2b(body, digest_size=HASH_BYTES).digest()
+
+
+def note_named(batch: Batch, code_hash: bytes) -> None:
+    """Store that a document on this node has this code, whether the bundle is here or not."""
+    key = keys.NAMED_CODE + code_hash
+    batch.put(_BUNDLES, key, keys.seal(_BUNDLES, key, b""))
 
 
 class BundleStore:
@@ -39,6 +46,11 @@ class BundleStore:
         if bundle_hash(body) != code_hash:
             raise InvalidBundle(f"bundle does not have the hash {code_hash.hex()}", code_hash=code_hash.hex())
         batch.put(_BUNDLES, code_hash, body)
+
+    def named(self) -> set[bytes]:
+        """All code of `note_named`."""
+        pairs = self._engine.scan(_BUNDLES, keys.NAMED_CODE, keys.after_prefix(keys.NAMED_CODE))
+        return {key.removeprefix(keys.NAMED_CODE) for key, _ in pairs}
 
     def get(self, code_hash: bytes) -> bytes | None:
         """A bundle; None if it, or a part of it, is not here. Raises StorageDamaged if its bytes lost their hash."""

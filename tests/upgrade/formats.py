@@ -54,6 +54,7 @@ _SINCE_3: Mapping[str, str] = {
     **dict.fromkeys(("HoldRequest", "HoldQuery", "HoldReply", "PartRequest", "PartReply"), "0.3.0: likewise"),
     **dict.fromkeys(("FilesQuery", "FilesReply", "FileArchived"), "0.3.0: likewise"),
     "large file *": "0.3.0: likewise",
+    "Heartbeat.lacks_code": "0.3.0: no removal of a node waits for an older one, and an older one waits for nobody",
     "Load.files_short": "0.3.0: unknown of an older node, which is then taken to have enough",
     "Part.left_out": "0.3.0: 0 for an older node, whose pages do not say what they lack",
     "Entry.traces": "0.3.0: what an older node applies has no spans; nothing else depends on it",

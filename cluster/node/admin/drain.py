@@ -4,7 +4,7 @@ A change of standing moves nothing by itself: the node transfers its leaderships
 controller of placement moves its replicas. Any node answers, from its shard map, which is at most about a second old.
 
 Invariant: a node is removed only if it is being decommissioned and no shard in the map has a replica on it. The system document
-checks both again.
+checks both again. Nor is it removed while others fetch code, because it may have the last copy.
 """
 
 from __future__ import annotations
@@ -102,9 +102,11 @@ async def remove_empty_nodes(pump: Pump, system_document: SystemDocumentClient) 
 
 
 def _empty_nodes(pump: Pump) -> list[NodeId]:
-    """Nodes being decommissioned that have no replica, by the shard map and the configurations of shards led here."""
+    """Nodes being decommissioned that have no replica, by the shard map and the configurations of shards led here. None of
+    them is empty while its code may be needed.
+    """
     leaving = [each.node for each in pump.directory.decisions.nodes if each.standing is Standing.DECOMMISSIONING]
-    if not leaving:
+    if not leaving or pump.code_spreads:
         return []
     holders = {place.node for shard in pump.router.map.shards for place in shard.replicas}
     for replica in pump.replicas.values():

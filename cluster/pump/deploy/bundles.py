@@ -1,12 +1,14 @@
 """Fetches bundles of code from peers. A bundle is named by its hash, so every answer can be checked.
 
-What somebody needs comes at once. Everything else that is deployed comes one by one, so that each node has it in the end: when
-a document is used again after a long time, the nodes that had its code may all have been replaced.
+What somebody needs comes at once. All other code of the timelines and of this node's documents comes one by one: when a
+document is used again after a long time, the nodes that had its code may all have been replaced.
 """
 
 from __future__ import annotations
 
+from collections.abc import Set
 from contextlib import suppress
+from dataclasses import dataclass, field
 
 from cluster.errors import InvalidRequest, StorageDamaged
 from cluster.ids import NodeId
@@ -21,6 +23,14 @@ COLLECT_AGAIN_MS = 2_000.0
 """If a bundle that nobody waits for has not come after this time, it is the next one's turn."""
 
 
+@dataclass(slots=True)
+class _Search:
+    """For one bundle. requests: says which peer is next. lacking: peers that have said that they do not have it."""
+
+    requests: int
+    lacking: set[NodeId] = field(default_factory=set)
+
+
 class BundleFetch:
     """Asks one peer after the other until no bundle is missing."""
 
@@ -29,11 +39,12 @@ class BundleFetch:
         self._directory = directory
         self._asked_ms = float("-inf")
         self._requests = 0
-        self._version = -1
-        """The decisions whose code was looked for last."""
+        self._seen = (-1, 0)
+        """The version of the decisions, and how much code snapshots had named, when all that was wanted last."""
         self._there: set[bytes] = set()
         """Code that this node has, as far as it was looked for."""
-        self._unchecked: list[bytes] = []
+        self._wanted: dict[bytes, _Search] = {}
+        """Code that is not known to be here, the next first."""
         self._collected: bytes | None = None
         """The bundle that a peer was asked for although nobody waits for it."""
         self._collecting_ms = float("-inf")
@@ -52,36 +63,55 @@ class BundleFetch:
             turn.send_bulk(peer, BundleRequest(code_hash))
 
     def collect(self, peers: list[NodeId], now_ms: float, turn: Turn) -> None:
-        """Look whether this node has the next bundle that is deployed, and ask a peer for it if not."""
-        if self._version != self._directory.decisions.version:
-            self._version = self._directory.decisions.version
-            self._unchecked = sorted(self._directory.codes - self._there)
+        """Look whether this node has the next bundle that it should have, and ask a peer for it if not."""
+        directory = self._directory
+        if self._seen != (seen := (directory.decisions.version, len(directory.named))):
+            self._seen = seen
+            self._want(directory.codes | directory.named)
+        self._want(directory.missing)
         if self._collected is not None:
             if now_ms - self._collecting_ms < COLLECT_AGAIN_MS:
                 return
-            self._unchecked.insert(0, self._collected)
+            self._wanted[self._collected] = self._wanted.pop(self._collected)
             self._collected = None
-        if not (self._unchecked and peers):
+        if not (self._wanted and peers):
             return
-        code_hash = self._unchecked.pop()
+        code_hash, search = next(iter(self._wanted.items()))
         with suppress(StorageDamaged):
             if self._storage.get(code_hash) is not None:
-                self._there.add(code_hash)
+                self._found(code_hash)
                 return
         self._collected, self._collecting_ms = code_hash, now_ms
-        self._requests += 1
-        turn.send_bulk(peers[self._requests % len(peers)], BundleRequest(code_hash))
+        search.requests += 1
+        likely = [peer for peer in peers if peer not in search.lacking] or peers
+        turn.send_bulk(likely[search.requests % len(likely)], BundleRequest(code_hash))
 
-    def receive(self, code_hash: bytes, bundle: bytes, batch: Batch) -> bool:
+    def may_get_more(self, peers: list[NodeId]) -> bool:
+        """Whether one of these peers may have code that this node lacks."""
+        return any(not search.lacking.issuperset(peers) for search in self._wanted.values())
+
+    def receive(self, node: NodeId, code_hash: bytes, bundle: bytes, batch: Batch) -> bool:
         """Store a bundle from a peer. Returns whether it was lacking. Raises InvalidRequest if it does not have this hash."""
-        late = code_hash in self._unchecked  # it took longer than COLLECT_AGAIN_MS
-        if not bundle or not (late or code_hash == self._collected or code_hash in self._directory.missing):
+        search = self._wanted.get(code_hash)
+        if not bundle and search is not None and node not in search.lacking:
+            search.lacking.add(node)
+            if code_hash == self._collected:
+                self._collected = None  # the next peer is asked without a pause
+        if not bundle or (search is None and code_hash not in self._directory.missing):
             return False
         if bundle_hash(bundle) != code_hash:
             raise InvalidRequest("a peer sent other bytes than the bundle that was asked for")
         self._storage.put(batch, code_hash, bundle)
         self._directory.missing.discard(code_hash)
+        self._found(code_hash)
+        return True
+
+    def _want(self, codes: Set[bytes]) -> None:
+        for code_hash in sorted(codes - self._there):
+            self._wanted.setdefault(code_hash, _Search(len(self._wanted)))  # so the searches begin at different peers
+
+    def _found(self, code_hash: bytes) -> None:
         self._there.add(code_hash)
+        self._wanted.pop(code_hash, None)
         if code_hash == self._collected:
             self._collected = None
-        return True

@@ -30,6 +30,8 @@ from cluster.shard.model.usage import Balance, Usage
 from cluster.shardmap.map import SYSTEM_SPACE, MapState
 from cluster.shardmap.nodes import Nodes, PlacementSettings, find
 from cluster.shardmap.recoveries import Recovery
+from cluster.storage.bundles import note_named
+from cluster.storage.engine import Batch
 
 PROGRAMS_MAX = 256
 """Compiled programs in memory. The least recently used is dropped, and compiled again when it is needed."""
@@ -164,6 +166,8 @@ class Directory:
         self._builtin = builtin
         self._programs: OrderedDict[bytes, Program] = OrderedDict()
         self.missing: set[bytes] = set()
+        self.named: set[bytes] = set()
+        """Code of the documents that snapshots have ever brought to this node. It may be older than every timeline."""
         self.decisions = Decisions()
         self._spaces: dict[str, Space] = {}
         self.newly_isolated: list[Isolated] = []
@@ -250,6 +254,12 @@ class Directory:
 
     def isolated(self, shard: int, index: int, offset: int) -> Isolated | None:
         return self._isolated.get((shard, index), NO_ENTRIES).get(offset)
+
+    def name_code(self, code_hash: bytes, batch: Batch) -> None:
+        """A record with this code is stored, and nothing loads it. The pump fetches the bundle, also after a restart."""
+        if code_hash not in self.named and code_hash not in self._builtin:
+            self.named.add(code_hash)
+            note_named(batch, code_hash)
 
     def program(self, code_hash: bytes) -> Program:
         """Compiled code. Raises CodeMissing if the bundle is not on this node, and notes that it must be fetched, or if the

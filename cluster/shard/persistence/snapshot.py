@@ -257,7 +257,10 @@ class StoredShard:
                 continue  # the sender has not applied a split yet, and nothing would clear this record away
             self._records.put_named(turn.batch, partial.generation, name, body)
             with suppress(StorageDamaged):  # whoever uses the record is told
-                through = max(through, LogIndex(decode_head(body).applied_through))
+                head = decode_head(body)
+                through = max(through, LogIndex(head.applied_through))
+                if head.alive:
+                    self._cache.directory.name_code(head.code_hash, turn.batch)
             waiting = waiting_of(body)
             if waiting != NOT_WAITING:
                 self._records.index(turn.batch, partial.generation, document, NOT_WAITING, waiting)
