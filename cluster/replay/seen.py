@@ -30,7 +30,9 @@ def seen_past(
 ) -> dict[str, Any]:
     """The content of the file: a history without commands. view: from `timeline.shown`."""
     name = code_hash.hex()
-    return exported | {
+    return {
+        "format": exported["format"],
+        "document": exported["document"],
         "whole": False,
         "chain": "",
         "position": position,

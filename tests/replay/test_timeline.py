@@ -21,7 +21,7 @@ from cluster.ids import Position, Principal
 from cluster.replay.audit import audit
 from cluster.replay.file import read_export
 from cluster.replay.other_values import another
-from cluster.replay.timeline import ABSENT, at, causes, cut, difference, end, repaired, shown
+from cluster.replay.timeline import ABSENT, at, causes, cut, difference, end, repaired, seen_by, shown
 from cluster.replay.verify import Replay, replay
 from cluster.shard.model.epochs import EPOCHS_SKIPPED
 from cluster.simulate import Simulation
@@ -123,6 +123,12 @@ def test_a_history_without_its_beginning_shows_the_same_from_there_on(game: Simu
     assert (verdict.differences, verdict.chain) == ([], "verified")
     with pytest.raises(UnknownDocument, match=r"no position 1\.2 in this history: it begins at 1\.3"):
         at(left, 2)
+
+
+def test_what_a_principal_saw_does_not_have_the_record_with_which_a_history_begins(game: Simulation) -> None:
+    """The file is for people who may not see the whole document, and it had the record with all private fields."""
+    history = game.history()
+    assert seen_by(without_beginning(history, 3), BEN) == seen_by(history, BEN)
 
 
 def test_a_document_whose_commands_are_all_deleted_is_as_it_is(game: Simulation) -> None:
