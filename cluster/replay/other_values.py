@@ -13,6 +13,7 @@ from decimal import Decimal
 from typing import Any, Final, TypeVar
 
 from cluster.documents.state import StateType
+from cluster.documents.state.blob import BlobType
 from cluster.documents.state.dicts import DictType
 from cluster.documents.state.scalars import (
     JSON_INT_MAX,
@@ -53,6 +54,8 @@ def another(value: Any, kind: StateType | None = None) -> Any:
     if isinstance(value, dict):
         if value.keys() == FILE_MEMBERS and (data := _bytes_of(value["data"])) is not None:
             return {**value, "data": base64.b64encode(data.translate(FLIPPED)).decode("ascii")}
+        if isinstance(kind, BlobType) and "hash" in value:  # it was uploaded, and no handler reads its bytes
+            return {**value, "hash": value["hash"].translate(_HEXADECIMAL)}
         if isinstance(kind, DictType):
             return {_other_key(name, kind.key): another(each, kind.value) for name, each in value.items()}
         return {name: another(each, _member(kind, name)) for name, each in value.items()}

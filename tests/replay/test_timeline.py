@@ -13,6 +13,7 @@ import msgspec
 import pytest
 
 from cluster.errors import ClusterError, InvalidRequest, PermissionDenied, UnknownDocument
+from cluster.examples.album import Album
 from cluster.examples.chat import Room
 from cluster.examples.counter import Counter
 from cluster.examples.poll import Poll
@@ -411,6 +412,17 @@ class Wishes(Document):
              data: bytes, by_day: dict[str, Colour]) -> None:
         self.secret = f"{what[0].colour} {when}"
 """
+
+
+def test_an_audit_replaces_an_uploaded_file_by_another_one() -> None:
+    """Its hash got other letters like any text, so the audit refused its own payload."""
+    album = Album.simulate(by="ann@acme")
+    ann = album.visitor("ann@acme")
+    film = ann.upload(bytes(300_000), "video/mp4")
+    ann.hang(picture=film)
+    became = json.loads(audit(album.history(), BEN, 2, None).became)["picture"]
+    assert became["hash"] != film.hash
+    assert (became["size"], became["media_type"]) == (film.size, film.media_type)
 
 
 def test_an_audit_replaces_each_value_by_one_of_its_type(define: Define) -> None:
