@@ -56,7 +56,7 @@ class Keeping:
     @property
     def busy(self) -> bool:
         """Whether something is to be looked at now."""
-        return bool(self._files.unread or self._looks or self._files.size_lost)
+        return bool(self._files.unread or self._looks or self._files.damaged or self._files.size_lost)
 
     @property
     def deadline_ms(self) -> float:
@@ -67,6 +67,8 @@ class Keeping:
     def tick(self, now_ms: float) -> None:
         """Look at what is due, for one slice of time."""
         expired = self._slice()
+        while self._files.damaged:
+            self._files.found_damaged(self._files.damaged.popitem()[0], self._turn.batch)
         if self._files.replica_left:
             self._files.replica_left = False
             self._all_ms = now_ms + LEFT_MS

@@ -52,7 +52,8 @@ class Files:
     those of them for which somebody waits. not_archived: what the archive did not have. named_now: files that have got names
     since the archiver looked last. settled: those that have come since then, or are not needed any more.
 
-    size_lost: whether a file was erased whose size only the documents that name it can tell.
+    damaged: files that a reader could not read, and that are still to be erased. size_lost: whether a file was erased whose
+    size only the documents that name it can tell.
 
     generation: the number of this boot. hold_ms: how long the name of an upload is good.
     """
@@ -86,6 +87,7 @@ class Files:
         self.settled: dict[str, None] = {}
         self.judged = ""
         self.replica_left = False
+        self.damaged: dict[str, None] = {}
         self.size_lost = False
         self.has_news = True
         """Whether the part of the pump must look at this."""
@@ -201,6 +203,11 @@ class Files:
             self.lacking[hash] = size
         else:
             self.size_lost = True
+
+    def note_damaged(self, hash: str) -> None:
+        """The same with the next turn of this node's part for files."""
+        self.has_news = True
+        self.damaged[hash] = None
 
     def found_nowhere(self, hash: str, *, certain: bool) -> None:
         """The nodes that can be asked lack a file that this one lacks. certain: these are all."""

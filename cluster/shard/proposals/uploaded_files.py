@@ -13,7 +13,7 @@ from typing import Final, Protocol
 import msgspec
 
 from cluster.documents.state.blob import UPLOAD_DIGITS
-from cluster.errors import FileGone, InvalidPayload, InvalidRequest, Overloaded, Unavailable, UploadLost
+from cluster.errors import FileGone, InvalidPayload, InvalidRequest, Overloaded, StorageDamaged, Unavailable, UploadLost
 from cluster.session.operations import Operation
 from cluster.shard.messages.files import Hold
 from cluster.shard.messages.turn import Turn
@@ -118,6 +118,13 @@ class UploadedFiles:
 
     def part(self, hash: str, number: int) -> bytes:
         """A part of a file, from 1 on. Raises Unavailable until it is here, FileGone if nobody has it, or InvalidRequest."""
+        try:
+            return self._part(hash, number)
+        except StorageDamaged as error:  # it is no part of the replica, whose records are as good as before
+            self._directory.files.note_damaged(hash)
+            raise Unavailable("this node fetches the file again", retry_after_ms=SOON_MS) from error
+
+    def _part(self, hash: str, number: int) -> bytes:
         files = self._directory.files
         file = files.store.find(hash)
         if file is None:

@@ -147,14 +147,19 @@ def test_a_node_that_was_away_fetches_what_it_missed() -> None:
     world.run_until(lambda: has(away, sent["hash"]))
 
 
-def test_damaged_bytes_come_again_from_another_node() -> None:
+@pytest.mark.parametrize("damaged", [b"\0files\x02", keys.file_whole("")], ids=["part", "note"])
+def test_damaged_bytes_come_again_from_another_node(damaged: bytes) -> None:
+    """A reader had the replica count as damaged. That got all its records anew, and the file stayed as it was."""
     world, client, sent = with_upload()
     hang(client, "wall", "a", sent)
     world.run_until(lambda: all(has(node, sent["hash"]) for node in world.nodes.values()))
     node = world.leader("wall", "album")
-    part, _ = next(node.engine.scan(Family.BUNDLES, b"\0files\x02", b"\0files\x03"))
-    node.engine.corrupt(Family.BUNDLES, part, b"rotten")
+    key, _ = next(node.engine.scan(Family.BUNDLES, damaged, keys.after_prefix(damaged)))
+    node.engine.corrupt(Family.BUNDLES, key, b"rotten")
     assert read(client, "wall", sent["hash"], sent["size"]) == film(1)
+    assert world.leader("wall", "album") is node
+    store = node.directory.files.store
+    assert store.part(store.find(sent["hash"]), 0) == film(1)[:PART_BYTES]
 
 
 @pytest.mark.parametrize("then", ["it is uploaded again", "another node asks for it"])
