@@ -51,16 +51,19 @@ def part_bytes(size: int, number: int) -> int:
 class FileStore:
     """The files on this node."""
 
-    __slots__ = ("_engine", "_unwritten")
+    __slots__ = ("_engine", "_unwritten", "_unwritten_parts")
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
         self._unwritten: dict[str, StoredFile | None] = {}
         """What was completed or erased in a batch that is not written yet."""
+        self._unwritten_parts: dict[bytes, bytes] = {}
+        """The parts in such a batch, by key. A file is found before its last one is written."""
 
     def written(self) -> None:
         """Whoever has the batches writes them before anything is asked here."""
         self._unwritten.clear()
+        self._unwritten_parts.clear()
 
     def begin(self, batch: Batch, receipt: bytes) -> None:
         """Note that parts will be stored under this number."""
@@ -68,7 +71,9 @@ class FileStore:
 
     def put_part(self, batch: Batch, receipt: bytes, number: int, data: bytes) -> None:
         """Store a part of a receipt."""
-        _put(batch, keys.file_part(receipt, number), data)
+        key = keys.file_part(receipt, number)
+        _put(batch, key, data)
+        self._unwritten_parts[key] = data
 
     def complete(self, batch: Batch, hash: str, file: StoredFile) -> None:
         """All parts are stored, and together they have this hash."""
@@ -107,6 +112,8 @@ class FileStore:
     def part(self, file: StoredFile, number: int) -> bytes:
         """One part of a file. Raises StorageDamaged if it is not what was stored."""
         key = keys.file_part(file.receipt, number)
+        if key in self._unwritten_parts:
+            return self._unwritten_parts[key]
         value = self._engine.get(_FILES, key)
         if value is None:
             raise StorageDamaged(f"part {number} of a file is gone", family=_FILES.value, key=key.hex())

@@ -97,9 +97,7 @@ class FileShipper:
         self._files.settled.clear()
 
     def tick(self, now_ms: float, expired: Callable[[], bool]) -> None:
-        """Go on with the present file, or begin the next one, for one slice of time. What is found in this turn is read in a
-        later one, because its parts may not be written yet.
-        """
+        """Go on with the present file, or begin the next one, for one slice of time."""
         if now_ms >= self._due_ms:
             while self._shipment is None and self._queue:
                 self._shipment = self._next()

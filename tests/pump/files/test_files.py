@@ -15,7 +15,7 @@ from cluster.pump.lanes import Lane
 from cluster.session.operations import Kind, Operation
 from cluster.shard.apply.forks import ForkOrder
 from cluster.shard.compaction import CompactionConfig
-from cluster.shard.messages.files import PartRequest
+from cluster.shard.messages.files import PartReply, PartRequest
 from cluster.shard.model import uploads
 from cluster.shard.model.document import decode_record
 from cluster.shard.model.files import HOLD_MS, Files
@@ -177,6 +177,21 @@ def test_a_file_whose_note_is_damaged_comes_again(then: str) -> None:
         damaged.receive(leader.name, Lane.RAFT, PartRequest(sent["hash"], 0))
     world.run(1_000)
     assert has(damaged, sent["hash"])
+
+
+def test_a_file_is_not_damaged_in_the_turn_in_which_its_last_part_comes() -> None:
+    """That part was not written yet. So the node erased the file if somebody asked for it at once."""
+    world, client, sent = with_upload()
+    hang(client, "wall", "a", sent)
+    hash, leader = sent["hash"], world.leader("wall", "album")
+    world.run_until(lambda: all(has(node, hash) for node in world.nodes.values()))
+    node, other = world.others(leader)
+    node.directory.files.found_damaged(hash, node.pump._turn.batch)
+    receipts = node.pump._files.receipts._open
+    world.run_until(lambda: hash in receipts and receipts[hash].number == 1)
+    node.receive(receipts[hash].source, Lane.BULK, PartReply(hash, 1, sent["size"], film(1)[PART_BYTES:]))
+    node.receive(other.name, Lane.RAFT, PartRequest(hash, 1))
+    assert has(node, hash)
 
 
 # What is refused before a byte is taken
