@@ -159,6 +159,9 @@ class Receipts:
         receipt = self._open.get(item.hash)
         if receipt is None or node != receipt.source or item.number != receipt.number:
             return
+        if item.hash not in self._files.lacking:  # it was uploaded since the last turn
+            self._end(item.hash)
+            return
         if not item.size:
             receipt.lacking.add(node)
         if item.size != receipt.size or len(item.data) != part_bytes(receipt.size, receipt.number):

@@ -14,7 +14,8 @@ from cluster.pump.lanes import Lane
 from cluster.restore.catalog import Archive
 from cluster.restore.verify import verify
 from cluster.session.operations import Kind, Reply
-from cluster.storage.files import PART_BYTES
+from cluster.shard.messages.files import PartReply
+from cluster.storage.files import PART_BYTES, StoredFile
 from tests.pump.archiving.films import CLUSTER, EVERY_MS, archived, hung, names
 from tests.pump.archiving.store import Store, ask
 from tests.pump.files.album import ALBUM, film, has, read, uploaded
@@ -126,6 +127,22 @@ def test_a_node_that_comes_back_with_a_file_is_asked_while_the_archive_is_away()
     store.run(15_000)
     assert has(first, hash)
     assert has(second, hash)
+
+
+def test_a_file_that_is_uploaded_while_others_are_asked_for_it_is_not_missed() -> None:
+    """The last node said that it lacked the file before the next turn had ended the search. That ended this node."""
+    world, store, client = archived()
+    hash, data = hung(client)
+    store.run(1_000)
+    node = world.leader("wall", "album")
+    files, receipts, batch = node.directory.files, node.pump._files.receipts, node.pump._turn.batch
+    files.found_damaged(hash, batch)
+    receipts.tick(world.now_ms)
+    lacks = PartReply(hash, 0, 0, b"")
+    node.receive(receipts._open[hash].source, Lane.BULK, lacks)
+    files.complete(hash, StoredFile(files.new_receipt(), len(data)), batch)
+    node.receive(receipts._open[hash].source, Lane.BULK, lacks)
+    assert hash not in files.away.keys() | files.gone
 
 
 def test_a_file_that_is_nowhere_is_gone_and_holds_up_nobody() -> None:
