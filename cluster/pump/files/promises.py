@@ -68,10 +68,15 @@ class Promises:
                 self._due_ms.pop(upload, None)
 
     def _silent(self, replica: ShardReplica, upload: Upload) -> list[NodeId]:
-        """The voters that can be asked and have not answered."""
+        """The voters that can be asked and have not answered. None once a majority has the file: one with a full disk never
+        answers, and the others fetch it when a command names it.
+        """
         configuration = replica.raft.configuration
-        nodes = {replica.members.node_of(voter) for voter in (*configuration.voters, *configuration.outgoing)}
+        halves = [[*map(replica.members.node_of, half)] for half in (configuration.voters, configuration.outgoing) if half]
         holders = self._files.holders.get(upload[1], set()) if self._files.find(*upload) is not None else set()
+        if all(2 * sum(node in holders for node in half) > len(half) for half in halves):
+            return []
+        nodes = {node for half in halves for node in half}
         answered = holders | self._files.unknown.get(upload, set())
         return sorted(node for node in nodes if node in self._connected | {self._node} and node not in answered)
 

@@ -16,6 +16,7 @@ from cluster.session.operations import Kind, Operation
 from cluster.shard.apply.forks import ForkOrder
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.messages.files import PartReply, PartRequest
+from cluster.shard.model import files as file_model
 from cluster.shard.model import uploads
 from cluster.shard.model.document import decode_record
 from cluster.shard.model.files import HOLD_MS, Files
@@ -67,6 +68,16 @@ def test_no_command_names_a_file_that_a_minority_has() -> None:
     files.wanted.clear()
     assert failure_of(client.call(Kind.SEND, "wall", "hang", {"name": "a", "film": sent}, **ALBUM)).retryable
     assert hang(client, "wall", "a", sent).failure is None
+
+
+def test_a_voter_with_a_full_disk_holds_up_no_uploads(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It never answers. The leader asked it about each upload for an hour, until there was no room for another question."""
+    monkeypatch.setattr(file_model, "SOUGHT_MAX", 2)
+    world, client, _ = with_upload()
+    world.others(world.leader("wall", "album"))[0].pump.set_room("full", world.now_ms)
+    for number in range(2, 6):
+        uploaded(client, "wall", film(number))
+        world.run(1_000)
 
 
 def test_a_new_leader_asks_the_others_for_an_upload_that_it_does_not_know() -> None:
