@@ -209,9 +209,9 @@ class Archiver:
             if replica is None or replica.archive is None or replica.archive.archived.line != part.line:
                 continue
             told.append(replica)
-            if part.first > part.last:  # the shard is idle
-                continue
             before = replica.archive.archived
+            if part.first > part.last and part.last <= before.through:  # the shard is idle
+                continue
             self.gaps += 0 < before.through < part.first - 1
             base = before.base
             if part.first > max(before.through, base) + 1:

@@ -119,6 +119,8 @@ class LogShipper:
             self._unreadable(self._replicas[shard], error, now_ms)
         if not runs:
             del self._due[shard]
+            if begun is None:
+                self._tell_of_cut(shard)
             return
         self._bytes += sum([len(payload) for run in runs for payload in run.payloads])
         if begun is None:
@@ -142,6 +144,15 @@ class LogShipper:
         if begun is not None and (first != after + 1 or begun[0].recovered != replica.raft.configuration.recovered):
             return []
         return replica.raft.entries(first, replica.applied, READ_BYTES)
+
+    def _tell_of_cut(self, shard: ShardId) -> None:
+        """Add a part without entries if all that the archive lacks were cut. So the gap is noticed, also if no entry follows."""
+        replica = self._replicas.get(shard)
+        if replica is None or replica.archive is None or not replica.serves:
+            return
+        last = replica.applied
+        if replica.archive.archived.through < last <= replica.raft.snapshot.index:
+            self._pieces.append((LogPart(shard, replica.raft.configuration.recovered, LogIndex(last + 1), last), []))
 
     def _ship(self, now_ms: float, wall_ms: int) -> None:
         next_ms = now_ms if self._bytes >= self._object_bytes else self._began_ms + self._every_ms

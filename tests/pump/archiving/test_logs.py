@@ -19,6 +19,7 @@ from cluster.pump.archiving.uploads import Uploads
 from cluster.pump.config import PumpConfig
 from cluster.raft.config import RaftConfig
 from cluster.raft.messages import Run
+from cluster.restore.catalog import Archive, read_catalog
 from cluster.session.operations import Kind
 from cluster.shard.archived import Archived
 from cluster.shard.model.entries import SEMANTICS, Entry, encode_entry
@@ -201,6 +202,28 @@ def test_a_store_that_is_away_for_too_long_costs_a_gap_and_no_more() -> None:
     assert applied in found
     assert set(range(1, applied + 1)) - found.keys(), "entries were cut before they could be shipped"
     assert leader.pump.archiver.uploads.trouble == ""
+
+
+def test_an_idle_shard_whose_whole_log_was_cut_gets_a_base_when_the_store_is_back() -> None:
+    """No entry was left to show the gap. So its last commands stayed out of the archive, and the lag grew without an end."""
+    world, store, client = started(ArchiveConfig(every_ms=100, backlog_bytes=2_000))
+    shard = shard_of(world)
+    add(client, store, 10)
+    store.away = True
+    add(client, store, 40)
+    leader = leader_of(world, shard)
+    replica = leader.pump.replicas[shard]
+    leader.pump.save_records(shard)
+    store.run(100)
+    for _ in range(2):  # as once a day, and every few seconds on a disk that is short of room
+        replica.cut_old_log(world.now_ms, leader.pump._turn)
+        store.run(100)
+    assert replica.raft.snapshot.index == replica.applied
+    store.away = False
+    store.run(5_000)
+    assert leader.pump.archiver.lag_ms(world.now_ms) == 0
+    assert replica.archive.archived.base == replica.applied
+    assert read_catalog(Archive(store, leader.directory.cluster_id.hex())).pasts()[0][shard].last == replica.applied
 
 
 def rot_newest(node: SimulatedNode, shard: ShardId) -> None:
