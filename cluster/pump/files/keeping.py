@@ -49,7 +49,6 @@ class Keeping:
         """Those that are under way, step by step."""
         self._late: dict[ShardReplica, None] = {}
         """Those that lead, and whose promises need a later command."""
-        self._read_after = b""
         for receipt in self._files.store.unfinished():
             self._files.store.give_up(self._turn.batch, receipt)
 
@@ -141,15 +140,18 @@ class Keeping:
 
     def _read_names(self) -> None:
         """Find out which files the next documents of a shard name that are not here."""
-        shard = next(iter(self._files.unread))
+        shard, after = next(iter(self._files.unread.items()))
         replica = self._replicas.get(shard)
-        after, self._read_after = self._read_after, b""
+        last = b""
         if replica is not None:
             with suppress(StorageDamaged):  # the index is written again with the records
-                found, self._read_after = replica.stored.named_files(after, ROWS_AT_ONCE)
+                found, last = replica.stored.named_files(after or b"", ROWS_AT_ONCE)
                 for hash, size in found.items():
                     self._files.need(hash, size)
-        if not self._read_after:
-            self._files.unread.pop(shard, None)
+                self._files.found_named(found)
+        if last:
+            self._files.unread[shard] = last
+        else:
+            del self._files.unread[shard]
             if not self._files.unread:
                 self._files.unread = {}  # at the start it had all shards, and would keep that room

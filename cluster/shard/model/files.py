@@ -78,7 +78,8 @@ class Files:
         self.lacking: dict[str, int] = {}
         self.doubtful: dict[str, None] = {}
         self.gone: set[str] = set()
-        self.unread: dict[ShardId, None] = {}
+        self.unread: dict[ShardId, bytes | None] = {}
+        """Each with the last name that was read; None to begin with the first, as after a snapshot."""
         self.away: dict[str, int] = {}
         self.not_archived: set[str] = set()
         self.read: dict[str, None] = {}
@@ -173,14 +174,22 @@ class Files:
 
     def named(self, name: Name, files: Mapping[str, int]) -> None:
         """A document of this node names these files now."""
-        for hold in self._of.get(name, NO_ENTRIES).values():
-            if hold.hash in files and hold.upload not in self._named:
-                self._named.add(hold.upload)
-                self._count(hold)
+        self._note_named(self._of.get(name, NO_ENTRIES).values(), files)
         for hash, size in files.items():
             self.need(hash, size)
             if self.has_archive:
                 self.named_now[hash] = name
+
+    def found_named(self, files: Mapping[str, int]) -> None:
+        """Stored records name these files. After a start or a snapshot, no command has said so here."""
+        if any(hash in self.held for hash in files):
+            self._note_named(self.holds.values(), files)
+
+    def _note_named(self, holds: Iterable[Hold], files: Mapping[str, int]) -> None:
+        for hold in holds:
+            if hold.hash in files and hold.upload not in self._named:
+                self._named.add(hold.upload)
+                self._count(hold)
 
     def doubt(self, before: Iterable[tuple[str, int]], now: Iterable[tuple[str, int]]) -> None:
         """The record of a document named these files, and the one that replaces it names those."""

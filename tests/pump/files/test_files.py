@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import itertools
+import math
 from typing import Any
 
 import pytest
@@ -11,6 +12,7 @@ import pytest
 from cluster.errors import FileGone, InvalidPayload, Overloaded, PermissionDenied, TooLarge, UploadLost
 from cluster.ids import DocumentId, NodeId
 from cluster.placement.move import Action
+from cluster.pump.files import keeping as file_keeping
 from cluster.pump.lanes import Lane
 from cluster.session.operations import Kind, Operation
 from cluster.shard.apply.forks import ForkOrder
@@ -234,6 +236,19 @@ def test_nobody_fills_a_disk_with_files_that_no_document_names(monkeypatch: pyte
     assert accepted.failure is None
 
 
+def test_files_that_a_document_names_do_not_count_as_unnamed_after_a_restart(monkeypatch: pytest.MonkeyPatch) -> None:
+    """They did for the rest of their hour, and their uploader was told to use them first."""
+    monkeypatch.setattr(uploads, "UNNAMED_BYTES_MAX", 2 * PART_BYTES)
+    world, client, sent = with_upload()
+    hang(client, "wall", "a", sent)
+    world.run(1_000)
+    for node in world.nodes.values():
+        node.pump.save_records(None)
+    world.run(1_000)
+    world.restart_all(lose_unsynced=False)
+    uploaded(world.client(), "wall", film(2))
+
+
 def test_files_that_nothing_names_leave_others_room_in_the_document(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(uploads, "FILES_BYTES", 7 * PART_BYTES)
     _, client = opened()
@@ -346,6 +361,35 @@ def test_a_snapshot_brings_the_names_of_files_and_the_node_fetches_them() -> Non
     generation = away.pump.replicas[shard].cache.generation
     world.run_until(lambda: has(away, sent["hash"]))
     assert away.pump.replicas[shard].cache.generation > generation, "it came by a snapshot"
+
+
+def test_names_are_read_from_the_first_one_after_a_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A node that was reading the names of the old records went on where it was, and never fetched the files before that."""
+    monkeypatch.setattr(file_keeping, "ROWS_AT_ONCE", 1)
+    world, client = opened(compaction=CompactionConfig(every_entries=8, kept_entries=2, lagging_entries=4))
+    first, second = sorted([film(1), film(2)], key=lambda data: hashlib.sha256(data).digest())
+    hang(client, "wall", "b", uploaded(client, "wall", second))
+    world.run(1_000)
+    shard = world.shard_of("wall", "album")
+    away = next(node for node in world.others(world.leader_of(shard)) if node.name != "n1")
+    away.crash()
+    sent = uploaded(client, "wall", first)
+    hang(client, "wall", "a", sent)
+    other = next(key for key in map(str, range(100)) if world.shard_of(key, "album") == shard)
+    for _ in range(40):  # so that no later entry has the album loaded
+        client.insist(Kind.SEND, other, "take_down", {"name": "nothing"}, **ALBUM)
+    away.boot()
+    keeping, files = away.pump._files._keeping, away.directory.files
+    files.unread = {shard: None}
+    keeping._read_names()
+    assert shard in files.unread, "the slice of time ends here"
+    with monkeypatch.context() as slow:
+        slow.setattr(keeping, "tick", lambda now_ms: None)
+        slow.setattr(type(keeping), "busy", False)
+        slow.setattr(type(keeping), "deadline_ms", math.inf)
+        world.run_until(lambda: away.pump.replicas[shard].cache.generation > 0)
+    world.run(5_000)
+    assert has(away, sent["hash"])
 
 
 def test_a_node_with_many_replicas_looks_at_one_after_the_other() -> None:
