@@ -146,7 +146,7 @@ class LogShipper:
         return replica.raft.entries(first, replica.applied, READ_BYTES)
 
     def _tell_of_cut(self, shard: ShardId) -> None:
-        """Add a part without entries if all that the archive lacks were cut. So the gap is noticed, also if no entry follows."""
+        """Add a part without entries if all that the archive lacks were cut: no later entry may come to show the gap."""
         replica = self._replicas.get(shard)
         if replica is None or replica.archive is None or not replica.serves:
             return
