@@ -13,6 +13,7 @@ import msgspec
 import pytest
 
 from cluster.errors import ClusterError, InvalidRequest, PermissionDenied, UnknownDocument
+from cluster.examples.album import Album
 from cluster.examples.chat import Room
 from cluster.examples.counter import Counter
 from cluster.examples.poll import Poll
@@ -21,7 +22,7 @@ from cluster.ids import Position, Principal
 from cluster.replay.audit import audit
 from cluster.replay.file import read_export
 from cluster.replay.other_values import another
-from cluster.replay.timeline import ABSENT, at, causes, cut, difference, end, repaired, shown
+from cluster.replay.timeline import ABSENT, at, causes, cut, difference, end, repaired, seen_by, shown
 from cluster.replay.verify import Replay, replay
 from cluster.shard.model.epochs import EPOCHS_SKIPPED
 from cluster.simulate import Simulation
@@ -123,6 +124,12 @@ def test_a_history_without_its_beginning_shows_the_same_from_there_on(game: Simu
     assert (verdict.differences, verdict.chain) == ([], "verified")
     with pytest.raises(UnknownDocument, match=r"no position 1\.2 in this history: it begins at 1\.3"):
         at(left, 2)
+
+
+def test_what_a_principal_saw_does_not_have_the_record_with_which_a_history_begins(game: Simulation) -> None:
+    """The file is for people who may not see the whole document, and it had the record with all private fields."""
+    history = game.history()
+    assert seen_by(without_beginning(history, 3), BEN) == seen_by(history, BEN)
 
 
 def test_a_document_whose_commands_are_all_deleted_is_as_it_is(game: Simulation) -> None:
@@ -405,6 +412,17 @@ class Wishes(Document):
              data: bytes, by_day: dict[str, Colour]) -> None:
         self.secret = f"{what[0].colour} {when}"
 """
+
+
+def test_an_audit_replaces_an_uploaded_file_by_another_one() -> None:
+    """Its hash got other letters like any text, so the audit refused its own payload."""
+    album = Album.simulate(by="ann@acme")
+    ann = album.visitor("ann@acme")
+    film = ann.upload(bytes(300_000), "video/mp4")
+    ann.hang(picture=film)
+    became = json.loads(audit(album.history(), BEN, 2, None).became)["picture"]
+    assert became["hash"] != film.hash
+    assert (became["size"], became["media_type"]) == (film.size, film.media_type)
 
 
 def test_an_audit_replaces_each_value_by_one_of_its_type(define: Define) -> None:

@@ -52,7 +52,8 @@ class Files:
     those of them for which somebody waits. not_archived: what the archive did not have. named_now: files that have got names
     since the archiver looked last. settled: those that have come since then, or are not needed any more.
 
-    size_lost: whether a file was erased whose size only the documents that name it can tell.
+    damaged: files that a reader could not read, and that are still to be erased. size_lost: whether a file was erased whose
+    size only the documents that name it can tell.
 
     generation: the number of this boot. hold_ms: how long the name of an upload is good.
     """
@@ -77,7 +78,8 @@ class Files:
         self.lacking: dict[str, int] = {}
         self.doubtful: dict[str, None] = {}
         self.gone: set[str] = set()
-        self.unread: dict[ShardId, None] = {}
+        self.unread: dict[ShardId, bytes | None] = {}
+        """Each with the last name that was read; None to begin with the first, as after a snapshot."""
         self.away: dict[str, int] = {}
         self.not_archived: set[str] = set()
         self.read: dict[str, None] = {}
@@ -86,6 +88,7 @@ class Files:
         self.settled: dict[str, None] = {}
         self.judged = ""
         self.replica_left = False
+        self.damaged: dict[str, None] = {}
         self.size_lost = False
         self.has_news = True
         """Whether the part of the pump must look at this."""
@@ -171,14 +174,22 @@ class Files:
 
     def named(self, name: Name, files: Mapping[str, int]) -> None:
         """A document of this node names these files now."""
-        for hold in self._of.get(name, NO_ENTRIES).values():
-            if hold.hash in files and hold.upload not in self._named:
-                self._named.add(hold.upload)
-                self._count(hold)
+        self._note_named(self._of.get(name, NO_ENTRIES).values(), files)
         for hash, size in files.items():
             self.need(hash, size)
             if self.has_archive:
                 self.named_now[hash] = name
+
+    def found_named(self, files: Mapping[str, int]) -> None:
+        """Stored records name these files. After a start or a snapshot, no command has said so here."""
+        if any(hash in self.held for hash in files):
+            self._note_named(self.holds.values(), files)
+
+    def _note_named(self, holds: Iterable[Hold], files: Mapping[str, int]) -> None:
+        for hold in holds:
+            if hold.hash in files and hold.upload not in self._named:
+                self._named.add(hold.upload)
+                self._count(hold)
 
     def doubt(self, before: Iterable[tuple[str, int]], now: Iterable[tuple[str, int]]) -> None:
         """The record of a document named these files, and the one that replaces it names those."""
@@ -201,6 +212,11 @@ class Files:
             self.lacking[hash] = size
         else:
             self.size_lost = True
+
+    def note_damaged(self, hash: str) -> None:
+        """The same with the next turn of this node's part for files."""
+        self.has_news = True
+        self.damaged[hash] = None
 
     def found_nowhere(self, hash: str, *, certain: bool) -> None:
         """The nodes that can be asked lack a file that this one lacks. certain: these are all."""

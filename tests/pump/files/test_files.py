@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import itertools
+import math
 from typing import Any
 
 import pytest
@@ -11,11 +12,13 @@ import pytest
 from cluster.errors import FileGone, InvalidPayload, Overloaded, PermissionDenied, TooLarge, UploadLost
 from cluster.ids import DocumentId, NodeId
 from cluster.placement.move import Action
+from cluster.pump.files import keeping as file_keeping
 from cluster.pump.lanes import Lane
 from cluster.session.operations import Kind, Operation
 from cluster.shard.apply.forks import ForkOrder
 from cluster.shard.compaction import CompactionConfig
-from cluster.shard.messages.files import PartRequest
+from cluster.shard.messages.files import PartReply, PartRequest
+from cluster.shard.model import files as file_model
 from cluster.shard.model import uploads
 from cluster.shard.model.document import decode_record
 from cluster.shard.model.files import HOLD_MS, Files
@@ -67,6 +70,16 @@ def test_no_command_names_a_file_that_a_minority_has() -> None:
     files.wanted.clear()
     assert failure_of(client.call(Kind.SEND, "wall", "hang", {"name": "a", "film": sent}, **ALBUM)).retryable
     assert hang(client, "wall", "a", sent).failure is None
+
+
+def test_a_voter_with_a_full_disk_holds_up_no_uploads(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It never answers. The leader asked it about each upload for an hour, until there was no room for another question."""
+    monkeypatch.setattr(file_model, "SOUGHT_MAX", 2)
+    world, client, _ = with_upload()
+    world.others(world.leader("wall", "album"))[0].pump.set_room("full", world.now_ms)
+    for number in range(2, 6):
+        uploaded(client, "wall", film(number))
+        world.run(1_000)
 
 
 def test_a_new_leader_asks_the_others_for_an_upload_that_it_does_not_know() -> None:
@@ -147,14 +160,19 @@ def test_a_node_that_was_away_fetches_what_it_missed() -> None:
     world.run_until(lambda: has(away, sent["hash"]))
 
 
-def test_damaged_bytes_come_again_from_another_node() -> None:
+@pytest.mark.parametrize("damaged", [b"\0files\x02", keys.file_whole("")], ids=["part", "note"])
+def test_damaged_bytes_come_again_from_another_node(damaged: bytes) -> None:
+    """A reader had the replica count as damaged. That got all its records anew, and the file stayed as it was."""
     world, client, sent = with_upload()
     hang(client, "wall", "a", sent)
     world.run_until(lambda: all(has(node, sent["hash"]) for node in world.nodes.values()))
     node = world.leader("wall", "album")
-    part, _ = next(node.engine.scan(Family.BUNDLES, b"\0files\x02", b"\0files\x03"))
-    node.engine.corrupt(Family.BUNDLES, part, b"rotten")
+    key, _ = next(node.engine.scan(Family.BUNDLES, damaged, keys.after_prefix(damaged)))
+    node.engine.corrupt(Family.BUNDLES, key, b"rotten")
     assert read(client, "wall", sent["hash"], sent["size"]) == film(1)
+    assert world.leader("wall", "album") is node
+    store = node.directory.files.store
+    assert store.part(store.find(sent["hash"]), 0) == film(1)[:PART_BYTES]
 
 
 @pytest.mark.parametrize("then", ["it is uploaded again", "another node asks for it"])
@@ -172,6 +190,21 @@ def test_a_file_whose_note_is_damaged_comes_again(then: str) -> None:
         damaged.receive(leader.name, Lane.RAFT, PartRequest(sent["hash"], 0))
     world.run(1_000)
     assert has(damaged, sent["hash"])
+
+
+def test_a_file_is_not_damaged_in_the_turn_in_which_its_last_part_comes() -> None:
+    """That part was not written yet. So the node erased the file if somebody asked for it at once."""
+    world, client, sent = with_upload()
+    hang(client, "wall", "a", sent)
+    hash, leader = sent["hash"], world.leader("wall", "album")
+    world.run_until(lambda: all(has(node, hash) for node in world.nodes.values()))
+    node, other = world.others(leader)
+    node.directory.files.found_damaged(hash, node.pump._turn.batch)
+    receipts = node.pump._files.receipts._open
+    world.run_until(lambda: hash in receipts and receipts[hash].number == 1)
+    node.receive(receipts[hash].source, Lane.BULK, PartReply(hash, 1, sent["size"], film(1)[PART_BYTES:]))
+    node.receive(other.name, Lane.RAFT, PartRequest(hash, 1))
+    assert has(node, hash)
 
 
 # What is refused before a byte is taken
@@ -201,6 +234,19 @@ def test_nobody_fills_a_disk_with_files_that_no_document_names(monkeypatch: pyte
     assert hang(client, "wall", "b", second).failure is None
     _, accepted = begin(client, "wall", 3 * PART_BYTES, principal="anyone@public")
     assert accepted.failure is None
+
+
+def test_files_that_a_document_names_do_not_count_as_unnamed_after_a_restart(monkeypatch: pytest.MonkeyPatch) -> None:
+    """They did for the rest of their hour, and their uploader was told to use them first."""
+    monkeypatch.setattr(uploads, "UNNAMED_BYTES_MAX", 2 * PART_BYTES)
+    world, client, sent = with_upload()
+    hang(client, "wall", "a", sent)
+    world.run(1_000)
+    for node in world.nodes.values():
+        node.pump.save_records(None)
+    world.run(1_000)
+    world.restart_all(lose_unsynced=False)
+    uploaded(world.client(), "wall", film(2))
 
 
 def test_files_that_nothing_names_leave_others_room_in_the_document(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -315,6 +361,35 @@ def test_a_snapshot_brings_the_names_of_files_and_the_node_fetches_them() -> Non
     generation = away.pump.replicas[shard].cache.generation
     world.run_until(lambda: has(away, sent["hash"]))
     assert away.pump.replicas[shard].cache.generation > generation, "it came by a snapshot"
+
+
+def test_names_are_read_from_the_first_one_after_a_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A node that was reading the names of the old records went on where it was, and never fetched the files before that."""
+    monkeypatch.setattr(file_keeping, "ROWS_AT_ONCE", 1)
+    world, client = opened(compaction=CompactionConfig(every_entries=8, kept_entries=2, lagging_entries=4))
+    first, second = sorted([film(1), film(2)], key=lambda data: hashlib.sha256(data).digest())
+    hang(client, "wall", "b", uploaded(client, "wall", second))
+    world.run(1_000)
+    shard = world.shard_of("wall", "album")
+    away = next(node for node in world.others(world.leader_of(shard)) if node.name != "n1")
+    away.crash()
+    sent = uploaded(client, "wall", first)
+    hang(client, "wall", "a", sent)
+    other = next(key for key in map(str, range(100)) if world.shard_of(key, "album") == shard)
+    for _ in range(40):  # so that no later entry has the album loaded
+        client.insist(Kind.SEND, other, "take_down", {"name": "nothing"}, **ALBUM)
+    away.boot()
+    keeping, files = away.pump._files._keeping, away.directory.files
+    files.unread = {shard: None}
+    keeping._read_names()
+    assert shard in files.unread, "the slice of time ends here"
+    with monkeypatch.context() as slow:
+        slow.setattr(keeping, "tick", lambda now_ms: None)
+        slow.setattr(type(keeping), "busy", False)
+        slow.setattr(type(keeping), "deadline_ms", math.inf)
+        world.run_until(lambda: away.pump.replicas[shard].cache.generation > 0)
+    world.run(5_000)
+    assert has(away, sent["hash"])
 
 
 def test_a_node_with_many_replicas_looks_at_one_after_the_other() -> None:
