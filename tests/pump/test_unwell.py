@@ -16,7 +16,7 @@ from cluster.shard.messages.divergence import ChainMark, CompareRequest
 from cluster.shard.reads.totals import Totals
 from cluster.shard.replica import ShardReplica
 from cluster.storage.engine import Family
-from tests.pump.tally import session_id
+from tests.pump.tally import BUNDLE, session_id
 from tests.pump.waiting import leader_of, send, view, with_clock
 from tests.pump.world import SimulatedNode, World, tallies
 
@@ -141,6 +141,20 @@ def test_an_alarm_rings_although_the_leader_cannot_run_its_document() -> None:
     assert "a package is missing" in replica.health.halted
     assert leads(world) not in ([], [leader.name])
     assert view(client, "a")["rung"] == ["x"]
+
+
+def test_alarms_go_on_when_a_leader_has_halted_and_goes_on_in_its_term() -> None:
+    """A node without peers stays the leader. It waited for ever for the end of the alarm that it had proposed last."""
+    world, client = with_clock(nodes=1, shards=1)
+    send(client, "a", "repeat", name="x", every_ms=1_000)
+    node = leader_of(world, "a")
+    replica = node.pump.replicas[SHARD]
+    node.marker.suspects[(SHARD, replica.raft.last_index + 1)] = 0
+    world.run_until(lambda: bool(replica.health.halted))
+    node.marker.suspects.clear()
+    client.deploy("other", BUNDLE)  # any decision ends a halt
+    world.run(3_500)
+    assert view(client, "a")["rung"] == ["x"] * 4
 
 
 @pytest.mark.parametrize("work", ["count_on", "housekeep"])

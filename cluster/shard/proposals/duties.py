@@ -89,7 +89,3 @@ class Duties:
     def take(self, now_ms: float, time_ms: int) -> list[Command]:
         """See `Duty.take`."""
         return [command for duty in self._held for command in duty.take(now_ms, time_ms)]
-
-    def stop(self) -> None:
-        """This replica can no longer learn how commands end. What has only alarms in view goes on."""
-        self._held = tuple(duty for duty in self._held if isinstance(duty, Alarms))

@@ -198,6 +198,22 @@ def test_a_document_with_a_handler_for_a_link_is_told_while_nobody_uses_it(crash
     world.run_until(lambda: heard(world, "a") == 7)
 
 
+def test_links_go_on_when_a_leader_has_halted_and_goes_on_in_its_term() -> None:
+    """A node without peers stays the leader. It followed nothing until somebody used a document that links."""
+    world, client = echoes("a", near="n", nodes=1, shards=2)
+    node = world.leader("a", "echo")
+    replica = node.pump.replicas[world.shard_of("a", "echo")]
+    assert world.shard_of("w") == replica.id != world.shard_of("n", SPACE)
+    node.marker.suspects[(replica.id, replica.raft.last_index + 1)] = 0
+    client.submit(Kind.CREATE, "w")
+    world.run_until(lambda: bool(replica.health.halted))
+    node.marker.suspects.clear()
+    client.deploy("other", BUNDLE)  # any decision ends a halt
+    ask(client, Kind.SEND, "n", "put", number=7)
+    world.run(1_000)
+    assert heard(world, "a") == 7
+
+
 BADGE = """
 from cluster import Command, Document, anyone, field, link, on, read
 
