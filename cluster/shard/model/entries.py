@@ -32,6 +32,8 @@ class Rules(NamedTuple):
 
     keeps_keys: documents keep forgotten idempotency keys (`cluster.session.forgotten_keys`). limits_answers: the bytes of
     remembered answers are limited. many_sessions: documents remember more sessions. shelves, erases: leaders may log that.
+    stays_deleted: a creation on first use is refused behind a deletion. ends_chain: an erasure or a thaw leaves nothing of its
+    own entry's earlier epochs in the new chain.
     """
 
     keeps_keys: bool = True
@@ -39,11 +41,21 @@ class Rules(NamedTuple):
     many_sessions: bool = True
     shelves: bool = True
     erases: bool = True
+    stays_deleted: bool = True
+    ends_chain: bool = True
 
 
 RULES = {
-    1: Rules(keeps_keys=False, limits_answers=False, many_sessions=False, shelves=False, erases=False),
-    2: Rules(many_sessions=False),
+    1: Rules(
+        keeps_keys=False,
+        limits_answers=False,
+        many_sessions=False,
+        shelves=False,
+        erases=False,
+        stays_deleted=False,
+        ends_chain=False,
+    ),
+    2: Rules(many_sessions=False, stays_deleted=False, ends_chain=False),
     3: Rules(),
 }
 """By version. A rule that holds in all that are left can go, with the branches that ask for it."""

@@ -103,3 +103,19 @@ def test_a_message_creates_its_document_although_a_stranger_has_just_tried_in_va
     assert failure_of(client.reply_to(stranger.id)).reason == "UNKNOWN_DOCUMENT"
     assert client.reply_to(member.id).failure is None
     assert client.result(Kind.READ, "one", space="book") == {"owner": "alice@acme", "written": [1]}
+
+
+@pytest.mark.parametrize("kind", [Kind.READ, Kind.WATCH])
+def test_a_late_creation_for_a_reader_does_not_bring_back_a_deleted_document(kind: Kind) -> None:
+    """The read found no document. Its creation was logged behind the deletion, and began a new epoch."""
+    end = "\n    @on.delete\n    def end(self, ctx: Command) -> bool:\n        return True\n"
+    world, client = authored("book", SOURCE + end)
+    world.sync_ms = lambda: 10.0  # a leader is confirmed sooner than an entry is committed
+    read, write, delete = (
+        client.operation(*asked, space="book")
+        for asked in ((kind, "one"), (Kind.SEND, "one", "write", {"number": 1}), (Kind.DELETE, "one"))
+    )
+    client.submit_all(read, write, delete)
+    assert client.reply_to(delete.id).failure is None
+    assert failure_of(client.reply_to(read.id)).reason == "DOCUMENT_DELETED"
+    assert failure_of(client.insist(Kind.READ, "one", space="book")).reason == "DOCUMENT_DELETED"

@@ -10,6 +10,7 @@ from cluster.ids import DocumentId
 from cluster.session.identity import new_identity
 from cluster.session.operations import Kind, Reply
 from cluster.shard.apply.erasures import EraseOrder
+from cluster.shard.messages.turn import Turn
 from cluster.shard.model.document import FREEZE_AFTER_DIVERGENCE, FREEZE_AFTER_POISON, decode_record
 from cluster.shard.model.entries import Command, CommandKind, decode_row
 from cluster.storage.engine import Family
@@ -133,6 +134,18 @@ def test_the_chain_tells_nothing_of_the_past() -> None:
     for parts in (one, other):
         parts.apply(erase(parts))
     assert one.live("a").chain == other.live("a").chain
+
+
+@pytest.mark.parametrize("semantics", [2, 3])
+def test_the_chain_tells_nothing_of_an_epoch_that_ended_in_the_same_entry(semantics: int) -> None:
+    """Its last commands were added to the new chain. In logs of version 2 they still are, as on the nodes that wrote those."""
+    chains = set()
+    for secret in (SECRET, SECRET + 1):
+        parts = told()
+        commands = [parts.add("a", secret), parts.command(CommandKind.DELETE, "a"), parts.create("a"), erase(parts)]
+        parts.commit(commands, Turn(), semantics=semantics)
+        chains.add(parts.live("a").chain)
+    assert len(chains) == (2 if semantics == 2 else 1)
 
 
 @pytest.mark.parametrize(("frozen", "refusal"), [(FREEZE_AFTER_DIVERGENCE, "DOCUMENT_FROZEN"), (FREEZE_AFTER_POISON, "")])
