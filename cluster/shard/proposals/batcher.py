@@ -169,6 +169,7 @@ class Batcher:
         "_commands_max",
         "_compilations",
         "_creating",
+        "_creators",
         "_decoded",
         "_deleting",
         "_entropy",
@@ -204,8 +205,10 @@ class Batcher:
         self._principals: dict[str, None] = NO_ENTRIES
         self._creating: dict[tuple[str, str], bytes] = NO_ENTRIES
         """Code of documents whose creation is in flight. Messages that follow the creation are checked against it."""
+        self._creators: dict[tuple[str, str], set[str]] = NO_ENTRIES
+        """The senders for whom these are created on first use. Their further messages need no other creation."""
         self._deleting: dict[tuple[str, str], None] = NO_ENTRIES
-        """Those of them whose deletion is in flight, too. Messages that follow it must not create them again."""
+        """Those of these documents whose deletion is in flight, too. Messages that follow it must not create them again."""
 
         self._now_ms = 0
         """The shard's time in the last step."""
@@ -217,6 +220,7 @@ class Batcher:
     def forget_creating(self, space: str, key: str) -> None:
         """The creation was applied or refused."""
         self._creating.pop((space, key), None)
+        self._creators.pop((space, key), None)
         self._deleting.pop((space, key), None)
 
     def forget_creations(self, commands: list[Command]) -> None:
@@ -232,6 +236,7 @@ class Batcher:
     def reset(self) -> None:
         """Leadership ended, so nothing is in flight here any more."""
         self._creating.clear()
+        self._creators.clear()
         self._deleting.clear()
         self._refused = NO_ENTRIES
         self.upgrades.reset()
@@ -617,12 +622,15 @@ class Batcher:
         name = (operation.space, operation.key)
         never = live is None or not live.epoch
         sends = operation.kind == _SEND and operation.channel != ADDED_CHANNEL
-        if never and sends and name not in self._deleting and self.creates_missing(*name):
-            # Also behind a creation in flight: that may be refused, for example because it is a stranger's.
+        settled = name in self._deleting or operation.principal in self._creators.get(name, ())
+        if never and sends and not settled and self.creates_missing(*name):
+            # Also behind somebody else's creation: that may be refused, for example because it is a stranger's.
             check_handler(operation.channel)
             code_hash = self.upgrades.code_for(*name)
             self.check_payload(operation, operation.channel, code_hash)
             self._creates(name, code_hash)
+            self._creators = self._creators or {}
+            self._creators.setdefault(name, set()).add(operation.principal)
             self.upgrades.queue(creation(*name, operation.principal, code_hash))
         creating = self._creating.get(name)
         if creating is not None:

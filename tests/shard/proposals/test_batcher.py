@@ -299,6 +299,19 @@ def test_a_message_behind_a_creation_and_a_deletion_in_flight_creates_nothing(mo
     assert [CommandKind(command.kind).name for command in commands] == ["CREATE", "SEND", "DELETE", "SEND"]
 
 
+def test_many_messages_to_a_missing_document_log_one_creation_for_each_sender(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each had its own. Those of a stranger all ran the constructor, and stayed in the history."""
+    monkeypatch.setattr(TallyProgram, "creates_missing", True)
+    parts = ready()
+    sends = [parts.operation(Kind.SEND, "b", "add", session=session_id(number)) for number in range(1_000)]
+    for send in sends[::2]:
+        send.principal = "eve@outside"
+    for _ in range(2):
+        logged = [command for commands in parts.make_entries(*sends)[1] for command in commands]
+        assert [command.principal for command in logged if command.kind == CommandKind.CREATE] == ["eve@outside", "alice@acme"]
+        parts.batcher.forget_creations(logged)
+
+
 def test_what_ran_before_an_upgrade_gets_its_first_answer_though_the_new_code_refuses_it() -> None:
     parts = ready()
     first = parts.apply(parts.add("a", 5, session=session_id(1), sequence=1))
