@@ -9,8 +9,9 @@ from cluster.documents.runtime import Code
 from cluster.ids import ShardId
 from cluster.session.operations import Kind
 from tests.pump.replays import replayed
+from tests.pump.tally import session_id
 from tests.pump.waiting import AnyLoader
-from tests.pump.world import World
+from tests.pump.world import World, failure_of
 
 BUNDLE = from_source("""
 from cluster import Command, Document, anyone, field, on
@@ -28,6 +29,10 @@ class Pad(Document, on_missing="create"):
     @on.message
     def write(self, ctx: Command, text: str) -> None:
         self.text = text
+
+    @on.message
+    def measure(self, ctx: Command, numbers: list[int]) -> None:
+        self.count += len(numbers)
 """).encode()
 
 
@@ -69,6 +74,16 @@ def test_limits_hold_for_one_space_from_one_position_on() -> None:
     codes, verdict = replayed(pads.world, "mine", "a")
     assert codes.count(Code.BUDGET.name) == 2
     assert (verdict.differences, verdict.chain) == ([], "verified")
+
+
+def test_a_repeat_gets_its_first_answer_though_the_limit_was_lowered_since() -> None:
+    """It was told TOO_LARGE: that nothing had happened, and to send it in parts."""
+    pads, payload, sent = Pads(), {"numbers": [1] * 2_000}, {"space": "mine", "session": session_id(1)}
+    first = pads.client.insist(Kind.SEND, "a", "measure", payload, sequence=1, **sent)
+    pads.configure(steps_max=1_000)
+    again, new = (pads.client.insist(Kind.SEND, "a", "measure", payload, sequence=number, **sent) for number in (1, 2))
+    assert (first.failure, again.failure, again.index) == (None, None, first.index)
+    assert failure_of(new).reason == "TOO_LARGE"
 
 
 def test_a_document_that_is_too_large_can_become_smaller() -> None:

@@ -373,7 +373,7 @@ class Batcher:
         """The answer to one of the `refused`, now that it is certain that nobody led later when it arrived. None if it can run
         after all.
 
-        What has run before may not fit newer code, or name an upload whose time is over. It gets its first answer again.
+        What was logged before may be refused now, for example by newer code. It gets its first answer again.
         """
         try:
             try:
@@ -397,7 +397,7 @@ class Batcher:
         if remembered is None:
             return None
         live, verdict, stored, expected = remembered
-        if stored is not None and not isinstance(error, UploadLost) and self._same_code(operation, live, stored):
+        if stored is not None and not _may_be_new(error, stored) and self._same_code(operation, live, stored):
             return None  # the code is the same, so that was another message
         verdict = Verdict.REPEAT if stored is not None else verdict
         return reply_to_verdict(operation.id, ASKED[operation.kind], live, verdict, stored, expected)
@@ -408,7 +408,9 @@ class Batcher:
             return False
         if live.alive and operation.kind != Kind.CREATE:
             return live.id not in self.upgrades.in_flight
-        return not live.epoch or live.code_hash == self.directory.code_for(operation.space, operation.key)
+        if not live.epoch:
+            return operation.kind != Kind.CREATE  # nothing says which code has refused the first one
+        return live.code_hash == self.directory.code_for(operation.space, operation.key)
 
     def _remembered(self, operation: Operation) -> tuple[LiveDocument, Verdict, Answer | None, int] | None:
         """The document, and what its session table says of this operation. None if the operation did not run before."""
@@ -639,3 +641,12 @@ class Batcher:
         if never:
             raise UnknownDocument(f"{operation.space}/{operation.key} was never created")
         return code_hash
+
+
+def _may_be_new(error: ClusterError, stored: Answer) -> bool:
+    """Whether the same code may refuse an operation like this, although it was logged before: the time of its upload is over,
+    the owners have lowered a limit, or the leader had left the question to the gate in the log.
+    """
+    if isinstance(error, PermissionDenied):
+        return stored.code == Code.DENIED
+    return isinstance(error, UploadLost) or error.details.get("limit") == "steps_max"

@@ -386,7 +386,7 @@ class Book(Document, version=VERSION):
 
     @on.construct
     def open(self, ctx: Command, PARAMETERS) -> None:
-        pass
+        self.total = 0 // one
 
     @on.message
     def write(self, ctx: Command, PARAMETERS) -> int:
@@ -458,6 +458,17 @@ def test_a_repeated_creation_gets_its_first_answer_though_new_documents_get_othe
     books = _Books()
     books.deploy(2, parameters)
     assert books.create(session_id(4)) == (1, 1, None)
+
+
+@pytest.mark.parametrize("parameters", [REORDERED, STRICTER])
+def test_so_does_a_creation_that_failed_and_left_no_document(parameters: str) -> None:
+    """Nothing says which code has answered. It was taken for the present one."""
+    books = _Books()
+    creation = (Kind.CREATE, "c", "", {"one": 0, "two": 2})
+    first = books.client.insist(*creation, space="book", session=session_id(6))
+    assert failure_of(first).reason == "HANDLER_FAILED"
+    books.deploy(2, parameters)
+    assert books.client.insist(*creation, space="book", session=session_id(6)).failure == first.failure
 
 
 @pytest.mark.parametrize("deleted", [False, True])

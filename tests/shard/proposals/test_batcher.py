@@ -406,6 +406,20 @@ def test_who_is_shut_out_still_gets_the_answer_to_what_ran_before(monkeypatch: p
     assert failure_of(reply).reason == "PERMISSION_DENIED"
 
 
+def test_a_large_message_that_the_gate_refused_in_the_log_gets_that_answer_again() -> None:
+    """The repeat was told that its number is free. So its client gave it to the next message, which was KEY_REUSED."""
+    parts = Parts()
+    create, send = (
+        parts.operation(Kind.CREATE, "a"),
+        parts.operation(Kind.SEND, "a", "add", MANY, session=session_id(1), sequence=1),
+    )
+    send.principal = "eve@outside"
+    _, (commands,) = parts.make_entries(create, send)
+    _, first = parts.apply(*commands)
+    assert failure_of(first).details["consumed"] == "yes"
+    assert parts.make_entries(send) == ([first], [])
+
+
 def test_a_message_waits_for_what_its_client_sent_before_if_that_may_let_it_in(monkeypatch: pytest.MonkeyPatch) -> None:
     """Its first message may make the client a member."""
     parts = ready()
