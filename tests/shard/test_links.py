@@ -96,6 +96,27 @@ def test_an_update_that_came_round_a_ring_waits_also_if_an_earlier_one_is_applie
     assert len(links.take(PAUSE_MS)) == 1
 
 
+def test_a_source_that_is_followed_anew_waits_for_the_update_that_is_on_its_way() -> None:
+    """Its value went back to the one that the document still had. That was dropped, and the older update stayed."""
+    memory: Any = Memory()
+    links = Links(memory)
+    room = memory.add("a", ".card/b")
+    older, newer = (msgspec.json.encode(Update(".card/b", 1, index, present=True)) for index in (2, 3))
+    links.changed(room)
+    links.take(0.0)
+    links.arrived([Delta(1, 0, -1, 1, 2, True, older)], 0.0)
+    on_its_way = links.take(0.0)
+    room.upgraded_index = 5  # by the entry before
+    links.changed(room)
+    links.take(0.0)
+    room.instance.links.lacks = lambda payload: payload == older
+    links.arrived([Delta(2, 0, -1, 1, 3, True, newer)], 0.0)
+    assert links.take(0.0) == []
+    room.instance.links.lacks = lambda payload: payload == newer
+    links.concluded(on_its_way)
+    assert [command.payload for command in links.take(0.0)] == [newer]
+
+
 def test_no_turn_ends_more_follows_than_it_may_begin(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(proposals, "FOLLOWS_MAX", 4 * OPENED_AT_ONCE)
     memory: Any = Memory()

@@ -280,6 +280,33 @@ def test_a_link_that_one_version_drops_and_the_next_has_again_gets_its_value() -
     assert ask(client, Kind.READ, "a", space="badge")["seen"] == 1
 
 
+LOOKS_AWAY = """
+    @on.message
+    def soon(self, ctx: Command) -> None:
+        ctx.after(timedelta(milliseconds=250), self.look_away)
+
+    @on.alarm
+    def look_away(self, ctx: Command) -> None:
+        self.number = 1
+"""
+
+
+def test_an_update_comes_again_if_its_link_was_gone_for_a_part_of_its_entry() -> None:
+    """The document did not take it. The leader saw the same links as before, and the source did not send it again."""
+    source = "from datetime import timedelta" + BADGE.format(version=1) + LINKED + LOOKS_AWAY
+    world, client = authored("badge", source, shards=1)
+    for key in ("source", "a"):
+        ask(client, Kind.CREATE, key, space="badge")
+    ask(client, Kind.SEND, "source", "put", space="badge", number=1)
+    world.run(100)
+    ask(client, Kind.SEND, "a", "soon", space="badge")
+    world.sync_ms = lambda: 150.0  # so the alarm, the update and the last message wait for the same entry
+    for key, number, after_ms in (("source", 2, 50), ("a", 0, 200), ("a", 0, 2_000)):
+        client.submit(Kind.SEND, key, "put", {"number": number}, space="badge")
+        world.run(after_ms)
+    assert ask(client, Kind.READ, "a", space="badge")["seen"] == 2
+
+
 def test_a_space_with_owners_exports_to_spaces_that_have_one_in_common() -> None:
     world, client = echoes("a", near="m", shards=1)
 
