@@ -3,7 +3,8 @@
 Only the leader of a shard does this, when an operator deploys: it reads many records.
 
 Invariant: every handler that a living document of the shard will call is found, unless there are too many documents. Then
-`complete` is False, and no handler may be regarded as unused.
+`complete` is False, and no handler may be regarded as unused. Frozen documents are left out, because no index names them. If
+one waits for a handler that is gone, its upgrade fails, and it keeps its code.
 """
 
 from __future__ import annotations
