@@ -169,6 +169,7 @@ class Batcher:
         "_commands_max",
         "_compilations",
         "_creating",
+        "_creators",
         "_decoded",
         "_deleting",
         "_entropy",
@@ -204,8 +205,10 @@ class Batcher:
         self._principals: dict[str, None] = NO_ENTRIES
         self._creating: dict[tuple[str, str], bytes] = NO_ENTRIES
         """Code of documents whose creation is in flight. Messages that follow the creation are checked against it."""
+        self._creators: dict[tuple[str, str], set[str]] = NO_ENTRIES
+        """The senders for whom these are created on first use. Their further messages need no other creation."""
         self._deleting: dict[tuple[str, str], None] = NO_ENTRIES
-        """Those of them whose deletion is in flight, too. Messages that follow it must not create them again."""
+        """Those of these documents whose deletion is in flight, too. Messages that follow it must not create them again."""
 
         self._now_ms = 0
         """The shard's time in the last step."""
@@ -217,6 +220,7 @@ class Batcher:
     def forget_creating(self, space: str, key: str) -> None:
         """The creation was applied or refused."""
         self._creating.pop((space, key), None)
+        self._creators.pop((space, key), None)
         self._deleting.pop((space, key), None)
 
     def forget_creations(self, commands: list[Command]) -> None:
@@ -232,6 +236,7 @@ class Batcher:
     def reset(self) -> None:
         """Leadership ended, so nothing is in flight here any more."""
         self._creating.clear()
+        self._creators.clear()
         self._deleting.clear()
         self._refused = NO_ENTRIES
         self.upgrades.reset()
@@ -368,7 +373,7 @@ class Batcher:
         """The answer to one of the `refused`, now that it is certain that nobody led later when it arrived. None if it can run
         after all.
 
-        What has run before may not fit newer code, or name an upload whose time is over. It gets its first answer again.
+        What was logged before may be refused now, for example by newer code. It gets its first answer again.
         """
         try:
             try:
@@ -392,7 +397,7 @@ class Batcher:
         if remembered is None:
             return None
         live, verdict, stored, expected = remembered
-        if stored is not None and not isinstance(error, UploadLost) and self._same_code(operation, live, stored):
+        if stored is not None and not _may_be_new(error, stored) and self._same_code(operation, live, stored):
             return None  # the code is the same, so that was another message
         verdict = Verdict.REPEAT if stored is not None else verdict
         return reply_to_verdict(operation.id, ASKED[operation.kind], live, verdict, stored, expected)
@@ -403,7 +408,9 @@ class Batcher:
             return False
         if live.alive and operation.kind != Kind.CREATE:
             return live.id not in self.upgrades.in_flight
-        return not live.epoch or live.code_hash == self.directory.code_for(operation.space, operation.key)
+        if not live.epoch:
+            return operation.kind != Kind.CREATE  # nothing says which code has refused the first one
+        return live.code_hash == self.directory.code_for(operation.space, operation.key)
 
     def _remembered(self, operation: Operation) -> tuple[LiveDocument, Verdict, Answer | None, int] | None:
         """The document, and what its session table says of this operation. None if the operation did not run before."""
@@ -617,12 +624,15 @@ class Batcher:
         name = (operation.space, operation.key)
         never = live is None or not live.epoch
         sends = operation.kind == _SEND and operation.channel != ADDED_CHANNEL
-        if never and sends and name not in self._deleting and self.creates_missing(*name):
-            # Also behind a creation in flight: that may be refused, for example because it is a stranger's.
+        settled = name in self._deleting or operation.principal in self._creators.get(name, ())
+        if never and sends and not settled and self.creates_missing(*name):
+            # Also behind somebody else's creation: that may be refused, for example because it is a stranger's.
             check_handler(operation.channel)
             code_hash = self.upgrades.code_for(*name)
             self.check_payload(operation, operation.channel, code_hash)
             self._creates(name, code_hash)
+            self._creators = self._creators or {}
+            self._creators.setdefault(name, set()).add(operation.principal)
             self.upgrades.queue(creation(*name, operation.principal, code_hash))
         creating = self._creating.get(name)
         if creating is not None:
@@ -631,3 +641,12 @@ class Batcher:
         if never:
             raise UnknownDocument(f"{operation.space}/{operation.key} was never created")
         return code_hash
+
+
+def _may_be_new(error: ClusterError, stored: Answer) -> bool:
+    """Whether the same code may refuse an operation like this, although it was logged before: the time of its upload is over,
+    the owners have lowered a limit, or the leader had left the question to the gate in the log.
+    """
+    if isinstance(error, PermissionDenied):
+        return stored.code == Code.DENIED
+    return isinstance(error, UploadLost) or error.details.get("limit") == "steps_max"
