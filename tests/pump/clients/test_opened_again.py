@@ -12,10 +12,10 @@ from tests.pump.lobby import leader_of, name_of, send, view, watch, with_lobby
 from tests.pump.world import Client, failure_of
 
 
-def again(client: Client, number: int, index: int) -> None:
+def again(client: Client, number: int, index: int, credit: int = 1 << 20, arguments: object = None) -> None:
     """Open the watch again after this position."""
-    place = {"epoch": 1, "index": index, "credit": 1 << 20}
-    opening = client.operation(Kind.WATCH, "one", "", None, space="lobby", principal="bob@acme", **place)
+    place = {"epoch": 1, "index": index, "credit": credit}
+    opening = client.operation(Kind.WATCH, "one", "", arguments, space="lobby", principal="bob@acme", **place)
     client.submit_all(msgspec.structs.replace(opening, id=number))
 
 
@@ -60,6 +60,56 @@ def test_changes_that_are_still_on_their_way_for_the_connection_before_do_not_st
     for delta in bob.deltas:
         assert (delta.from_index, delta.reset) == (held, False), "nothing is missing, and nothing comes twice"
         held = delta.index
+
+
+def asked_twice(credit: int, arguments: object = None) -> tuple[Client, int]:
+    """A watch is opened again twice. The first reply is on its way when the second request leaves, which has these."""
+    world, _ = with_lobby()
+    bob = elsewhere(world)
+    number = watch(bob, "bob")
+    held = bob.deltas[-1].index
+    world.delay_ms = lambda sender, receiver, lane: 30.0
+    again(bob, number, held)
+    world.run(110)
+    assert len(bob.replies[number]) == 1
+    again(bob, number, held, credit, arguments)
+    return bob, number
+
+
+def test_credit_is_not_lost_when_the_reply_to_an_earlier_request_comes_first() -> None:
+    """The credit went to the leader before the second request had opened the watch, and the watch stood still for ever."""
+    bob, number = asked_twice(credit=1)
+    bob.node.pump.streams.grant(bob.number, number, 1 << 20)
+    bob.world.run(500)
+    send(bob, "close")
+    bob.world.run(500)
+    assert b"closed" in bob.deltas[-1].body
+    assert len(bob.replies[number]) == 2
+
+
+def test_a_refusal_is_not_lost_when_the_reply_to_an_earlier_request_comes_first() -> None:
+    bob, _ = asked_twice(1 << 20, {"unknown": {}})
+    bob.world.run(500)
+    assert failure_of(bob.deltas[-1]).reason == "INVALID_ARGUMENTS"
+
+
+@pytest.mark.parametrize("remote", [False, True])
+@pytest.mark.parametrize("after_ms", [0, 20, 50, 80, 110])
+def test_it_is_answered_once_if_it_ends_while_it_opens(remote: bool, after_ms: int) -> None:
+    """Without a reply the gateway kept the id open, and ended the stream of a client that closed the watch."""
+    world, _ = with_lobby()
+    writer = world.client(leader_of(world).name)
+    bob = elsewhere(world) if remote else world.client(writer.node.name)
+    number = watch(bob, "bob")
+    world.delay_ms = lambda sender, receiver, lane: 30.0
+    writer.submit(Kind.SEND, "one", "ban", {"agent": "bob"}, space="lobby")
+    world.run(after_ms)
+    bob.replies.clear()
+    bob.order.clear()
+    again(bob, number, bob.deltas[0].index)
+    world.run(500)
+    assert len(bob.replies.get(number, ())) == 1
+    assert "PERMISSION_DENIED" in [event.failure.reason for event in bob.order if event.failure is not None]
 
 
 def test_others_are_sent_nothing_when_it_shows_what_it_showed_before() -> None:
