@@ -136,6 +136,8 @@ class LiveQueries:
         """By client stream and watch. None until the next turn has looked at it."""
         self._wanted: list[tuple[int, Operation]] = []
         """What clients have asked for since the last turn."""
+        self._opening: dict[Asker, Operation] = {}
+        """Those of them that open a watch. What is granted meanwhile is added to their credit."""
         self._stirred: dict[_Live, None] = {}
         """Questions with something to do now. There may be thousands of others."""
         self._timers: list[tuple[float, int, _Live]] = []
@@ -160,6 +162,7 @@ class LiveQueries:
     def tick(self, now_ms: float) -> None:
         """See Part."""
         wanted, self._wanted = self._wanted, []
+        self._opening.clear()
         for number, operation in wanted:
             self._want(number, operation, now_ms)
         if not (self._lives or self._timers):
@@ -188,12 +191,16 @@ class LiveQueries:
         """See streams.LiveWatches."""
         if operation.kind == Kind.WATCH:
             self._watched.setdefault(number, {}).setdefault(operation.id)
+            operation.credit = operation.credit or CREDIT_DEFAULT_BYTES
+            self._opening[number, operation.id] = operation
         self._wanted.append((number, operation))
 
     def grant(self, number: int, watch: int, credit_bytes: int) -> None:
         """See streams.LiveWatches."""
         live = self._watched[number][watch]
-        if live is not None:
+        if (opening := self._opening.get((number, watch))) is not None:
+            opening.credit += max(credit_bytes, 0)
+        elif live is not None:
             watcher = live.watchers[number, watch]
             watcher.credit += max(credit_bytes, 0)
             if live.lacks(watcher):
@@ -254,8 +261,8 @@ class LiveQueries:
             live = _Live(question, stream, LiveParts(question, stream, self._streams), operation.principal)
             self._lives[question] = self._by_number[stream] = live
         code_hash = self._directory.space(operation.space).code_hash
-        credit, answer_by_ms = operation.credit or CREDIT_DEFAULT_BYTES, now_ms + REMOTE_OPERATION_TIMEOUT_MS
-        watcher = _Watcher(asker, operation.principal, credit, operation.version, code_hash, answer_by_ms)
+        answer_by_ms = now_ms + REMOTE_OPERATION_TIMEOUT_MS
+        watcher = _Watcher(asker, operation.principal, operation.credit, operation.version, code_hash, answer_by_ms)
         if before is not None and operation.kind == Kind.ARGUMENTS:
             watcher.credit, watcher.answered = before.credit, before.answered
         elif before is not None and old is live and operation.index >= 0 and operation.epoch == before.at:

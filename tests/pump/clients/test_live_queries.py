@@ -61,6 +61,18 @@ def test_a_page_follows_what_comes_leaves_and_moves() -> None:
     assert (page.resets, best.resets) == (1, 1)
 
 
+def test_credit_counts_that_is_granted_in_the_turn_in_which_a_page_is_opened() -> None:
+    """A slow client comes back with little credit, and catches up at once. Its grant was lost, and its page stood still."""
+    world, client = started()
+    page = Page(client, credit=1, limit=3)
+    page.granted = False
+    client.node.pump.streams.grant(client.number, page.id, 1 << 20)
+    world.run_until(lambda: bool(page.keys))
+    put(client, "k0", 100)
+    world.run(1_000)
+    assert page.keys == KEYS[1:4]
+
+
 def test_nobody_is_told_what_changes_elsewhere() -> None:
     world, client = started()
     page = first_page(client, 3)
