@@ -56,6 +56,7 @@ from cluster.session.client_writes import (
     out_of_time,
     read_operation,
     refusal,
+    rewound_to,
     write_operation,
 )
 from cluster.session.failures import failure_of
@@ -364,6 +365,10 @@ class ClientSession:
             self._queued -= 1
             return
         failure = reply.failure
+        if pending.intent.index < 0 and (current := rewound_to(failure)) is not None:
+            pending.document.saw(*current)  # the position was the session's, and the application cannot leave it out
+            self._reads.append(pending)
+            return
         if failure is not None and failure.retryable:
             self._effects.refused(failure)
             again_ms = self._now_ms + self._pauses.length_ms(pending.attempts, failure)

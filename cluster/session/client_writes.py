@@ -25,6 +25,7 @@ from cluster.errors import (
     Overloaded,
     PermissionDenied,
     Poisoned,
+    PositionRewound,
     SequenceGap,
     StorageFull,
     TooLarge,
@@ -277,6 +278,14 @@ def read_operation(pending: Pending) -> Operation:
     if seen is not None:
         operation.epoch, operation.index = seen
     return operation
+
+
+def rewound_to(failure: Failure | None) -> tuple[int, int] | None:
+    """Where the document is, if a read was refused for a position of an earlier epoch."""
+    if failure is None or failure.reason != PositionRewound.reason:
+        return None
+    epoch, index = map(_number, failure.details.get("current", "").partition(".")[::2])
+    return None if epoch is None or index is None else (epoch, index)
 
 
 def write_operation(pending: Pending, acked_through: int) -> Operation:

@@ -420,6 +420,22 @@ def test_reads_carry_the_last_position_seen_and_no_number() -> None:
     assert (third.epoch, third.index) == (2, 1)
 
 
+def test_a_read_without_a_position_goes_on_in_the_next_epoch_of_its_document() -> None:
+    """The session added its old position to each read, so all were refused once somebody had created the document again."""
+    rewound = Failure("POSITION_REWOUND", "", False, "no", 0, {"current": "2.1"})
+    bench = connected()
+    (first,) = sent(bench.read())
+    bench.step(Received([Reply(first.id, 1, 7, b"{}")]))
+    (named,) = sent(bench.read(consistency=Consistency.AT_LEAST.value, epoch=1, index=7))
+    assert answers(bench.step(Received([Reply(named.id, failure=rewound)]))) == [(2, "POSITION_REWOUND")]
+    (second,) = sent(bench.read(consistency=Consistency.ANY.value))
+    effects = bench.step(Received([Reply(second.id, failure=rewound)]))
+    assert answers(effects) == []
+    (third,) = sent(effects)
+    assert (third.epoch, third.index) == (2, 1)
+    assert answers(bench.step(Received([Reply(third.id, 2, 1, b"{}")]))) == [(3, "")]
+
+
 def test_reads_are_asked_again_after_a_failure_that_passes_and_after_a_reconnect() -> None:
     bench = connected()
     (first,) = sent(bench.read())
