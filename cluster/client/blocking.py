@@ -277,9 +277,10 @@ class BlockingSteps(BlockingContext[InnerT], Generic[InnerT, StepT]):
         over: Any = object()
 
         async def step() -> Any:
-            return await anext(self._inner, over)  # type: ignore[call-overload]
+            async with asyncio.timeout(timeout):  # in the loop: the thread that waits could give up on a step that is taken
+                return await anext(self._inner, over)  # type: ignore[call-overload]
 
-        found: StepT = self._wait(step(), timeout)
+        found: StepT = self._wait(step())
         if found is over:
             raise StopIteration
         return found

@@ -101,6 +101,20 @@ def test_a_watch_is_an_iterator_that_can_have_a_time_limit(cluster: Gateways, cl
     until(lambda: not cluster.backend.documents["text", "a"].watchers)
 
 
+def test_a_time_limit_loses_no_step_of_a_watch(client: Client) -> None:
+    """The step was taken in the thread of the client after the wait for it had ended."""
+    with client.watch("text", "a") as watch:
+        next(watch)
+        for number in range(5):
+            client.send("text", "a", "echo", b"%d" % number)
+            until(lambda: watch.behind == 1)
+            try:
+                change = watch.next(timeout=0)
+            except TimeoutError:
+                change = watch.next(timeout=2)
+            assert change.view["last"] == number
+
+
 def test_what_is_left_early_ends(cluster: Gateways, client: Client) -> None:
     for change in client.watch("text", "a"):
         assert change.reset
