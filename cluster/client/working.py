@@ -11,6 +11,7 @@ returns, every question was answered, ended or given back.
 from __future__ import annotations
 
 import asyncio
+import math
 import random
 import time
 from collections.abc import Awaitable, Callable, Sequence
@@ -25,12 +26,14 @@ from cluster.client.asks import Ask as LeasedAsk
 from cluster.client.client import Client
 from cluster.errors import (
     AnsweredError,
+    Applied,
     AskClosed,
     ClusterError,
     HandlerRefused,
     OutcomeUnknown,
     RetryableError,
 )
+from cluster.session.forgotten_keys import KEPT_MS
 from cluster.workers.attempts import Question, attempt
 from cluster.workers.functions import Ask, Function
 
@@ -190,17 +193,25 @@ class _Desk:
 
     async def _insist(self, call: Callable[[], Awaitable[object]]) -> bool:
         """Repeat a call until its outcome is known, however long the cluster is out of reach. Otherwise nobody would know
-        whether to undo an answer. Returns False if the document got the call, and has forgotten how it ended. Raises
-        ClusterError.
+        whether to undo an answer. Returns False if the document may have got the call, and forgotten how it ended.
+        Raises ClusterError.
         """
         pause_s = RETRY_S
+        protected_until_ms = math.inf
         while True:
+            began_ms = self._working.clock_ms()
             try:
                 await call()
                 return True
+            except AskClosed:
+                if self._working.clock_ms() >= protected_until_ms:
+                    return False  # the key may be new again, and an earlier call may have closed the question
+                raise
             except (RetryableError, OutcomeUnknown) as error:
                 if isinstance(error, OutcomeUnknown) and "key" in error.details:
                     return False
+                if error.applied is Applied.UNKNOWN:
+                    protected_until_ms = min(protected_until_ms, began_ms + KEPT_MS)
                 await asyncio.sleep(max(pause_s, error.retry_after_ms / 1000))
                 pause_s = min(2 * pause_s, AGAIN_S)
 

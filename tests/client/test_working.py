@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 import pytest
 
 from cluster.client.working import Working, _Desk
-from cluster.errors import AskClosed, ClusterError, HandlerRefused, OutcomeUnknown
+from cluster.errors import Applied, AskClosed, ClusterError, HandlerRefused, OutcomeUnknown, Unavailable
 from cluster.ids import DocumentId
 from cluster.workers.functions import Ask
 
@@ -50,3 +50,33 @@ async def test_a_question_that_is_open_still_is_answered_under_another_key(
 async def test_a_forgotten_refusal_is_not_taken_for_the_end_of_the_question() -> None:
     """What the function did would be undone, though another answer may count."""
     assert not await _Desk(Working(1, print), Forgetful(None), "shop", []).refuse(ASK, "no answer")
+
+
+class CutOff:
+    """A client that reaches the cluster again after some time, and finds the question closed. applied: of its first call."""
+
+    def __init__(self, away_ms: int, applied: Applied) -> None:
+        self.now_ms = 0
+        self.away_ms = away_ms
+        self.applied = applied
+
+    async def answer(self, space: str, key: str, ask: str, value: bytes, *, idempotency_key: str) -> None:
+        if self.now_ms:
+            raise AskClosed("over")
+        self.now_ms = self.away_ms
+        raise Unavailable("the connection was lost", applied=self.applied)
+
+
+@pytest.mark.parametrize(
+    ("away_ms", "applied", "undone"),
+    [(60_000, Applied.UNKNOWN, True), (400_000, Applied.NO, True), (400_000, Applied.UNKNOWN, False)],
+)
+async def test_an_answer_that_may_count_is_not_undone_when_its_key_is_too_old(
+    away_ms: int, applied: Applied, undone: bool
+) -> None:
+    """After five minutes the key may be new again. The repeat found the question closed by its own answer, which was undone."""
+    told: list[str] = []
+    client = CutOff(away_ms, applied)
+    why = await _Desk(Working(1, told.append, lambda: client.now_ms), client, "shop", []).answer(ASK, b'"receipt"')
+    assert why == ("the question was closed" if undone else "")
+    assert ["nobody knows" in text for text in told] == ([] if undone else [True])
