@@ -23,6 +23,7 @@ from cluster.pump.clients.crowds import Crowds
 from cluster.pump.clients.streams import Streams
 from cluster.pump.clients.unreachable_leaders import UnreachableLeaders
 from cluster.pump.clients.watch_failover import WatchFailover
+from cluster.pump.clients.watches import Watch
 from cluster.pump.inbox import Inbox
 from cluster.raft import core, reads
 from cluster.raft.state import State
@@ -280,3 +281,8 @@ def pages_read_to_the_end(patch: Patch) -> None:
         return original(store, document, epoch, from_index, INDEX_MAX)  # type: ignore[no-any-return]
 
     original = patch.set(HistoryStore, "read", read)
+
+
+@mutant("a watch is opened at the next leader with arguments that its document has refused")
+def refused_arguments_kept(patch: Patch) -> None:
+    patch.set(Watch, "restore", lambda watch, change: None)

@@ -12,6 +12,7 @@ import msgspec
 from chaos.checkers.history import Call, Name
 from chaos.checkers.listings import Row, decode_page
 from chaos.sim.gateway import SessionStream, Stream, UnaryStream
+from chaos.sim.randomness import Streams
 from chaos.sim.workload import Work
 from cluster.gateway.identity import scoped_session
 from cluster.ids import NodeId
@@ -21,6 +22,7 @@ from cluster.session.client_events import (
     OVERLOADED_MS,
     Answered,
     ArgumentsRefused,
+    Asked,
     Changed,
     Connected,
     Consumed,
@@ -52,6 +54,10 @@ CLIENT_RESTARTED = "ASKER_GONE"
 """The reason in the history if an application ended without an answer. Not an error of the cluster."""
 LOOK_BESIDE_MS = 20.0
 UNARY_TIMEOUT_MS = 3_000.0
+ASKING_SEEDS, ASKING_CHANGES, ASKED_MAX = 0.25, 0.2, 16
+"""In this share of the seeds, viewers give a watch other arguments after this share of its changes; each client so often."""
+ARGUMENTS = (b"{}", b'{"nowhere":{}}')
+"""Those that show the same as none, and those that every document refuses. So views can still be compared."""
 
 
 def asker_gone() -> Reply:
@@ -88,6 +94,9 @@ class SessionClient:
         """When each operation was sent over the present stream."""
         self._ticket = 0
         self.watching: dict[Name, int] = {}
+        self._asking = world.streams.named(f"client/{self.name}/arguments")
+        asks = world.scenario.authored is None and Streams(world.scenario.seed).named("arguments").random() < ASKING_SEEDS
+        self._versions = iter(range(1, ASKED_MAX + 1) if asks else ())
         self._wake_ms = float("inf")
         names = world.names
         self._gateways = Gateways([names[(number + place) % len(names)] for place in range(len(names))], self._source.random)
@@ -183,6 +192,8 @@ class SessionClient:
                 self.world.changed(self.name, each.watch, each.delta)
                 size = each.delta.credit_bytes
                 self.world.after(self.world.scenario.limits.consume_ms, "call", self._consume, each.watch, size)
+                if self._asking.random() < ASKING_CHANGES and (version := next(self._versions, 0)):
+                    self.world.after(0.0, "call", self._ask, each.watch, version)
             elif isinstance(each, Ended):
                 self.world.watch_ended(self.name, each.watch, each.failure)
                 self.watching = {name: watch for name, watch in self.watching.items() if watch != each.watch}
@@ -190,6 +201,9 @@ class SessionClient:
     def _consume(self, watch: int, size: int) -> None:
         if watch in self.watching.values():
             self._step(Consumed(watch, size))
+
+    def _ask(self, watch: int, version: int) -> None:
+        self._step(Asked(watch, self._asking.choice(ARGUMENTS), version))
 
     def _on_time(self, at_ms: float) -> None:
         if at_ms == self._wake_ms:
