@@ -1,18 +1,19 @@
 """Variables of flows as data: the form in which they wait.
 
 Numbers, texts and None are themselves. Everything else is a list that begins with a tag. An object of the state is kept as
-the way to it: later it is the same one, with the content that it then has. Lists, dictionaries and sets that several
-variables share are one object later, too. Objects of the author's classes are JSON as in messages, so newer code reads them
-by the same rules.
+the way to it: later it is the same one, with the content that it then has. Lists, dictionaries, sets and records that
+several variables share are one object later, too. Objects of the author's classes are JSON as in messages, so newer code reads
+them by the same rules.
 
-Invariant: `restored` gives what equals the values that `packed` was given, except for what is in the state.
+Invariant: `restored` gives what equals the values that `packed` was given, except for what is in the state. The data does not
+tell whether two immutable values are one object: that differs between a replica that has loaded them and one that has not.
 """
 
 from __future__ import annotations
 
 import types
 from collections.abc import Callable, Mapping
-from datetime import date, datetime, timedelta
+from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 from uuid import UUID
@@ -23,6 +24,7 @@ from cluster.documents import canonical_json
 from cluster.documents.handlers.context import Maybe
 from cluster.documents.meter import METER, charge
 from cluster.documents.sandbox.author_types import name_of
+from cluster.documents.sandbox.collection_types import Counter, DefaultDict, OrderedDict
 from cluster.documents.sandbox.costs import charge_traversal
 from cluster.documents.sandbox.iteration import Lazy
 from cluster.documents.sandbox.ordered_sets import FrozenSet, PlainSet
@@ -35,10 +37,13 @@ if TYPE_CHECKING:
     from cluster.documents.declaration.document import Document
 
 _PLAIN: Final = frozenset({str, bool, float, bytes, types.NoneType})
-_SCALARS: Final = {kind.__name__: kind for kind in (Principal, datetime, date, timedelta, Decimal, UUID)}
+_SCALARS: Final = {kind.__name__: kind for kind in (Principal, date, timedelta, Decimal, UUID)}
 _PLACE: Final = "@"
 _SAME: Final = "&"
-_AUTHORS: Final = "."
+_RECORD: Final = "."
+_IMMUTABLE: Final = "="
+_MAPPINGS: Final[dict[str, type]] = {"counter": Counter, "ordered dict": OrderedDict, "dict": dict}
+_MICROSECOND: Final = timedelta(microseconds=1)
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder().decode
@@ -118,6 +123,10 @@ class Packing:
             return [_PLACE, object.__getattribute__(value, "_moot_place")]
         if value is self._document:
             return ["self"]
+        if kind is datetime:  # the state has moments in UTC, but a variable may have a local time
+            offset = value.utcoffset()
+            zone = None if offset is None else [offset // _MICROSECOND, value.tzname()]
+            return ["moment", value.replace(tzinfo=None).isoformat(), zone]
         if kind.__name__ in _SCALARS and kind is _SCALARS[kind.__name__]:
             return [kind.__name__, _json_of(value)]
         return self._object(value, kind, depth + 1)
@@ -134,15 +143,20 @@ class Packing:
             return ["tuple", [self._of(each, depth) for each in value]]
         if kind is FrozenSet:
             return ["frozenset", [self._of(each, depth) for each in value]]
+        if kind is DefaultDict:
+            raise TypeError("it is a defaultdict, which holds a function: keep a dict of it")
+        if not isinstance(value, Node | dict | list | PlainSet):
+            return [_IMMUTABLE, self._author_class(value, kind), _json_of(value)]
         if id(value) in self._shared:
             return [_SAME, self._shared[id(value)][0]]
         self._shared[id(value)] = len(self._shared), value
         if isinstance(value, dict | Dict):
-            return ["dict", [[self._of(key, depth), self._of(each, depth)] for key, each in value.items()]]
+            tag = next((tag for tag, made in _MAPPINGS.items() if isinstance(value, made)), "dict")
+            return [tag, [[self._of(key, depth), self._of(each, depth)] for key, each in value.items()]]
         tag = next((tag for tag, kinds in _CONTAINERS.items() if isinstance(value, kinds)), "")
         if tag:
             return [tag, [self._of(each, depth) for each in value]]
-        return [_AUTHORS, self._author_class(value, kind), _json_of(value)]
+        return [_RECORD, self._author_class(value, kind), _json_of(value)]
 
     def _author_class(self, value: Any, kind: type) -> str:
         """The name of the class of an author's object. Raises TypeError if it is none that the state could hold."""
@@ -212,9 +226,9 @@ class Restoring:
             return _MAKE[tag](self, *parts)
         if tag in _SCALARS:
             return state_type(_SCALARS[tag], owner=Record).from_json(canonical_json.decode(parts[0]))
-        made: Any = {"dict": dict, "list": list, "set": PlainSet, "ordered": OrderedSet}[tag]()
+        made: Any = (_MAPPINGS.get(tag) or _CONTAINERS[tag][0])()
         self._shared.append(made)
-        if tag == "dict":
+        if tag in _MAPPINGS:
             for key, value in parts[0]:
                 made[self._of(key)] = self._of(value)
         else:
@@ -224,13 +238,14 @@ class Restoring:
         return made
 
     def _object(self, name: str, json: bytes) -> Any:
-        place = len(self._shared)
-        self._shared.append(None)
         kind = self._classes.get(name)
         if kind is None:
             raise TypeError(f"the flow has kept a {name}, which the new code does not have")
-        self._shared[place] = made = state_type(kind, owner=kind).from_json(canonical_json.decode(json))
-        return made
+        return state_type(kind, owner=kind).from_json(canonical_json.decode(json))
+
+    def _record(self, name: str, json: bytes) -> Any:
+        self._shared.append(self._object(name, json))
+        return self._shared[-1]
 
     def _at(self, place: list[Any]) -> Any:
         """What is at a place of the state now."""
@@ -242,14 +257,26 @@ class Restoring:
             if isinstance(found, Table | Dict):
                 found = hand_out(found._items.get(self._of(step)), found._lifetime)
             else:
-                found = getattr(found, step, None)
+                found = getattr(found, step, None) if isinstance(found, Record) and isinstance(step, str) else None
         return Gone(place) if found is None else found
+
+
+def _moment(_: Restoring, text: str, zone: list[Any] | None) -> datetime:
+    """zone: its offset in microseconds, and its name."""
+    moment = datetime.fromisoformat(text)
+    if zone is None:
+        return moment
+    offset, name = zone[0] * _MICROSECOND, zone[1]
+    plain = timezone(offset)
+    return moment.replace(tzinfo=plain if plain.tzname(None) == name else timezone(offset, name))
 
 
 _MAKE: Final[dict[str, Callable[..., Any]]] = {
     _PLACE: Restoring._at,
     _SAME: lambda restoring, number: restoring._shared[number],
-    _AUTHORS: Restoring._object,
+    _RECORD: Restoring._record,
+    _IMMUTABLE: Restoring._object,
+    "moment": _moment,
     "self": lambda restoring: restoring._document,
     "int": lambda _, text: int(text),
     "range": lambda restoring, *parts: range(*map(restoring._of, parts)),
@@ -268,6 +295,15 @@ def with_places(data: bytes, moved: Callable[[list[Any]], list[Any]]) -> bytes:
     def walk(packed: Any) -> Any:
         if not isinstance(packed, list):
             return packed
-        return [_PLACE, moved(packed[1])] if packed[:1] == [_PLACE] else [walk(each) for each in packed]
+        tag, *parts = packed
+        if tag == _PLACE:
+            return [tag, moved(parts[0])]
+        if tag in _MAPPINGS:
+            return [tag, [[key, walk(each)] for key, each in parts[0]]]
+        if tag in _CONTAINERS or tag == "tuple":
+            return [tag, [walk(each) for each in parts[0]]]
+        if tag == "maybe":
+            return [tag, parts[0], walk(parts[1]), parts[2]]
+        return [tag, walk(parts[0])] if tag == "rest" else packed
 
     return _encode({name: walk(packed) for name, packed in _decode(data).items()})
