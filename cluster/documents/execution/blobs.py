@@ -41,6 +41,7 @@ from cluster.documents.state.blob import (
 )
 from cluster.documents.state.dicts import DictType, Keyed
 from cluster.documents.state.frozen import FrozenType
+from cluster.documents.state.index import Indexes
 from cluster.documents.state.journal import Write
 from cluster.documents.state.lists import List, ListType
 from cluster.documents.state.sets import OrderedSetType
@@ -258,7 +259,7 @@ class DocumentBlobs:
                     self._new_files = {**self._new_files, blob.hash: content}
             elif not isinstance(content, int) and content is not blob.data:
                 provide(blob, content)  # equal bytes: one copy is enough
-        if any(_mentions(entry[1:]) for entry in journal.undo):
+        if any(_mentions(entry[1:]) and not _is_of_index(entry) for entry in journal.undo):
             named = {blob.hash for blob in self._fields.all(self._root)}
             for hash in [hash for hash in stored if hash not in named]:
                 content = stored.pop(hash)
@@ -317,6 +318,11 @@ def references(form: object) -> Iterator[Reference]:
             pending.extend(item.values())
         elif isinstance(item, list | tuple):
             pending.extend(item)
+
+
+def _is_of_index(entry: tuple[Any, ...]) -> bool:
+    """Whether an undo entry belongs to an index. These may not decide about steps: replicas differ in which they have built."""
+    return isinstance(getattr(entry[0], "__self__", None), Indexes)
 
 
 def _mentions(value: object) -> bool:

@@ -345,3 +345,31 @@ def test_a_document_without_blobs_answers_as_one_that_shows_none(stage: Staged) 
     with pytest.raises(UnknownBlob):
         read(made, name_of(b"tea"))
     assert BLOBS_FIELD.encode() not in made.instance.dump()
+
+
+INDEXED = """
+from moot import Blob, Command, Document, Record, Table, anyone, field, on, read
+
+class Photo(Record):
+    album: str
+    picture: Blob
+
+class Stage(Document):
+    gate = anyone
+    photos: Table[Photo] = field.private(index=("album",))
+
+    @on.message
+    def add(self, ctx: Command) -> None:
+        self.photos.put(Photo("trips", Blob(b"sea", "image/png")))
+
+    @read.view
+    def trips(self) -> int:
+        return self.photos.count(album="trips")
+"""
+
+
+def test_a_new_blob_costs_the_same_whether_or_not_a_reader_has_built_an_index(stage: Callable[..., Any]) -> None:
+    """The undo entry of the index names the new row. That was taken for a removed blob, and all rows were searched."""
+    leader, follower = stage(INDEXED), stage(INDEXED)
+    assert leader.view() == {"trips": 0}
+    assert [leader.run("add").steps for _ in range(3)] == [follower.run("add").steps for _ in range(3)]
