@@ -23,7 +23,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
 from cluster.documents.state import Changes, Window
-from cluster.documents.state.journal import REMOVE, SPLICE, Write
+from cluster.documents.state.journal import SPLICE, Write
 from cluster.documents.state.patch import diff_at, net, operation_at, pointer
 from cluster.documents.state.table import TableType
 from cluster.documents.views.arguments import Arguments
@@ -398,9 +398,9 @@ class TableWrites:
         for _, path, _, _ in writes:
             if any(type(step) is int for step in path):
                 return None
-        places = [path for operation, path, _, _ in writes if operation not in (REMOVE, SPLICE)]
         if any(operation == SPLICE for operation, _, _, _ in writes):
             return None
-        if any(len(one) < len(other) and other[: len(one)] == one for one in set(places) for other in set(places)):
-            return None
+        places = {path for _, path, _, _ in writes}
+        if any(path[:length] in places for path in places for length in range(3, len(path))):
+            return None  # the outer value may have what was changed or removed inside of it later
         return net(writes)

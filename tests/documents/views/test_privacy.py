@@ -173,6 +173,34 @@ def test_what_a_row_held_while_it_was_hidden_is_in_no_patch(stage: Callable[...,
     assert alice.view["rows"]["r"]["text"] == "hers at last"
 
 
+NOTES = """
+    @on.message
+    def note(self, ctx: Command, owner: Principal, notes: dict[str, str]) -> None:
+        for table in (self.rows, self.newest):
+            table["r"].owner = owner
+            table["r"].notes = dict(notes)
+
+    @on.message
+    def clean(self, ctx: Command, owner: Principal, note: str) -> None:
+        for table in (self.rows, self.newest):
+            del table["r"].notes[note]
+            table["r"].owner = owner
+"""
+
+
+def test_what_was_removed_from_a_row_before_it_is_shown_again_is_in_no_patch(stage: Callable[..., Any]) -> None:
+    """The patch had the dictionary as it was written while the row was hidden, and then the removal of the entry."""
+    document = stage(ROWS.replace("    words:", "    notes: dict[str, str] = {}\n    words:") + NOTES)
+    document.run("put", name="r", owner="alice@acme")
+    alice = Follower(document, ALICE)
+    steps = [
+        document.run("note", owner="bob@acme", notes={"plan": "hidden", "hello": "for all"}),
+        document.run("clean", owner="alice@acme", note="plan"),
+    ]
+    assert "hidden" not in json.dumps(alice.after(*steps))
+    assert alice.view["rows"]["r"]["notes"] == {"hello": "for all"}
+
+
 def test_what_a_field_held_while_it_was_hidden_is_in_no_patch(stage: Callable[..., Any]) -> None:
     document = stage(ROWS)
     alice = Follower(document, ALICE)
