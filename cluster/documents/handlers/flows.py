@@ -60,8 +60,9 @@ class Flow(Record):
     since: when it began to wait, in Unix milliseconds.
     variables: see kept_values.py. classes: those of the author that are in them.
     how: one, list, tuple or first. waits: the ids of what it waits for. results: what has come of these, by their place.
-    came: what had come when the part behind the step failed: the id, the handler, its payload, and the refusal. failures: how
-    often that was. error: the id of the newest one.
+    came: what had come when the part behind the step failed: the id, the handler, its payload, and the refusal. Where it waits
+    for all, four more follow for each other result that could not be taken. failures: how often that was. error: the id of
+    the newest one.
     """
 
     at: str
@@ -292,11 +293,12 @@ class DocumentFlows:
         id = self._waits.pop(ctx.cause, "")
         if id:
             flow = self._flows[id]
-            cause, handler, payload, ctx._moot_refused = flow.came
-            flow.came = ()
-            answering = self._declaration.answers.get(handler)
-            value = None if answering is None else answering.arguments(payload.encode())["value"]
-            self._go_on(ctx, id, cause, value, None)
+            came, flow.came = flow.came, ()
+            for at in range(0, len(came), 4):
+                cause, handler, payload, ctx._moot_refused = came[at : at + 4]
+                answering = self._declaration.answers.get(handler)
+                value = None if answering is None else answering.arguments(payload.encode())["value"]
+                self._go_on(ctx, id, cause, value, None)
 
     def _go_on(self, ctx: Command, id: str, cause: str, value: Any, error: Exception | None) -> None:
         """Continue a flow with a result or an error, then the flow above with what comes of it, and so on.
@@ -307,7 +309,7 @@ class DocumentFlows:
             if id in self._running:
                 raise RuntimeError("a flow cannot cancel what it is about to wait for")
             flow = self._flows[id]
-            if cause and flow.came:
+            if cause and flow.came and flow.how not in _ALL:
                 return  # something else was first, and its part runs again
             if error is None and not self._complete(id, cause, value):
                 return
@@ -355,7 +357,8 @@ class DocumentFlows:
         step = running.flow.steps[flow.at.partition(".")[2]]
         running.variables = tuple([variables.get(name, UNSET) for name in step.kept])
         if cause:
-            self._drop(ctx, [id for place, id in enumerate(flow.waits) if id != cause and place not in results])
+            retry = [retry_of(running.id)] if flow.came else []
+            self._drop(ctx, [*retry, *(id for place, id in enumerate(flow.waits) if id != cause and place not in results)])
         if running.cancelled:
             running.cancelled, running.error = False, Cancelled()
         self._run(running, step.number, {})
@@ -439,12 +442,12 @@ class DocumentFlows:
         flow = self._flows.get(id)
         if flow is None:
             return False
-        if not flow.came:
-            flow.came = (cause, run.channel, run.payload.decode(), refused)
+        retry = retry_of(id)
+        if not flow.came or (flow.how in _ALL and cause != retry):
+            flow.came += (cause, run.channel, run.payload.decode(), refused)
         pause_ms = min(FAILED_MS << min(flow.failures, 20), FAILED_MS_MAX)
         flow.failures += 1
         flow.error = error_id_of(run)
-        retry = retry_of(id)
         self._pending.set_alarm(retry, f"{flow.at.partition('.')[0]}{AGAIN}", run.now_ms + pause_ms)
         self._waits.put(retry, id)
         return True

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import linecache
 import sys
+from collections.abc import Callable
 from datetime import timedelta
 from types import FrameType
 from typing import Any
@@ -12,7 +13,10 @@ import msgspec
 import pytest
 
 from cluster.documents.execution.instance import DocumentInstance
+from cluster.documents.handlers.flow_status import flows_in
+from cluster.documents.runtime import ANSWER_CHANNEL, Code, Settings
 from cluster.errors import AskClosed, BudgetExceeded, HandlerFailed, InvalidPatch
+from cluster.ids import Principal
 from cluster.simulate import Simulation, Visitor
 from tests.documents.handlers.errands import Ear, Errands, Wrong
 
@@ -335,3 +339,59 @@ def test_debuggers_and_coverage_see_only_the_lines_on_the_way_to_an_await() -> N
         "row.append(5)",
         'self.said.append(f"{price} {job.price} {copy.price}")',
     ]
+
+
+GATHERING = """
+from datetime import timedelta
+from moot import Command, Document, Principal, anyone, field, on
+
+BOB, DAY = Principal("bob", "acme"), timedelta(days=1)
+
+class Stage(Document):
+    gate = anyone
+    filling: str = field.public("")
+    said: str = field.public("")
+
+    @on.message
+    def begin(self, ctx: Command) -> None:
+        ctx.start(self.gather)
+
+    @on.message
+    def fill(self, ctx: Command, size: int) -> None:
+        self.filling = "x" * size
+
+    async def gather(self, ctx: Command) -> None:
+        try:
+            one, other, _ = await ctx.all(ctx.ask(BOB, 1, str, within=DAY), ctx.ask(BOB, 2, str, within=DAY), self.check(ctx))
+            self.said = f"{len(one.value)} {len(other.value)}"
+        except LookupError:
+            self.said = "no"
+            await ctx.sleep(DAY)
+
+    async def check(self, ctx: Command) -> None:
+        if (await ctx.ask(BOB, 3, str, within=DAY)).value == "no":
+            raise LookupError()
+"""
+
+
+@pytest.mark.parametrize(
+    ("second", "third", "said", "waiting"),
+    [("b", "yes", "3000 1", []), ("b" * 4000, "yes", "3000 4000", []), ("b", "no", "no", ["gather.sleep"])],
+    ids=["it fits", "it does not fit either", "a flow raises"],
+)
+def test_all_loses_nothing_that_comes_while_an_earlier_answer_waits_for_room(
+    stage: Callable[..., Any], second: str, third: str, said: str, waiting: list[str]
+) -> None:
+    """What came after an answer that was kept was thrown away, as if only the first counted. The flow waited for ever."""
+    document, bob, now_ms = stage(GATHERING, Settings(state_bytes_max=20_000)), Principal.parse(BOB), 1_700_000_000_000
+    pending = document.instance.pending
+    document.answer("begin")
+    document.answer("fill", size=18_000)
+    answers = zip(pending.open_asks(bob), ("a" * 3000, second, third), strict=True)
+    outcomes = [document.fire(ANSWER_CHANNEL, msgspec.json.encode({"ask": ask.id, "value": it}), bob) for ask, it in answers]
+    assert msgspec.json.decode(outcomes[0].answer) == {"limit": "state", "kept": True}
+    document.answer("fill", size=0)
+    for due in pending.due(now_ms + 60_000, 10):
+        assert document.fire(due.channel, due.payload, bob, now_ms + 60_000).code is Code.OK
+    assert document.view()["said"] == said
+    assert [flow.at for flow in flows_in(document.instance.dump())] == waiting
