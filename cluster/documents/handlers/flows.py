@@ -211,6 +211,7 @@ class DocumentFlows:
         finally:
             ctx.sender = before
         if running.failure is not None:
+            self._drop(ctx, running.waits)  # who has started the flow may catch the error
             raise running.failure
 
     def begin(self, running: Running, awaited: Any) -> bool:

@@ -395,3 +395,25 @@ def test_all_loses_nothing_that_comes_while_an_earlier_answer_waits_for_room(
         assert document.fire(due.channel, due.payload, bob, now_ms + 60_000).code is Code.OK
     assert document.view()["said"] == said
     assert [flow.at for flow in flows_in(document.instance.dump())] == waiting
+
+
+CANNOT_WAIT = """
+    @on.message
+    def attempt(self, ctx: Command) -> None:
+        try:
+            ctx.start(self.careless, [len])
+        except TypeError:
+            self.said = "failed"
+
+    async def careless(self, ctx: Command, functions: list[object]) -> None:
+        await ctx.all(ctx.ask(BOB, 1, str, within=DAY), self.check(ctx))
+        self.said = str(len(functions))
+"""
+
+
+def test_a_flow_that_cannot_wait_leaves_nothing_behind_if_its_error_is_caught(stage: Callable[..., Any]) -> None:
+    """Its question stayed open for nobody. The flow below it stayed too, and failed at its end, again and again."""
+    document = stage(GATHERING + CANNOT_WAIT)
+    document.answer("attempt")
+    assert document.view()["said"] == "failed"
+    assert (document.instance.pending.asked, flows_in(document.instance.dump())) == ((), [])
