@@ -43,6 +43,7 @@ _SAME: Final = "&"
 _RECORD: Final = "."
 _IMMUTABLE: Final = "="
 _MAPPINGS: Final[dict[str, type]] = {"counter": Counter, "ordered dict": OrderedDict, "dict": dict}
+_MUTABLE: Final[tuple[type, ...]] = (Node, dict, list, PlainSet)
 _MICROSECOND: Final = timedelta(microseconds=1)
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -145,7 +146,7 @@ class Packing:
             return ["frozenset", [self._of(each, depth) for each in value]]
         if kind is DefaultDict:
             raise TypeError("it is a defaultdict, which holds a function: keep a dict of it")
-        if not isinstance(value, Node | dict | list | PlainSet):
+        if not issubclass(kind, _MUTABLE):
             return [_IMMUTABLE, self._author_class(value, kind), _json_of(value)]
         if id(value) in self._shared:
             return [_SAME, self._shared[id(value)][0]]
@@ -176,7 +177,8 @@ class Packing:
                 return None
             if isinstance(above, List):
                 raise TypeError("it is an element of a list, which has no name of its own: keep its position, or use a Table")
-            found.append(self._of(node._slot, 0))
+            # The slot may say 1.00 where the key is 1.0, but only until the document is loaded.
+            found.append(self._of(above._moot_present(node._slot) if isinstance(above, Dict) else node._slot, 0))
             node = above
         return found[::-1] if node is self._document._moot_root else None
 

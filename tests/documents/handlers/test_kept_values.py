@@ -19,6 +19,7 @@ HEAD = """
 import enum
 from collections import Counter, OrderedDict, defaultdict
 from datetime import datetime, timedelta, timezone
+from decimal import Decimal
 from typing import NamedTuple
 from moot import Command, Document, Record, anyone, field, on
 
@@ -39,11 +40,14 @@ class Stage(Document):
     home: Point = field.public(Point(0, 0))
     at: Point = field.public(Point(0, 0))
     seats: dict[Side, dict[Side, Seat]] = field.public()
+    bids: dict[Decimal, Seat] = field.public()
 
     @on.construct
     def make(self, ctx: Command) -> None:
         self.at = self.home = Point(1, 2)
         self.seats[Side.LEFT] = {Side.RIGHT: Seat("ann")}
+        self.bids[Decimal("1.0")] = Seat("ann")
+        self.bids[Decimal("1.00")] = Seat("bob")
 
     @on.message
     def begin(self, ctx: Command) -> None:
@@ -70,9 +74,12 @@ def said(document: Any) -> str:
     return str(document.view()["said"])
 
 
-def test_a_loaded_document_keeps_the_same_data_as_one_that_ran_all_along(stage: Callable[..., Stage]) -> None:
-    """Two fields hold one immutable object until the document is loaded. It was kept once, or twice: replicas differed."""
-    ran, restarted = (stage(source("at, home = self.at, self.home", "self.said = str(at == home)")) for _ in range(2))
+@pytest.mark.parametrize("values", ["self.at, self.home", "self.bids[Decimal(1)], Seat('bob')"])
+def test_a_loaded_document_keeps_the_same_data_as_one_that_ran_all_along(stage: Callable[..., Stage], values: str) -> None:
+    """Until the document is loaded, two fields hold one immutable object, and a record knows its key as it was last written.
+    Both showed in the data, so replicas differed.
+    """
+    ran, restarted = (stage(source(f"one, other = {values}", "self.said = str(one == other)")) for _ in range(2))
     restarted.instance = restarted.program.load(ID, restarted.instance.dump())
     assert ran.run("begin").writes == restarted.run("begin").writes
     assert said(ran) == "True"
