@@ -47,6 +47,8 @@ class Node:
     _slot: Any
     _moot_is_root: ClassVar[bool] = False
     _moot_is_table: ClassVar[bool] = False
+    _moot_has_alike: ClassVar[bool] = False
+    """Whether it may be new and hold one part twice. Only a Record with two fields of one type does."""
     _key_field: str | None = None
     """The field that names the rows below. Only a Table has one."""
     _indexes: Indexes | None = None
@@ -63,6 +65,10 @@ class Node:
     def _moot_is_new(self) -> bool:
         """Whether it has no place yet, and holds nothing that may have one. Quick, and false when it is not sure."""
         return self._parent is None and not self._moot_parts()
+
+    def _moot_part_alike(self) -> bool:
+        """Called when a new node is stored that `_moot_has_alike`. Returns whether it still holds a part twice."""
+        return False
 
     def _clone(self, depth: int = 0) -> Node:
         """A free copy of this node and everything below it. Raises ValueError when it is nested too deeply for `depth`."""

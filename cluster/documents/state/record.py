@@ -18,7 +18,7 @@ import inspect
 from collections.abc import Collection
 from typing import Any, ClassVar, Final, dataclass_transform
 
-from cluster.documents.meter import METER
+from cluster.documents.meter import METER, uncounted
 from cluster.documents.state.fields import ABSENT, FieldOptions, default_in
 from cluster.documents.state.journal import REPLACE, Journal
 from cluster.documents.state.node import Node, check_depth, clone, set_lifetime, set_parent, set_slot, stored
@@ -135,6 +135,20 @@ class Record(Node):
             if part is not None and part._parent is not self:
                 return False
         return True
+
+    def _moot_part_alike(self) -> bool:
+        """What no code changes is copied. So is everything in code of format 2, whose commands did not fail for this."""
+        twice = False
+        for name, part in self._moot_parts():
+            if part._slot == name:
+                continue
+            if METER.semantics >= 3 and not {name, part._slot} <= self._moot_constant:
+                twice = True
+                continue
+            with uncounted():
+                self.__dict__[name] = copied = part._clone()
+            place(copied, self, name)
+        return twice
 
     def _clone(self, depth: int = 0) -> Record:
         check_depth(depth)
@@ -383,6 +397,8 @@ def record_type_of(cls: type[Record]) -> RecordType:
         cls._record_type = None
         raise
     record_type.sort_fields()
+    kinds = {id(record_type.fields[name].without_none) for name in record_type.parts}
+    cls._moot_has_alike = len(kinds) < len(record_type.parts)
     for name in record_type.parts:
         setattr(cls, name, _Part(name))
     return record_type

@@ -1,0 +1,94 @@
+"""A document that ran all along, and one that was loaded from its dump, are the same for every command."""
+
+from __future__ import annotations
+
+import textwrap
+from typing import Any
+
+import pytest
+
+from cluster.documents.runtime import Code, Invocation, Outcome
+from cluster.ids import DocumentId, Principal
+from tests.documents.conftest import loaded
+
+ANN = Principal("ann", "local")
+STAGE = DocumentId("stage", "one")
+SOURCE = """
+import dataclasses
+from cluster import Blob, Command, Document, OrderedSet, Record, Refused, Table, Text, anyone, field, on
+
+class Row(Record):
+    key: str
+    state: str = "new"
+
+{classes}
+
+class Stage(Document):
+    gate = anyone
+    {declared}
+
+    @on.message
+    def first(self, ctx: Command) -> None:
+{first}
+
+    @on.message
+    def second(self, ctx: Command) -> str:
+{second}
+"""
+
+
+def code_of(declared: str, first: str, second: str, classes: str = "", format: int = 2) -> Any:
+    """A class with one field and two handlers, whose statements are parted by semicolons."""
+    first, second = (textwrap.indent(body.replace("; ", "\n"), " " * 8) for body in (first, second))
+    return loaded(SOURCE.format(classes=classes, declared=declared, first=first, second=second), format=format)
+
+
+def run(instance: Any, channel: str) -> Outcome:
+    index = ("", "first", "second").index(channel) + 1
+    outcome: Outcome = instance.run(Invocation(channel, b"{}", ANN, 1_000, index.to_bytes(32), index))
+    return outcome
+
+
+def after_first(code: Any) -> Any:
+    instance = code.new(STAGE)
+    for channel in ("", "first"):
+        outcome = run(instance, channel)
+        assert outcome.code is Code.OK, outcome.error
+    return instance
+
+
+def agreed(code: Any) -> Outcome:
+    """The outcome of the second command, which must not depend on whether the document was loaded before."""
+    running = after_first(code)
+    told = []
+    for instance in (running, code.load(STAGE, running.dump())):
+        outcome = run(instance, "second")
+        told.append((outcome.code, outcome.answer, outcome.steps, outcome.writes, instance.dump(), instance.size_bytes()))
+        assert instance.size_bytes() == code.load(STAGE, instance.dump()).size_bytes()
+    assert told[0] == told[1]
+    return outcome
+
+
+HAND = "class Hand(Record):\n    left: list[int]\n    right: list[int]"
+TWICE = ["cards = [1]; hand = Hand(cards, cards)", "hand = Hand([], [1]); hand.left = hand.right"]
+
+
+def hands(made: str, format: int, second: str = "self.hands[0].left.append(2); return str(self.hands[0].right)") -> Any:
+    return code_of("hands: list[Hand] = field.public()", f"{made}; self.hands.append(hand)", second, HAND, format)
+
+
+@pytest.mark.parametrize("made", TWICE)
+def test_one_list_in_two_fields_of_a_new_record_is_in_two_places(made: str) -> None:
+    """It was stored so. A later change of one field changed both, until the document was loaded."""
+    instance = hands(made, 3).new(STAGE)
+    run(instance, "")
+    assert "StoredTwice" in run(instance, "first").error
+
+
+@pytest.mark.parametrize("made", TWICE)
+def test_code_of_format_2_gets_a_copy_of_a_list_that_a_new_record_has_twice(made: str) -> None:
+    assert agreed(hands(made, 2)).answer == b'"[1]"'
+
+
+def test_a_list_that_no_code_changes_may_be_in_two_fields_of_a_new_record() -> None:
+    assert agreed(hands(TWICE[0], 3, "return str(self.hands[0].right)")).answer == b'"[1]"'
