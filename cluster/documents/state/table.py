@@ -28,7 +28,7 @@ from cluster.documents.state.node import STORED, Node, clone, hand_out, stored
 from cluster.documents.state.places import depth_of, log, place, taken
 from cluster.documents.state.record import Record, RecordType, write_field
 from cluster.documents.state.scalars import EnumType
-from cluster.documents.state.types import KeyType, Schema, StateType, as_key, expected
+from cluster.documents.state.types import KeyType, Schema, StateType, as_key, expected, of_another_document
 
 R = TypeVar("R", bound=Record)
 D = TypeVar("D")
@@ -469,6 +469,14 @@ class TableType(StateType):
 
     def admit(self, value: Any, depth: int = 0) -> Table[Any]:
         """Accepts an empty table, or the rows of a keyed table. Row ids come from `put`."""
+        return self._made([self.row.admit(row) for row in self._rows_of(value)])
+
+    def take(self, value: Any) -> Table[Any]:
+        if METER.semantics >= 3 and isinstance(value, Table) and of_another_document(value):
+            return self.admit(value)
+        return self._made(self._rows_of(value))
+
+    def _rows_of(self, value: Any) -> Any:
         if isinstance(value, Table):
             value._check_live()
             rows: Any = list(value._items.values())
@@ -478,6 +486,9 @@ class TableType(StateType):
             raise expected(self.name, value, "use clear() and put(row)")
         if rows and self.key_field is None:
             raise ValueError(f"{self.name}: rows get their ids from put, one by one")
+        return rows
+
+    def _made(self, rows: Iterable[Any]) -> Table[Any]:
         made: Table[Any] = Table(self, {})
         for row in rows:
             made.put(row)

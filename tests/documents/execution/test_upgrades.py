@@ -601,3 +601,30 @@ def test_a_hook_for_a_record_passes_on_the_containers_of_the_old_one(made: str) 
     instance = carried(old, program(new), filled(old, ("draw", {})))
     stroke = {"color": 3, "path": [1, 2], "names": {"a": 1}, "points": [{"x": 4}]}
     assert view(instance) == {"strokes": [stroke]}
+
+
+KEYED = """
+class Job(Record):
+    name: str
+    code: str
+
+class Board(Document, version={version}):
+    gate = anyone
+    jobs: Table[Job] = field.public(key={key!r})
+
+    @on.message
+    def put(self, ctx: Command) -> None:
+        self.jobs.put(Job("paint", "p"))
+        self.jobs["paint"].code = "p1"
+"""
+
+
+def test_a_hook_stores_the_old_table_under_another_key() -> None:
+    """The rows of the old document were taken instead of copies, so the hook failed: they were in two places."""
+    hook = """
+    @on.upgrade(since=1)
+    def by_code(self, ctx: Command, before: Before) -> None:
+        self.jobs = before.jobs
+"""
+    old, new = program(KEYED.format(version=1, key="name")), program(KEYED.format(version=2, key="code") + hook)
+    assert view(carried(old, new, filled(old, ("put", {})))) == {"jobs": {"p1": {"name": "paint", "code": "p1"}}}

@@ -92,3 +92,16 @@ def test_code_of_format_2_gets_a_copy_of_a_list_that_a_new_record_has_twice(made
 
 def test_a_list_that_no_code_changes_may_be_in_two_fields_of_a_new_record() -> None:
     assert agreed(hands(TWICE[0], 3, "return str(self.hands[0].right)")).answer == b'"[1]"'
+
+
+@pytest.mark.parametrize("format", [1, 2, 3])
+def test_each_document_has_its_own_rows_of_a_default(format: int) -> None:
+    """All documents of a node shared them, and writes to them were in no log."""
+    declared = "rows: Table[Row] = field.public([Row('a')], key='key')"
+    code = code_of(
+        declared, "self.rows['a'].state += '!'", "self.rows['a'].state += '?'; return self.rows['a'].state", "", format
+    )
+    fresh = code.new(STAGE).dump()
+    outcome = agreed(code)
+    assert (outcome.answer, bool(outcome.writes)) == (b'"new!?"', True)
+    assert code.new(STAGE).dump() == fresh
