@@ -18,7 +18,7 @@ from collections.abc import Collection, Iterable, Iterator
 from itertools import islice
 from typing import Any, Final, Generic, TypeVar, overload
 
-from cluster.documents.meter import METER, check_newer
+from cluster.documents.meter import METER, check_newer, uncounted
 from cluster.documents.state.dicts import Keyed
 from cluster.documents.state.errors import StaleHandle
 from cluster.documents.state.fields import ABSENT
@@ -334,8 +334,7 @@ class Table(Keyed, Generic[R]):
             if field_type.same(news[name], present.__dict__[name]):
                 continue
             if journal is None:
-                place(news[name], present, name)
-                present.__dict__[name] = news[name]
+                _write_below_free(present, name, field_type, news[name])
             else:
                 write_field(present, name, field_type, news[name], journal)
         return present  # type: ignore[no-any-return]
@@ -436,6 +435,23 @@ class Table(Keyed, Generic[R]):
         if row is not None and self._key_field is not None and METER.semantics >= 2:
             name = row.__dict__[self._key_field]  # the key may be given as an equal value, as a Principal by its text
         return (None, None) if row is None else (name, row)
+
+
+def _write_below_free(row: Record, name: str, field_type: StateType, new: Any) -> None:
+    """Set a field of a row of a free table. The row may live in a document: `self.jobs = [*self.jobs, job]`.
+
+    Then the write can be undone. It is not logged or paid for, because the table is, with all its rows, when it is stored.
+    """
+    lifetime = row._moot_reached()
+    journal = None if lifetime is None else lifetime.journal
+    if journal is None or not journal.active:
+        place(new, row, name)
+        row.__dict__[name] = new
+        return
+    logged = len(journal.log)
+    with uncounted():
+        write_field(row, name, field_type, new, journal)
+    del journal.log[logged:]
 
 
 class TableType(StateType):

@@ -105,3 +105,23 @@ def test_each_document_has_its_own_rows_of_a_default(format: int) -> None:
     outcome = agreed(code)
     assert (outcome.answer, bool(outcome.writes)) == (b'"new!?"', True)
     assert code.new(STAGE).dump() == fresh
+
+
+ROWS = "rows: Table[Row] = field.public(key='key', index=('state',))"
+INDEXED = "self.rows.put(Row('a')); self.rows.where(state='new')"
+"""Builds the index, which a loaded document lacks."""
+AGAIN = "self.rows = [*self.rows, Row('a', 'changed')]"
+
+
+@pytest.mark.parametrize("format", [2, 3])
+def test_a_row_that_a_list_of_rows_overwrites_is_restored_by_a_refusal(format: int) -> None:
+    """The new table was in no document yet, so it wrote to the row without the journal."""
+    instance = after_first(code_of(ROWS, INDEXED, f"{AGAIN}; raise Refused('no')", format=format))
+    before = instance.dump()
+    assert run(instance, "second").code is Code.REFUSED
+    assert instance.dump() == before
+
+
+@pytest.mark.parametrize("format", [2, 3])
+def test_a_row_that_a_list_of_rows_overwrites_counts_with_its_size(format: int) -> None:
+    assert agreed(code_of(ROWS, INDEXED, f"{AGAIN}; return self.rows['a'].state", format=format)).answer == b'"changed"'
