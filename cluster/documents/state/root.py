@@ -151,6 +151,8 @@ class StateRoot(Node):
         if not field_type.leaf:
             release(old, self, name, journal)
             place(new, self, name, journal)
+            if isinstance(old, Node) and old._indexes is not None:
+                old._indexes.forget()  # they no longer follow the rows, and replicas differ in which they have built
         size = 0
         if not field_type.fixed_size:
             size = field_type.size(new)

@@ -125,3 +125,18 @@ def test_a_row_that_a_list_of_rows_overwrites_is_restored_by_a_refusal(format: i
 @pytest.mark.parametrize("format", [2, 3])
 def test_a_row_that_a_list_of_rows_overwrites_counts_with_its_size(format: int) -> None:
     assert agreed(code_of(ROWS, INDEXED, f"{AGAIN}; return self.rows['a'].state", format=format)).answer == b'"changed"'
+
+
+def test_a_table_that_was_replaced_answers_the_same_whether_it_had_built_its_index_or_not() -> None:
+    """Its index did not follow the rows, which had moved to the new table."""
+    second = "old = self.rows; self.rows = list(old); self.rows['a'].state = 'done'; return str(old.count(state='done'))"
+    assert agreed(code_of(ROWS, INDEXED, second)).answer == b'"1"'
+
+
+@pytest.mark.parametrize("write", ["self.rows.put(Photo('b', picture=Blob(b'x')))", "self.rows['a'].picture = Blob(b'x')"])
+def test_a_new_blob_costs_the_same_whether_an_index_was_built_or_not(write: str) -> None:
+    """The undo of the index named the blob. So it counted as removed, and the command paid for a look through all fields."""
+    photo = "class Photo(Record):\n    key: str\n    picture: Blob | None = None"
+    declared = "rows: Table[Photo] = field.public(key='key', index=('picture',))"
+    first = "self.rows.put(Photo('a')); self.rows.where(picture=None)"
+    assert agreed(code_of(declared, first, f"{write}; return ''", photo)).code is Code.OK
