@@ -73,9 +73,9 @@ class Text(Node):
         return self._content()
 
     def _charge(self, amount: int) -> None:
-        if self._lifetime is not None:
+        if self._lifetime is not None and self._lifetime.journal is not None:
             super()._charge(amount)
-        elif METER.semantics >= 2:
+        elif METER.semantics >= 2:  # it is free, or reached through a node above it
             charge(amount)
 
     def _content(self) -> str:

@@ -140,3 +140,11 @@ def test_a_new_blob_costs_the_same_whether_an_index_was_built_or_not(write: str)
     declared = "rows: Table[Photo] = field.public(key='key', index=('picture',))"
     first = "self.rows.put(Photo('a')); self.rows.where(picture=None)"
     assert agreed(code_of(declared, first, f"{write}; return ''", photo)).code is Code.OK
+
+
+def test_comparing_records_pays_for_their_texts_whether_they_were_used_before_or_not() -> None:
+    """A text that an earlier command or read had used was compared for nothing."""
+    first = "self.cards = [Card(Text()), Card(Text())]; self.cards[0].body.append('x' * 1000)"
+    second = "return str(self.cards[0] == self.cards[1])"
+    code = code_of("cards: list[Card] = field.public()", first, second, "class Card(Record):\n    body: Text")
+    assert agreed(code).answer == b'"False"'
