@@ -84,8 +84,8 @@ class OrderedSet(Keyed, MutableSet[T], Generic[T]):
         if journal is not None:
             assert self._type is not None
             journal.charge_for(len(self._items))
-            at = next(at for at, present in enumerate(self._items) if present == admitted)
-            log(journal, self, 0, self._type.item.size(admitted), (REMOVE, (at,), None, None))
+            at, held = next((at, present) for at, present in enumerate(self._items) if present == admitted)
+            log(journal, self, 0, self._type.item.size(held), (REMOVE, (at,), None, None))
         self._delete(admitted, journal)
 
     def pop(self) -> T:

@@ -148,3 +148,10 @@ def test_comparing_records_pays_for_their_texts_whether_they_were_used_before_or
     second = "return str(self.cards[0] == self.cards[1])"
     code = code_of("cards: list[Card] = field.public()", first, second, "class Card(Record):\n    body: Text")
     assert agreed(code).answer == b'"False"'
+
+
+def test_a_set_loses_the_size_of_the_value_that_it_had() -> None:
+    """It lost that of the equal one by which the value was named."""
+    tag = "@dataclasses.dataclass(frozen=True)\nclass Tag:\n    name: str\n    note: str = dataclasses.field(compare=False)"
+    first, second = "self.tags.add(Tag('a', 'a long note'))", "self.tags.discard(Tag('a', '')); return ''"
+    assert agreed(code_of("tags: OrderedSet[Tag] = field.public()", first, second, tag)).code is Code.OK
