@@ -21,6 +21,7 @@ from cluster.documents.state.conversion import PARTS, members, renumbered
 from cluster.documents.state.record import Record, RecordType
 from cluster.documents.state.root import FieldSpec
 from cluster.documents.state.scalars import EnumType
+from cluster.documents.state.sets import OrderedSet, OrderedSetType
 from cluster.documents.state.table import TableType
 from cluster.documents.state.tuples import FixedTupleType
 from cluster.documents.state.types import MembersType, OptionalType, StateType
@@ -55,6 +56,15 @@ class _RenewedEnum(EnumType):
         return super().to_plain(self.of.__members__.get(value.name, value))
 
 
+class _RenewedSet(OrderedSetType):
+    """An old set. Its values may be the same in the new code, as two names of one member of an Enum are: it keeps the first."""
+
+    __slots__ = ()
+
+    def from_plain(self, plain: Any) -> OrderedSet[Any]:
+        return self.make(self.item.from_plains(plain))
+
+
 class Renewal:
     """Finds the types with which the state of old code is read.
 
@@ -71,10 +81,10 @@ class Renewal:
         return {name: self._field(spec) for name, spec in old.items()}
 
     def _field(self, spec: FieldSpec) -> FieldSpec:
-        kind, default = self._renewed(spec.type), spec.default
-        if default is not None:
-            default = kind.from_plain(spec.type.to_plain(spec.type.admit(default)))
-        return replace(spec, type=kind, default=default)
+        kind = self._renewed(spec.type)
+        if spec.default is None or spec.name.startswith("-"):
+            return replace(spec, type=kind)
+        return replace(spec, type=kind, default=None, has_default=False)  # it is of the old classes, and the dump has a value
 
     def _renewed(self, kind: StateType) -> StateType:
         if id(kind) not in self._made:
@@ -85,7 +95,9 @@ class Renewal:
         return self._made[id(kind)]
 
     def _new_type(self, old: StateType) -> StateType | None:
-        """The type of the new class of that name, if it fits."""
+        """The type of the new class of that name, if it fits, or one that reads the old values as new ones."""
+        if isinstance(old, OrderedSetType):
+            return _RenewedSet(self._renewed(old.item))
         cls = self._classes.get(old.name)
         if isinstance(old, EnumType) and cls is not None and issubclass(cls, enum.Enum):
             return _RenewedEnum(old, cls)

@@ -628,3 +628,42 @@ def test_a_hook_stores_the_old_table_under_another_key() -> None:
 """
     old, new = program(KEYED.format(version=1, key="name")), program(KEYED.format(version=2, key="code") + hook)
     assert view(carried(old, new, filled(old, ("put", {})))) == {"jobs": {"p1": {"name": "paint", "code": "p1"}}}
+
+
+def test_a_class_with_a_blob_as_a_default_is_upgraded() -> None:
+    """The old default was read as if it came from a dump, and TypeError ended the apply of the upgrade."""
+    source = """
+from cluster import Blob
+
+class Card(Document, version={}):
+    gate = anyone
+    picture: Blob = field.public(Blob(b"abc"))
+"""
+    old, new = program(source.format(1)), program(source.format(2))
+    assert view(carried(old, new, filled(old)))["picture"]["size"] == 3
+
+
+def test_members_of_a_set_that_become_one_member_are_there_once() -> None:
+    """The old state could not be read with the new Enum, and that error ended the apply of the upgrade."""
+    source = """
+import enum
+
+class Color(enum.Enum):
+    GRAY = "gray"
+    GREY = {value!r}
+
+class Box(Document, version={version}):
+    gate = anyone
+    colors: OrderedSet[Color] = field.public()
+
+    @on.message
+    def fill(self, ctx: Command) -> None:
+        self.colors = [Color.GRAY, Color.GREY]
+"""
+    hook = """
+    @on.upgrade(since=1)
+    def merge(self, ctx: Command, before: Before) -> None:
+        self.colors = before.colors
+"""
+    old, new = program(source.format(version=1, value="grey")), program(source.format(version=2, value="gray") + hook)
+    assert view(carried(old, new, filled(old, ("fill", {})))) == {"colors": ["gray"]}
