@@ -64,7 +64,7 @@ class _ArrayType(KeyType):
     def from_wire_key(self, name: str) -> Any:
         try:
             names = _decode(name)
-        except msgspec.DecodeError:
+        except (msgspec.DecodeError, RecursionError):
             raise ValueError(f"expected {self.name} as JSON text") from None
         if type(names) is list:
             for at, (kind, item) in enumerate(self._typed(names)):

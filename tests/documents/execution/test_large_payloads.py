@@ -13,7 +13,7 @@ from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.handlers.outbox import Delivery
 from cluster.documents.runtime import DELIVER_CHANNEL, Code, Invocation, Limits, Outcome
-from cluster.errors import TooLarge
+from cluster.errors import InvalidPayload, TooLarge
 from cluster.ids import DocumentId, Principal
 from tests.documents.conftest import loaded
 
@@ -87,3 +87,19 @@ def test_what_a_document_of_strangers_sends_is_not_read(monkeypatch: pytest.Monk
     assert len(delivery) >= SMALL_BYTES
     outcome = instance.fire(Invocation(DELIVER_CHANNEL, delivery, Principal.parse(who), 0, bytes(32), 2))
     assert (outcome.code, len(checked)) == (Code.OK if read else Code.DENIED, read)
+
+
+def test_a_key_of_very_many_brackets_is_an_invalid_payload() -> None:
+    """The name of a tuple is JSON inside of a text, whose nesting nothing had bounded: reading it raised RecursionError."""
+    program = loaded("""
+from cluster import Command, Document, anyone, on
+
+class Grid(Document):
+    gate = anyone
+
+    @on.message
+    def paint(self, ctx: Command, cells: dict[tuple[int, int], int]) -> None:
+        pass
+""")
+    with pytest.raises(InvalidPayload):
+        program.check_sent("paint", b'{"cells":{"%s":1}}' % (b"[" * 200_000))
