@@ -110,7 +110,8 @@ def test_each_document_has_its_own_rows_of_a_default(format: int) -> None:
 ROWS = "rows: Table[Row] = field.public(key='key', index=('state',))"
 INDEXED = "self.rows.put(Row('a')); self.rows.where(state='new')"
 """Builds the index, which a loaded document lacks."""
-AGAIN = "self.rows = [*self.rows, Row('a', 'changed')]"
+AGAIN = "self.rows['a'].state = 'new'; self.rows = [*self.rows, Row('a', 'changed')]"
+"""Rows that no code assigns to would be copied."""
 
 
 @pytest.mark.parametrize("format", [2, 3])
