@@ -66,7 +66,7 @@ class Node:
         """Whether it has no place yet, and holds nothing that may have one. Quick, and false when it is not sure."""
         return self._parent is None and not self._moot_parts()
 
-    def _moot_part_alike(self) -> bool:
+    def _moot_part_alike(self, journal: Journal) -> bool:
         """Called when a new node is stored that `_moot_has_alike`. Returns whether it still holds a part twice."""
         return False
 

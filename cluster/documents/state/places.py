@@ -97,7 +97,7 @@ def place(value: Any, parent: Node, slot: Any, journal: Journal | None = None) -
     set_slot(value, slot)
     if journal is not None:
         set_lifetime(value, journal.lifetime or journal.handles())
-        if not is_new or (value._moot_has_alike and value._moot_part_alike()):
+        if not is_new or (value._moot_has_alike and value._moot_part_alike(journal)):
             value._date(journal)
             _place_below(value, journal)
 

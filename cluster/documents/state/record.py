@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Collection
+from functools import partial
 from typing import Any, ClassVar, Final, dataclass_transform
 
 from cluster.documents.meter import METER, uncounted
@@ -136,11 +137,11 @@ class Record(Node):
                 return False
         return True
 
-    def _moot_part_alike(self) -> bool:
+    def _moot_part_alike(self, journal: Journal) -> bool:
         """What no code changes is copied. So is everything in code of format 2, whose commands did not fail for this."""
         twice = False
         for name, part in self._moot_parts():
-            if part._slot == name:
+            if part._slot == name or id(part) in journal.shared:
                 continue
             if METER.semantics >= 3 and not {name, part._slot} <= self._moot_constant:
                 twice = True
@@ -148,6 +149,7 @@ class Record(Node):
             with uncounted():
                 self.__dict__[name] = copied = part._clone()
             place(copied, self, name)
+            journal.undo.append((partial(self.__dict__.__setitem__, name, part),))  # it may have been in the state before
         return twice
 
     def _clone(self, depth: int = 0) -> Record:

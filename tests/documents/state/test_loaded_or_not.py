@@ -90,6 +90,17 @@ def test_code_of_format_2_gets_a_copy_of_a_list_that_a_new_record_has_twice(made
     assert agreed(hands(made, 2)).answer == b'"[1]"'
 
 
+@pytest.mark.parametrize("format", [2, 3])
+def test_a_refusal_restores_a_record_that_was_stored_again_with_one_list_twice(format: int) -> None:
+    second = (
+        "hand = self.hands.pop(); hand.left.append(2); hand.right = hand.left; self.hands.append(hand); raise Refused('no')"
+    )
+    instance = after_first(hands("hand = Hand([1], [])", format, second))
+    before = instance.dump()
+    assert run(instance, "second").code is Code.REFUSED
+    assert instance.dump() == before
+
+
 def test_a_list_that_no_code_changes_may_be_in_two_fields_of_a_new_record() -> None:
     assert agreed(hands(TWICE[0], 3, "return str(self.hands[0].right)")).answer == b'"[1]"'
 
