@@ -18,7 +18,7 @@ from collections.abc import Collection, Iterable, Iterator
 from itertools import islice
 from typing import Any, Final, Generic, TypeVar, overload
 
-from cluster.documents.meter import METER, check_newer
+from cluster.documents.meter import METER, check_newer, uncounted
 from cluster.documents.state.dicts import Keyed
 from cluster.documents.state.errors import StaleHandle
 from cluster.documents.state.fields import ABSENT
@@ -28,7 +28,7 @@ from cluster.documents.state.node import STORED, Node, clone, hand_out, stored
 from cluster.documents.state.places import depth_of, log, place, taken
 from cluster.documents.state.record import Record, RecordType, write_field
 from cluster.documents.state.scalars import EnumType
-from cluster.documents.state.types import KeyType, Schema, StateType, as_key, expected
+from cluster.documents.state.types import KeyType, Schema, StateType, as_key, expected, of_another_document
 
 R = TypeVar("R", bound=Record)
 D = TypeVar("D")
@@ -334,8 +334,7 @@ class Table(Keyed, Generic[R]):
             if field_type.same(news[name], present.__dict__[name]):
                 continue
             if journal is None:
-                place(news[name], present, name)
-                present.__dict__[name] = news[name]
+                _write_below_free(present, name, field_type, news[name])
             else:
                 write_field(present, name, field_type, news[name], journal)
         return present  # type: ignore[no-any-return]
@@ -438,6 +437,23 @@ class Table(Keyed, Generic[R]):
         return (None, None) if row is None else (name, row)
 
 
+def _write_below_free(row: Record, name: str, field_type: StateType, new: Any) -> None:
+    """Set a field of a row of a free table. The row may live in a document: `self.jobs = [*self.jobs, job]`.
+
+    Then the write can be undone. It is not logged or paid for, because the table is, with all its rows, when it is stored.
+    """
+    lifetime = row._moot_reached()
+    journal = None if lifetime is None else lifetime.journal
+    if journal is None or not journal.active:
+        place(new, row, name)
+        row.__dict__[name] = new
+        return
+    logged = len(journal.log)
+    with uncounted():
+        write_field(row, name, field_type, new, journal)
+    del journal.log[logged:]
+
+
 class TableType(StateType):
     """`Table[R]`. key_field: the field that names rows, None for row ids. name_type: the type of row names.
 
@@ -469,6 +485,14 @@ class TableType(StateType):
 
     def admit(self, value: Any, depth: int = 0) -> Table[Any]:
         """Accepts an empty table, or the rows of a keyed table. Row ids come from `put`."""
+        return self._made([self.row.admit(row) for row in self._rows_of(value)])
+
+    def take(self, value: Any) -> Table[Any]:
+        if METER.semantics >= 3 and isinstance(value, Table) and of_another_document(value):
+            return self.admit(value)
+        return self._made(self._rows_of(value))
+
+    def _rows_of(self, value: Any) -> Any:
         if isinstance(value, Table):
             value._check_live()
             rows: Any = list(value._items.values())
@@ -478,6 +502,9 @@ class TableType(StateType):
             raise expected(self.name, value, "use clear() and put(row)")
         if rows and self.key_field is None:
             raise ValueError(f"{self.name}: rows get their ids from put, one by one")
+        return rows
+
+    def _made(self, rows: Iterable[Any]) -> Table[Any]:
         made: Table[Any] = Table(self, {})
         for row in rows:
             made.put(row)

@@ -601,3 +601,69 @@ def test_a_hook_for_a_record_passes_on_the_containers_of_the_old_one(made: str) 
     instance = carried(old, program(new), filled(old, ("draw", {})))
     stroke = {"color": 3, "path": [1, 2], "names": {"a": 1}, "points": [{"x": 4}]}
     assert view(instance) == {"strokes": [stroke]}
+
+
+KEYED = """
+class Job(Record):
+    name: str
+    code: str
+
+class Board(Document, version={version}):
+    gate = anyone
+    jobs: Table[Job] = field.public(key={key!r})
+
+    @on.message
+    def put(self, ctx: Command) -> None:
+        self.jobs.put(Job("paint", "p"))
+        self.jobs["paint"].code = "p1"
+"""
+
+
+def test_a_hook_stores_the_old_table_under_another_key() -> None:
+    """The rows of the old document were taken instead of copies, so the hook failed: they were in two places."""
+    hook = """
+    @on.upgrade(since=1)
+    def by_code(self, ctx: Command, before: Before) -> None:
+        self.jobs = before.jobs
+"""
+    old, new = program(KEYED.format(version=1, key="name")), program(KEYED.format(version=2, key="code") + hook)
+    assert view(carried(old, new, filled(old, ("put", {})))) == {"jobs": {"p1": {"name": "paint", "code": "p1"}}}
+
+
+def test_a_class_with_a_blob_as_a_default_is_upgraded() -> None:
+    """The old default was read as if it came from a dump, and TypeError ended the apply of the upgrade."""
+    source = """
+from cluster import Blob
+
+class Card(Document, version={}):
+    gate = anyone
+    picture: Blob = field.public(Blob(b"abc"))
+"""
+    old, new = program(source.format(1)), program(source.format(2))
+    assert view(carried(old, new, filled(old)))["picture"]["size"] == 3
+
+
+def test_members_of_a_set_that_become_one_member_are_there_once() -> None:
+    """The old state could not be read with the new Enum, and that error ended the apply of the upgrade."""
+    source = """
+import enum
+
+class Color(enum.Enum):
+    GRAY = "gray"
+    GREY = {value!r}
+
+class Box(Document, version={version}):
+    gate = anyone
+    colors: OrderedSet[Color] = field.public()
+
+    @on.message
+    def fill(self, ctx: Command) -> None:
+        self.colors = [Color.GRAY, Color.GREY]
+"""
+    hook = """
+    @on.upgrade(since=1)
+    def merge(self, ctx: Command, before: Before) -> None:
+        self.colors = before.colors
+"""
+    old, new = program(source.format(version=1, value="grey")), program(source.format(version=2, value="gray") + hook)
+    assert view(carried(old, new, filled(old, ("fill", {})))) == {"colors": ["gray"]}

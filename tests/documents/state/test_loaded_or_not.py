@@ -1,0 +1,169 @@
+"""A document that ran all along, and one that was loaded from its dump, are the same for every command."""
+
+from __future__ import annotations
+
+import textwrap
+from typing import Any
+
+import pytest
+
+from cluster.documents.runtime import Code, Invocation, Outcome
+from cluster.ids import DocumentId, Principal
+from tests.documents.conftest import loaded
+
+ANN = Principal("ann", "local")
+STAGE = DocumentId("stage", "one")
+SOURCE = """
+import dataclasses
+from cluster import Blob, Command, Document, OrderedSet, Record, Refused, Table, Text, anyone, field, on
+
+class Row(Record):
+    key: str
+    state: str = "new"
+
+{classes}
+
+class Stage(Document):
+    gate = anyone
+    {declared}
+
+    @on.message
+    def first(self, ctx: Command) -> None:
+{first}
+
+    @on.message
+    def second(self, ctx: Command) -> str:
+{second}
+"""
+
+
+def code_of(declared: str, first: str, second: str, classes: str = "", format: int = 2) -> Any:
+    """A class with one field and two handlers, whose statements are parted by semicolons."""
+    first, second = (textwrap.indent(body.replace("; ", "\n"), " " * 8) for body in (first, second))
+    return loaded(SOURCE.format(classes=classes, declared=declared, first=first, second=second), format=format)
+
+
+def run(instance: Any, channel: str) -> Outcome:
+    index = ("", "first", "second").index(channel) + 1
+    outcome: Outcome = instance.run(Invocation(channel, b"{}", ANN, 1_000, index.to_bytes(32), index))
+    return outcome
+
+
+def after_first(code: Any) -> Any:
+    instance = code.new(STAGE)
+    for channel in ("", "first"):
+        outcome = run(instance, channel)
+        assert outcome.code is Code.OK, outcome.error
+    return instance
+
+
+def agreed(code: Any) -> Outcome:
+    """The outcome of the second command, which must not depend on whether the document was loaded before."""
+    running = after_first(code)
+    told = []
+    for instance in (running, code.load(STAGE, running.dump())):
+        outcome = run(instance, "second")
+        told.append((outcome.code, outcome.answer, outcome.steps, outcome.writes, instance.dump(), instance.size_bytes()))
+        assert instance.size_bytes() == code.load(STAGE, instance.dump()).size_bytes()
+    assert told[0] == told[1]
+    return outcome
+
+
+HAND = "class Hand(Record):\n    left: list[int]\n    right: list[int]"
+TWICE = ["cards = [1]; hand = Hand(cards, cards)", "hand = Hand([], [1]); hand.left = hand.right"]
+
+
+def hands(made: str, format: int, second: str = "self.hands[0].left.append(2); return str(self.hands[0].right)") -> Any:
+    return code_of("hands: list[Hand] = field.public()", f"{made}; self.hands.append(hand)", second, HAND, format)
+
+
+@pytest.mark.parametrize("made", TWICE)
+def test_one_list_in_two_fields_of_a_new_record_is_in_two_places(made: str) -> None:
+    """It was stored so. A later change of one field changed both, until the document was loaded."""
+    instance = hands(made, 3).new(STAGE)
+    run(instance, "")
+    assert "StoredTwice" in run(instance, "first").error
+
+
+@pytest.mark.parametrize("made", TWICE)
+def test_code_of_format_2_gets_a_copy_of_a_list_that_a_new_record_has_twice(made: str) -> None:
+    assert agreed(hands(made, 2)).answer == b'"[1]"'
+
+
+@pytest.mark.parametrize("format", [2, 3])
+def test_a_refusal_restores_a_record_that_was_stored_again_with_one_list_twice(format: int) -> None:
+    second = (
+        "hand = self.hands.pop(); hand.left.append(2); hand.right = hand.left; self.hands.append(hand); raise Refused('no')"
+    )
+    instance = after_first(hands("hand = Hand([1], [])", format, second))
+    before = instance.dump()
+    assert run(instance, "second").code is Code.REFUSED
+    assert instance.dump() == before
+
+
+def test_a_list_that_no_code_changes_may_be_in_two_fields_of_a_new_record() -> None:
+    assert agreed(hands(TWICE[0], 3, "return str(self.hands[0].right)")).answer == b'"[1]"'
+
+
+@pytest.mark.parametrize("format", [1, 2, 3])
+def test_each_document_has_its_own_rows_of_a_default(format: int) -> None:
+    """All documents of a node shared them, and writes to them were in no log."""
+    declared = "rows: Table[Row] = field.public([Row('a')], key='key')"
+    code = code_of(
+        declared, "self.rows['a'].state += '!'", "self.rows['a'].state += '?'; return self.rows['a'].state", "", format
+    )
+    fresh = code.new(STAGE).dump()
+    outcome = agreed(code)
+    assert (outcome.answer, bool(outcome.writes)) == (b'"new!?"', True)
+    assert code.new(STAGE).dump() == fresh
+
+
+ROWS = "rows: Table[Row] = field.public(key='key', index=('state',))"
+INDEXED = "self.rows.put(Row('a')); self.rows.where(state='new')"
+"""Builds the index, which a loaded document lacks."""
+AGAIN = "self.rows['a'].state = 'new'; self.rows = [*self.rows, Row('a', 'changed')]"
+"""Rows that no code assigns to would be copied."""
+
+
+@pytest.mark.parametrize("format", [2, 3])
+def test_a_row_that_a_list_of_rows_overwrites_is_restored_by_a_refusal(format: int) -> None:
+    """The new table was in no document yet, so it wrote to the row without the journal."""
+    instance = after_first(code_of(ROWS, INDEXED, f"{AGAIN}; raise Refused('no')", format=format))
+    before = instance.dump()
+    assert run(instance, "second").code is Code.REFUSED
+    assert instance.dump() == before
+
+
+@pytest.mark.parametrize("format", [2, 3])
+def test_a_row_that_a_list_of_rows_overwrites_counts_with_its_size(format: int) -> None:
+    assert agreed(code_of(ROWS, INDEXED, f"{AGAIN}; return self.rows['a'].state", format=format)).answer == b'"changed"'
+
+
+def test_a_table_that_was_replaced_answers_the_same_whether_it_had_built_its_index_or_not() -> None:
+    """Its index did not follow the rows, which had moved to the new table."""
+    second = "old = self.rows; self.rows = list(old); self.rows['a'].state = 'done'; return str(old.count(state='done'))"
+    assert agreed(code_of(ROWS, INDEXED, second)).answer == b'"1"'
+
+
+@pytest.mark.parametrize("write", ["self.rows.put(Photo('b', picture=Blob(b'x')))", "self.rows['a'].picture = Blob(b'x')"])
+def test_a_new_blob_costs_the_same_whether_an_index_was_built_or_not(write: str) -> None:
+    """The undo of the index named the blob. So it counted as removed, and the command paid for a look through all fields."""
+    photo = "class Photo(Record):\n    key: str\n    picture: Blob | None = None"
+    declared = "rows: Table[Photo] = field.public(key='key', index=('picture',))"
+    first = "self.rows.put(Photo('a')); self.rows.where(picture=None)"
+    assert agreed(code_of(declared, first, f"{write}; return ''", photo)).code is Code.OK
+
+
+def test_comparing_records_pays_for_their_texts_whether_they_were_used_before_or_not() -> None:
+    """A text that an earlier command or read had used was compared for nothing."""
+    first = "self.cards = [Card(Text()), Card(Text())]; self.cards[0].body.append('x' * 1000)"
+    second = "return str(self.cards[0] == self.cards[1])"
+    code = code_of("cards: list[Card] = field.public()", first, second, "class Card(Record):\n    body: Text")
+    assert agreed(code).answer == b'"False"'
+
+
+def test_a_set_loses_the_size_of_the_value_that_it_had() -> None:
+    """It lost that of the equal one by which the value was named."""
+    tag = "@dataclasses.dataclass(frozen=True)\nclass Tag:\n    name: str\n    note: str = dataclasses.field(compare=False)"
+    first, second = "self.tags.add(Tag('a', 'a long note'))", "self.tags.discard(Tag('a', '')); return ''"
+    assert agreed(code_of("tags: OrderedSet[Tag] = field.public()", first, second, tag)).code is Code.OK
