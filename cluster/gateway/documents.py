@@ -95,10 +95,13 @@ class DocumentService:
         parent = self._unary.traced(call.metadata)
 
         def answered(reply: Reply) -> None:
-            if reply.failure is None:
-                call.answer(method.response(request, reply).SerializeToString())
-            else:
+            if reply.failure is not None:
                 call.go_on(go_on(reply))
+                return
+            try:
+                call.answer(method.response(request, reply).SerializeToString())
+            except Exception as error:  # this runs in a turn of the node, which would end
+                end(call, error, name)
 
         async def go_on(first: Reply) -> None:
             try:

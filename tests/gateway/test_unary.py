@@ -49,6 +49,15 @@ async def test_what_can_not_be_the_hash_of_a_blob_is_refused_at_the_gateway(call
     assert info_of(error).reason == "INVALID_REQUEST"
 
 
+async def test_a_file_that_is_too_large_for_one_answer_is_refused(caller: Caller, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The refusal was raised in the turn that delivered the reply, and ended the node."""
+    film = b'{"size":5000000,"media_type":"video/mp4"}'
+    monkeypatch.setattr(caller.backend, "read", lambda _, operation: Reply(operation.id, 1, 1, film))
+    async with asyncio.timeout(5):
+        error = await caller.refusal("ReadBlob", wire.ReadBlobRequest(document=A, hash="a" * 64))
+    assert info_of(error).reason == "TOO_LARGE"
+
+
 async def test_a_space_is_listed_page_by_page(caller: Caller) -> None:
     for number in range(5):
         await create(caller, f"k{number}")
