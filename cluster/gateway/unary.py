@@ -121,7 +121,7 @@ class UnaryCalls:
             except TimeoutError:
                 return failure_of(self._out_of_time(operation))
             except Overloaded as error:
-                return failure_of(error)
+                return _with_applied(failure_of(error), maybe_applied=maybe_applied)
             failure = reply.failure
             if failure is None:
                 return reply

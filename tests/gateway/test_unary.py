@@ -342,6 +342,20 @@ async def test_calls_beyond_their_bound_are_refused() -> None:
     first.cancel()
 
 
+async def test_a_write_that_may_have_run_says_so_if_its_repeat_finds_no_room() -> None:
+    """Calls pile up when a leader is lost. The caller was told that nothing had happened, and could send its message twice."""
+    backend = EchoBackend()
+    backend.mute = True
+    calls = UnaryCalls(backend, Limits(unary_open_max=1), random.Random(1))
+    other = asyncio.ensure_future(calls.run(Operation(0, Kind.READ.value, "text", "a", "alice@acme"), 60_000))
+    await eventually(lambda: backend.submitted == 1)
+    lost = Reply(0, failure=Failure("UNAVAILABLE", "the leader was lost", True, "unknown"))
+    result = await calls.run(Operation(0, Kind.SEND.value, "text", "a", "alice@acme", session=b"k"), 60_000, lost)
+    assert isinstance(result, Failure)
+    assert (result.reason, result.applied) == ("OVERLOADED", "unknown")
+    other.cancel()
+
+
 async def test_a_watch_begins_with_the_view_and_goes_on_with_patches(caller: Caller) -> None:
     await create(caller)
     call = caller.watch(wire.WatchRequest(document=A))
