@@ -153,7 +153,7 @@ def _for_audience(candidates: Iterable[tuple[Authority, Issuer]], claims: _Claim
 
 def _how_to_name_one(claims: _Claims) -> str:
     """What helps at a provider whose tokens have no `aud`."""
-    if "://" in str(claims.azp):
+    if isinstance(claims.azp, str) and "://" in claims.azp:
         return "Clerk: add the claim `aud` to the session token"
     if claims.token_use:
         return "Cognito: send the ID token"

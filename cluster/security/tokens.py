@@ -23,7 +23,7 @@ from __future__ import annotations
 import math
 from collections.abc import Collection, Iterable
 from hashlib import sha256
-from typing import TYPE_CHECKING, Any, Final, NoReturn
+from typing import TYPE_CHECKING, Annotated, Any, Final, NoReturn
 
 import jwt
 import msgspec
@@ -74,6 +74,10 @@ class Token(msgspec.Struct, frozen=True, gc=False):
         return self.expires_s + LEEWAY_S
 
 
+_Seconds = Annotated[int, msgspec.Meta(ge=-(2**53), le=2**53)]
+"""Times are compared with the clock before the signature is checked, and larger numbers may fit no float."""
+
+
 class _Issued(msgspec.Struct):
     iss: str = ""
 
@@ -83,8 +87,8 @@ class _Claims(msgspec.Struct):
     aud: str
     sub: str
     authority: str
-    iat: int
-    exp: int
+    iat: _Seconds
+    exp: _Seconds
     spaces: frozenset[str] = frozenset()
 
 

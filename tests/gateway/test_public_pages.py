@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import json
 from collections.abc import AsyncIterator, Iterable
 
+import jwt
 import pytest
 
 from cluster.documents.deploy import bundle
@@ -18,7 +21,7 @@ from cluster.gateway.token_identity import NOBODY
 from cluster.session.operations import Kind, Operation
 from cluster.simulate.node import SimulatedNode
 from tests.gateway.http_serving import MemoryBackend
-from tests.gateway.secure import serving_securely
+from tests.gateway.secure import TRUSTING, serving_securely, token_of
 from tests.gateway.test_http_secure import SecureBrowser
 
 PICTURE = Blob(b"a picture", "image/png")
@@ -91,6 +94,22 @@ async def test_only_files_of_the_code_are_for_everybody(stranger: SecureBrowser)
     stranger.who = "alice@staff"
     assert (await stranger.get(f"/album/ours/-blob/{PICTURE.hash}")).body == PICTURE.data
     assert (await stranger.get("/album/ours/")).body == PAGE
+
+
+async def test_a_large_file_for_everybody_is_sent_whatever_token_comes_with_the_request() -> None:
+    """The token is first looked at when the answer is written. A time in it that fits no float ended the node there."""
+    script, backend = b" " * 100_000, MemoryBackend()
+    backend.deploy("album", Bundle("album", tuple(sorted((dict(album().files) | {"album/static/page.js": script}).items()))))
+    claims = jwt.decode(token_of("alice@staff"), options={"verify_signature": False})
+    forged = jwt.encode(claims | {"iat": 10**400}, "", "none")
+    async with serving_securely(backend, surroundings=lambda: Surroundings(has_page=lambda space: True)) as caller:
+        reader, writer = await asyncio.open_connection("127.0.0.1", caller.port, ssl=TRUSTING)
+        with contextlib.closing(writer):
+            asked = f"GET /album/ours/static/page.js HTTP/1.1\r\nhost: localhost\r\nauthorization: Bearer {forged}\r\n\r\n"
+            writer.write(asked.encode())
+            async with asyncio.timeout(5):
+                assert (await reader.readuntil(b"\r\n\r\n")).startswith(b"HTTP/1.1 200")
+                assert await reader.readexactly(len(script)) == script
 
 
 async def test_a_page_tells_its_script_what_made_it(stranger: SecureBrowser) -> None:

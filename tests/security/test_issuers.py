@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import json
+import sys
 from typing import Any
 
 import jwt
@@ -157,6 +158,14 @@ def test_a_withdrawn_key_counts_no_more_for_tokens_that_were_checked_before() ->
     checking.know((other,))
     assert refusal(token, checking).details["cause"] == "key"
     assert not checking.counts(valid, NOW_S)
+
+
+def test_a_token_is_refused_however_deep_its_claims_are_nested() -> None:
+    """At one depth a claim could be decoded, but not be made a text."""
+    checking = verifier()
+    for depth in range(1, sys.getrecursionlimit()):
+        claims = f'{{"iss":"{KEYCLOAK.issuer}","sub":"ann","iat":1,"exp":2,"azp":{"[" * depth}{"]" * depth}}}'
+        refusal(jwt.PyJWS().encode(claims.encode(), "", "none"), checking)
 
 
 def test_issuer_and_audience_name_the_authority() -> None:
