@@ -12,6 +12,7 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 
+from cluster.decoding import UNDECODABLE
 from cluster.documents.declaration.presence import PRESENCE_BYTES_MAX
 from cluster.documents.state.blob import BLOB_BYTES_MAX, UPLOAD_DIGITS
 from cluster.documents.views.arguments import ARGUMENTS_BYTES_MAX
@@ -278,7 +279,7 @@ def upload_operation(space: str, key: str, part: bytes, principal: str) -> Opera
     """A part of a file for a document, as `Read.upload` has it. Raises InvalidRequest."""
     try:
         given = _decode_part(part)
-    except (msgspec.MsgspecError, UnicodeDecodeError) as error:
+    except UNDECODABLE as error:
         raise InvalidRequest(f"that is no part of a file: {error}") from None
     operation = Operation(0, Kind.UPLOAD.value, space, key, principal, given.id, given.data)
     operation.size, operation.offset = given.size, given.offset

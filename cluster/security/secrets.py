@@ -146,7 +146,7 @@ class Secrets:
             number, former = int(values.get("number", 0)), tuple(map(_decode_former, values.get("former", ())))
             if len(gossip_key) != GOSSIP_KEY_BYTES or not isinstance(token_key, Ed25519PrivateKey):
                 raise ValueError
-        except (ValueError, KeyError, TypeError, AttributeError, binascii.Error, UnsupportedAlgorithm):
+        except (ValueError, KeyError, TypeError, AttributeError, RecursionError, binascii.Error, UnsupportedAlgorithm):
             raise ConfigurationInvalid(
                 f"{source} is not what `moot secrets create` prints", field="secrets_file"
             ) from None  # the cause could quote a secret

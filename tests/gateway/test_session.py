@@ -608,3 +608,13 @@ def test_what_waits_has_a_bound_however_fast_a_reader_is() -> None:
     reader = Reader()
     reader.deliver(135)
     assert [error.details["limit"] for error in reader.refused] == ["outgoing_bytes_max"]
+
+
+async def test_a_part_of_a_file_that_is_nested_too_deep_is_refused(caller: Caller) -> None:
+    """It ended the whole session with an internal error."""
+    deep = wire.Operation(id=1, document=wire.Document(space="text", key="a"), read=wire.Read(upload=b'{"x":' + b"[" * 100_000))
+    session = caller.stream()
+    await session.write(wire.SessionRequest(open=wire.Open(session=SESSION), operations=[deep]))
+    await session.read()
+    assert (await session.read()).events[0].reply.error.reason == "INVALID_REQUEST"
+    session.cancel()

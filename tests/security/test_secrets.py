@@ -43,6 +43,7 @@ def changed(**values: object) -> str:
         changed(token_key=json.loads(TEXT)["authority_key"]),
         changed(authority_key=json.loads(Secrets.create().encode())["authority_key"]),
         changed(authority_certificate=7),
+        pytest.param("[" * 100_000, id="deep"),
         changed(former=[{}]),
         changed(former=[{"authority": "", "successor": "", "token_key": "", "clients_until_s": 0}]),
     ],
