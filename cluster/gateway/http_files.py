@@ -128,14 +128,20 @@ class HttpFiles:
         if not self._unfinished.enter(stranger):
             raise crowded()
         parts = self._parts(document, hash, extent)
+        begun = False
         try:
             first = await anext(parts, b"")
+            begun = True
             await send({"type": "http.response.start", "status": answer[0], "headers": answer[1]})
             await _send_on(first, send)
             del first
             async for part in parts:
                 await _send_on(part, send)
             await send({"type": "http.response.body", "body": b""})
+        except FailedCall:
+            if not begun:
+                raise
+            # It is too late for another status. The answer has no end, and the client may ask for the rest.
         except TimeoutError:
             return  # it does not read; the server closes the connection of an answer without an end
         finally:

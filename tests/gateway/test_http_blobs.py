@@ -5,11 +5,19 @@ from __future__ import annotations
 import json
 import os
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 from cluster.documents.state.blob import Blob, as_sent
 from cluster.examples import album
-from cluster.session.operations import Kind, Operation
+from cluster.gateway import Limits
+from cluster.gateway.guard import Message
+from cluster.gateway.http import HttpEdge
+from cluster.gateway.http_watch import Watches
+from cluster.gateway.identity import InsecureHeader
+from cluster.session.operations import Failure, Kind, Operation, Reply
+from cluster.storage.files import PART_BYTES
+from tests.gateway.echo_backend import EchoBackend
 from tests.gateway.http_serving import Answered, Browser, browsing
 
 ALBUM = Path(album.__file__).read_text()
@@ -73,3 +81,26 @@ async def test_what_can_not_be_a_hash_is_a_path_like_any_other() -> None:
         for path in ("-blob/", "-blob/tea", "-blob/" + "A" * 64, "-blob/" + "a" * 64 + "/x", "-blobs/" + "a" * 64):
             assert (await browser.get(f"/album/wall/{path}")).status == 404
         assert (await browser.post(f"/album/wall/-blob/{PICTURE.hash}")).status == 404
+
+
+async def test_a_file_whose_rest_cannot_be_read_is_cut_off() -> None:
+    """The error was sent as a second response. Over HTTP/2 its text went on the stream of the file, which then ended."""
+    outcomes = [Reply(1, payload=b'{"size":5000000,"media_type":"video/mp4"}'), Reply(2, payload=bytes(PART_BYTES))]
+    sent: list[Message] = []
+
+    async def run(*_: object, **__: object) -> Reply | Failure:
+        return outcomes.pop(0) if outcomes else Failure("UNAVAILABLE", "no leader", True, "no")
+
+    async def receive() -> Message:
+        return {"type": "http.request"}
+
+    async def take(message: Message) -> None:
+        sent.append(message)
+
+    calls: Any = SimpleNamespace(run=run, traced=lambda _: "")
+    path = f"/album/wall/-blob/{PICTURE.hash}"
+    scope = {"type": "http", "method": "GET", "path": path, "raw_path": path.encode(), "query_string": b"as=ann"}
+    edge = HttpEdge(calls, InsecureHeader("127.0.0.1"), Watches(EchoBackend(), Limits()))
+    await edge(scope | {"headers": [], "client": ("127.0.0.1", 1)}, receive, take)
+    assert [each["status"] for each in sent if "status" in each] == [200]
+    assert sent[-1]["more_body"], "the server cuts off an answer without an end"
