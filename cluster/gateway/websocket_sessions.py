@@ -352,7 +352,6 @@ class WebSocketConnection:
     def hand_over(self) -> Session | None:
         """The client is back by another socket, mostly before this one is known to be lost."""
         session, self._session = self._session, None
-        self._timer.cancel()
         self.fail(failure_of(InvalidRequest("this session goes on over another connection")))
         self._gone()
         return session

@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.access import Authority, Issuer
-from cluster.gateway import Limits
+from cluster.gateway import Limits, websocket_sessions
 from cluster.gateway.identity import Caller as Proven
 from cluster.gateway.session import Session, Surroundings
 from cluster.gateway.token_identity import TokenIdentity
@@ -273,3 +273,18 @@ async def test_a_watch_that_cannot_be_opened_again_as_it_was_ends() -> None:
         async with socket(caller.port, first={**COMES_BACK, **elsewhere}) as again:
             assert (await again.reply(2))["error"]["reason"] == "INVALID_REQUEST"
             assert not any(stream.watches for stream in caller.backend.streams)
+
+
+async def test_a_socket_that_does_not_answer_its_close_ends_though_its_page_is_back(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The return cancelled the end of the old socket, which then stayed open without pings."""
+    monkeypatch.setattr(websocket_sessions, "MOVING_S", 0.0)
+    monkeypatch.setattr(websocket_sessions, "CLOSING_S", 0.5)
+    async with serving(limits=GRACE) as caller, socket(caller.port, first=COMES_BACK) as page:
+        await looking(page)
+        (old,) = kept(caller)
+        old.send_on("127.0.0.1:1")
+        await eventually(lambda: old._over)
+        async with back(caller, 2) as again:
+            assert "opened" in await again.message()
+            await eventually(old._transport.is_closing)
+            await say(again, 2)
