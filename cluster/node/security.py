@@ -70,6 +70,8 @@ class NodeSecurity:
         self._node = config.node_id
         self._folder = SecretsFolder(Path(config.data_dir))
         self._credentials = credentials
+        self._waiting: Secrets | None = None
+        """Newer secrets, for which the disk had no room."""
         self.key = key_fingerprint(credentials.key)
         contexts = credentials.contexts(cluster_id, config.node_id)
         self.proof = PeerProof(contexts, cluster, key_of, lambda: access().distrusted, self._is_unaware, refused_peer)
@@ -99,15 +101,19 @@ class NodeSecurity:
         return secrets.replaced_stolen and secrets.number > self._access().secrets.number
 
     def _use(self, secrets: Secrets) -> None:
-        """Go on with these secrets. Connections stay open, but for streams of clients whose tokens do not count any more."""
-        self._credentials = credentials = replace(self._credentials, secrets=secrets)
-        self.proof.contexts = contexts = credentials.contexts(self._cluster_id, self._node)
+        """Go on with these secrets. Connections stay open, but for streams of clients whose tokens do not count any more.
+
+        Raises OSError, because TLS reads certificates from files; nothing has changed then.
+        """
+        credentials = replace(self._credentials, secrets=secrets)
+        contexts = credentials.contexts(self._cluster_id, self._node)
+        show(self._gateway_certificate(secrets), self._own_tls)
+        self._credentials, self.proof.contexts = credentials, contexts
         self.shown = Shown(contexts.dialling, self.key.hex(), secrets=secrets.number, is_node=self.proof.is_node)
         self.seal.replace_key(secrets.gossip_key)
         self._signer.replace_key(secrets.token_key)
         self._verifier.replace_keys(secrets.token_keys())
         self.identity.judge_streams()
-        show(self._gateway_certificate(secrets), self._own_tls)
         self.admin.authority_fingerprint = self.authority
         self.admin.client_authority = secrets.authority.certificate_pem.decode() if self._certificate is None else ""
 
@@ -143,19 +149,38 @@ class NodeSecurity:
         return found
 
     def take(self, text: str, wanted: SecretsInForce) -> None:
-        self._take(read_newer(text, wanted))
+        self._take(read_newer(text, wanted), wanted)
 
     def take_own(self, wanted: SecretsInForce) -> None:
-        self._take(self._folder.load_next(wanted.number, wanted.fingerprint))
+        if self._waiting is not None and self._waiting.fingerprint == wanted.fingerprint:
+            self._take(self._waiting, wanted)  # if they were made here, their file `next-` may be gone
+        else:
+            self._take(self._folder.load_next(wanted.number, wanted.fingerprint), wanted)
 
-    def _take(self, secrets: Secrets | None) -> None:
-        if secrets is not None:
+    def _take(self, secrets: Secrets | None, wanted: SecretsInForce) -> None:
+        """Without room on the disk the node goes on with its old secrets, and is asked again. If those were stolen, it must
+        not: then this raises OSError.
+        """
+        if secrets is None:
+            return
+        try:
             self._folder.store(secrets)
             self._use(secrets)
-            _log.info(
-                "the secrets of this cluster were replaced, and this node has the new ones (number %(number)d)",
-                log_event("secrets_renewed", number=secrets.number),
-            )
+        except OSError as error:
+            if self.number < wanted.safe_from:
+                raise
+            if self._waiting is None:
+                _log.warning(
+                    "this node goes on with its old secrets until it can write the new ones: %(why)s",
+                    log_event("secrets_not_saved", why=error.strerror),
+                )
+            self._waiting = secrets
+            return
+        self._waiting = None
+        _log.info(
+            "the secrets of this cluster were replaced, and this node has the new ones (number %(number)d)",
+            log_event("secrets_renewed", number=secrets.number),
+        )
 
     def make_next(self, after: SecretsInForce, now_s: int, *, stolen: bool) -> SecretsInForce:
         made = self._credentials.secrets.successor(after.number + 1, now_s, stolen=stolen or self.number < after.safe_from)

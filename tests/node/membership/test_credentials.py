@@ -6,6 +6,7 @@ The cluster is one real node in this process. Of most nodes that join it, only `
 from __future__ import annotations
 
 import asyncio
+import errno
 import itertools
 import shutil
 import time
@@ -370,6 +371,44 @@ async def test_of_secrets_that_a_node_makes_at_once_it_uses_those_that_were_deci
         first, _second = (own.make_next(SecretsInForce(), 0, stolen=True) for _ in range(2))
         own.take_own(first)
         assert (own.number, Secrets.decode(own.text, "").fingerprint) == (1, first.fingerprint)
+
+
+def no_room(*_: object, **__: object) -> None:
+    raise OSError(errno.ENOSPC, "No space left on device")
+
+
+async def replace_at_full_disk(node: Node, monkeypatch: pytest.MonkeyPatch, writing: str, *, stolen: bool) -> None:
+    """Have new secrets decided that the node has made while it had room."""
+    made = secrets_of(node).make_next(SecretsInForce(), int(time.time()), stolen=stolen)
+    monkeypatch.setattr(writing, no_room)
+    wanted = {"number": made.number, "fingerprint": made.fingerprint, "made_by": made.made_by, "stolen": stolen}
+    await node._system_document.send("access", {"do": "replace_secrets", **wanted})
+
+
+@pytest.mark.parametrize("writing", ["cluster.security.secrets.replace_file", "tempfile.NamedTemporaryFile"])
+async def test_a_node_whose_disk_is_full_takes_new_secrets_when_there_is_room(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, writing: str
+) -> None:
+    """It ended."""
+    async with a_cluster(tmp_path, init="secure") as (node, _):
+        own, ended = secrets_of(node), node._ended
+        assert ended is not None
+        await replace_at_full_disk(node, monkeypatch, writing, stolen=False)
+        await comes(lambda: "No space left" in caplog.text)
+        assert (ended.done(), own.number) == (False, 0)
+        monkeypatch.undo()
+        await comes(lambda: own.number == 1)
+        assert SecretsFolder(tmp_path / "n1").load().encode() == own.text  # type: ignore[union-attr]
+        assert own.proof.authority_pem == own.admin.client_authority
+
+
+async def test_a_node_whose_disk_is_full_does_not_go_on_with_stolen_secrets(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with a_cluster(tmp_path, init="secure") as (node, _):
+        await replace_at_full_disk(node, monkeypatch, "cluster.security.secrets.replace_file", stolen=True)
+        with pytest.raises(OSError, match="No space left"):
+            await asyncio.wait_for(node.wait(), 5)
 
 
 def test_a_node_that_was_away_takes_the_newer_secrets_of_its_file(tmp_path: Path) -> None:
