@@ -16,6 +16,7 @@ from typing import Final
 from cluster.config import NodeConfig
 from cluster.errors import ConfigurationInvalid
 from cluster.logs import log_event
+from cluster.node.loop import monotonic_ms
 from cluster.session.trace_context import NO_SPAN, TRACE_BYTES
 from cluster.shard.model.traces import CALL, FORWARD, Span
 
@@ -56,7 +57,7 @@ class SpanExport:
 
     def send(self, spans: Iterable[Span]) -> None:
         """Pass on spans that have ended."""
-        ahead_ns = time.time_ns() - time.monotonic_ns()
+        ahead_ns = time.time_ns() - int(monotonic_ms() * 1_000_000)
         for span in spans:
             self._processor.on_end(self._converted(span, ahead_ns))
 

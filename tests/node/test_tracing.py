@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import time
 from collections import Counter
 from typing import Any
 
@@ -11,8 +12,10 @@ import pytest
 from cluster.config import NodeConfig
 from cluster.ids import NodeId
 from cluster.node.call_times import CallTimes
+from cluster.node.loop import monotonic_ms
 from cluster.session.operations import Kind, Operation, Reply
 from cluster.session.trace_context import parent_of
+from cluster.shard.model.traces import CALL, Span
 from tests.pump.waiting import Worker, clocks
 
 pytest.importorskip("opentelemetry.sdk", reason="`make setup` installs the extra `traces`")
@@ -302,3 +305,14 @@ def test_a_document_is_the_same_with_a_trace_and_without():
         shops.world.run(2_000)
     for key in ("a", "b"):
         assert traced.world.records(key, "clock") == plain.world.records(key, "clock")
+
+
+def test_spans_have_the_time_of_day_after_the_machine_has_slept(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The clock of a node goes on in sleep, and that of the conversion did not: spans were in the future."""
+    awake_s = time.clock_gettime
+    monkeypatch.setattr(time, "clock_gettime", lambda clock: awake_s(clock) + 3_600)
+    exporter, now_ms = InMemorySpanExporter(), monotonic_ms()
+    export = SpanExport(NodeConfig(node_id="n1", data_dir="d"), SimpleSpanProcessor(exporter))
+    export.send([Span(CALL, bytes(range(24)), b"12345678", now_ms, now_ms, {}, "")])
+    (span,) = exporter.get_finished_spans()
+    assert span.end_time == pytest.approx(time.time_ns(), abs=60e9)
