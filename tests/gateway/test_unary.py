@@ -49,6 +49,15 @@ async def test_what_can_not_be_the_hash_of_a_blob_is_refused_at_the_gateway(call
     assert info_of(error).reason == "INVALID_REQUEST"
 
 
+async def test_a_file_that_is_too_large_for_one_answer_is_refused(caller: Caller, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The refusal was raised in the turn that delivered the reply, and ended the node."""
+    film = b'{"size":5000000,"media_type":"video/mp4"}'
+    monkeypatch.setattr(caller.backend, "read", lambda _, operation: Reply(operation.id, 1, 1, film))
+    async with asyncio.timeout(5):
+        error = await caller.refusal("ReadBlob", wire.ReadBlobRequest(document=A, hash="a" * 64))
+    assert info_of(error).reason == "TOO_LARGE"
+
+
 async def test_a_space_is_listed_page_by_page(caller: Caller) -> None:
     for number in range(5):
         await create(caller, f"k{number}")
@@ -331,6 +340,20 @@ async def test_calls_beyond_their_bound_are_refused() -> None:
     assert isinstance(result, Failure)
     assert (result.reason, result.details) == ("OVERLOADED", {"limit": "unary_open_max"})
     first.cancel()
+
+
+async def test_a_write_that_may_have_run_says_so_if_its_repeat_finds_no_room() -> None:
+    """Calls pile up when a leader is lost. The caller was told that nothing had happened, and could send its message twice."""
+    backend = EchoBackend()
+    backend.mute = True
+    calls = UnaryCalls(backend, Limits(unary_open_max=1), random.Random(1))
+    other = asyncio.ensure_future(calls.run(Operation(0, Kind.READ.value, "text", "a", "alice@acme"), 60_000))
+    await eventually(lambda: backend.submitted == 1)
+    lost = Reply(0, failure=Failure("UNAVAILABLE", "the leader was lost", True, "unknown"))
+    result = await calls.run(Operation(0, Kind.SEND.value, "text", "a", "alice@acme", session=b"k"), 60_000, lost)
+    assert isinstance(result, Failure)
+    assert (result.reason, result.applied) == ("OVERLOADED", "unknown")
+    other.cancel()
 
 
 async def test_a_watch_begins_with_the_view_and_goes_on_with_patches(caller: Caller) -> None:
