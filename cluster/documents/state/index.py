@@ -3,8 +3,7 @@
     jobs: Table[Job] = field.private(index=("state", "owner"))
 
 An index is built from the rows when it is first used, and kept up to date with every write from then on. Each change of it
-has its undo in the journal. It is no part of the dump. Its undo hides new values in a `partial`, because execution/blobs.py
-takes the blobs that it sees there for removed ones, and charges for that.
+has its undo in the journal. It is no part of the dump.
 
 Invariant: after every write and every rollback, an index that exists has for each value exactly the names of the rows with
 that value. As in a scan, 1.0 equals 1.00. The cost of a query is a function of the state alone, because replicas differ in
@@ -14,7 +13,6 @@ which indexes they have built.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
-from functools import partial
 from heapq import heappop, heappush
 from typing import Any
 
@@ -67,7 +65,7 @@ class Indexes:
         for field in self.by_field:
             self._add(field, row.__dict__[field], name)
         if journal is not None and self.by_field:
-            journal.undo.append((partial(self.delete, name, row, None),))
+            journal.undo.append((self.delete, name, row, None))
 
     def delete(self, name: Any, row: Any, journal: Journal | None) -> None:
         """Remove a row, under the values that it has."""
@@ -83,7 +81,7 @@ class Indexes:
         self._drop(field, old, name)
         self._add(field, new, name)
         if journal is not None:
-            journal.undo.append((partial(self.replace, field, name, new, old, None),))
+            journal.undo.append((self.replace, field, name, new, old, None))
 
     def _add(self, field: str, value: Any, name: Any) -> None:
         self.by_field[field].setdefault(value, {})[name] = None
