@@ -102,8 +102,12 @@ class DirectConnection(H11Protocol):
             self.timeout_keep_alive_task = self.loop.call_later(self.timeout_keep_alive, self.timeout_keep_alive_handler)
         if self._early:
             early, self._early = self._early, b""
-            self.flow.resume_reading()
-            self.data_received(early)
+            try:
+                self.flow.resume_reading()
+                self.data_received(early)
+            except Exception:  # the event loop does the same after a read; but this is a turn of the node, which would end
+                logger.exception("an HTTP request failed", log_event("http_request_failed"))
+                self.transport.abort()
 
     def before_much(self, asked: Headers) -> None:
         """A large answer is about to be written to `transport`. asked: the headers of its request."""

@@ -26,6 +26,7 @@ from cluster.gateway.http_direct import DirectAnswers
 from cluster.gateway.http_whole import whole_request
 from cluster.gateway.limits import Limits
 from cluster.gateway.server import Gateway
+from cluster.gateway.unary import UnaryCalls
 from tests.gateway.http_serving import NOW_MS, TIMEOUT_S, Browser, MemoryBackend
 from tests.gateway.secure import SIGNER, identity, serving_securely, token_of
 from tests.gateway.serving import eventually
@@ -253,6 +254,33 @@ async def test_what_comes_before_an_answer_waits_for_it(monkeypatch: pytest.Monk
         assert b"503 Service Unavailable" in await read_answer(reader)
         for number in (1, 2, 3):
             assert b"%d|x|" % (number + 1) in await read_answer(reader)
+        writer.close()
+
+
+async def test_a_broken_request_that_came_early_ends_only_its_connection(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It is read with the answer before, in a turn of the node. uvicorn raises for this one, and the node ended."""
+    heard: list[bytes] = []
+    hear = http_server.Connection.data_received
+    raised: list[object] = []
+    asyncio.get_running_loop().set_exception_handler(lambda _, context: raised.append(context.get("exception")))
+
+    def listening(self: http_server.Connection, data: bytes) -> None:
+        heard.append(data)
+        hear(self, data)
+
+    async with serving() as browser:
+        monkeypatch.setattr(http_server.Connection, "data_received", listening)
+        held: list[Callable[[], None]] = []
+        monkeypatch.setattr(UnaryCalls, "_submit", lambda calls, submit=UnaryCalls._submit: held.append(lambda: submit(calls)))
+        reader, writer = await asyncio.open_connection("127.0.0.1", browser.port)
+        writer.write(written(browser, ("GET", "/notes/one/", b"", {})))
+        await eventually(lambda: bool(held))
+        writer.write(b"HEAD / HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\nno chunk\r\n")
+        await eventually(lambda: len(heard) == 2)
+        held.pop()()
+        assert b"200 OK" in await read_answer(reader)
+        assert raised == []
+        await asyncio.wait_for(reader.read(), TIMEOUT_S)
         writer.close()
 
 
