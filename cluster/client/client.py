@@ -338,7 +338,7 @@ class Client:
         reason: 1 to 1,000 characters. Returns the answer of the handler. Raises what `answer` raises, and InvalidPayload if the
         document's code is of a release before 0.3.
         """
-        once = b"" if idempotency_key is None else _checked(idempotency_key)
+        once = os.urandom(16) if idempotency_key is None else _checked(idempotency_key)
         request = wire.RefuseRequest(document=_address(space, key), ask=ask, reason=reason, idempotency_key=once)
         return await self._write_once("Refuse", request, wire.RefuseResponse)
 
@@ -491,7 +491,7 @@ class Client:
             except (Unavailable, OutcomeUnknown) as error:
                 if isinstance(error, LeaderOutOfReach):
                     self._connection.go_on_elsewhere(error)
-                elif not only_reads and error.applied is not Applied.NO:
+                if not only_reads and error.applied is not Applied.NO:
                     raise
                 if loop.time() + CALL_RETRY_MS / 1000 >= deadline:
                     if only_reads and error.applied is Applied.UNKNOWN:
@@ -514,6 +514,9 @@ class Client:
                 response = await self.call(DOCUMENTS_SERVICE, method, request, response_type)
             except HandlerRefused as refused:
                 raise error_of(failure_of(refused), self._refusals) from None
+            except Unauthenticated as error:  # the document was not asked
+                error.applied = Applied.UNKNOWN if in_doubt else error.applied
+                raise
             except (RetryableError, OutcomeUnknown) as error:
                 in_doubt = in_doubt or error.applied is Applied.UNKNOWN
                 wait_s = max(CALL_RETRY_MS, error.retry_after_ms) / 1000

@@ -3,23 +3,27 @@
 from __future__ import annotations
 
 import asyncio
+import copy
 import gc
 import time
 import weakref
 
 import pytest
+from google.protobuf.message import Message
 
-from cluster.client import Consistency, Refusal, Settings, connect
+from cluster.client import Client, Consistency, Refusal, Settings, connect
 from cluster.client.connection import Connection
 from cluster.documents.state import StaleEdit
 from cluster.errors import (
     Applied,
+    ClusterError,
     ConfigurationInvalid,
     DocumentExists,
     HandlerFailed,
     HandlerRefused,
     InvalidName,
     InvalidRequest,
+    LeaderOutOfReach,
     OutcomeUnknown,
     Overloaded,
     TooLarge,
@@ -88,6 +92,51 @@ async def test_a_message_with_an_idempotency_key_is_repeated_until_its_outcome_i
         relay.cut()
         assert (await sending).position == Position(1, 2)
         assert (await client.read("text", "a")).value["count"] == 1
+
+
+LOST = Unavailable("the connection was lost", applied=Applied.UNKNOWN)
+
+
+def failing(monkeypatch: pytest.MonkeyPatch, *errors: ClusterError) -> list[Message]:
+    """Let single calls fail with these, and from then on with the last one. Returns their requests."""
+    requests: list[Message] = []
+
+    async def call_once(client: Client, path: str, request: Message, *_: object) -> None:
+        requests.append(request)
+        raise copy.copy(errors[min(len(requests), len(errors)) - 1])
+
+    monkeypatch.setattr(Client, "_call_once", call_once)
+    return requests
+
+
+@pytest.mark.parametrize(
+    ("first", "later", "applied"),
+    [
+        (LOST, Unauthenticated(cause="expired"), Applied.UNKNOWN),
+        (LeaderOutOfReach(applied=Applied.UNKNOWN), Unavailable(), Applied.UNKNOWN),
+        (LeaderOutOfReach(), Unauthenticated(cause="expired"), Applied.NO),
+        (LOST, DocumentExists(), Applied.NO),
+    ],
+)
+async def test_a_write_that_may_have_run_says_so_unless_its_document_has_answered(
+    monkeypatch: pytest.MonkeyPatch, first: ClusterError, later: ClusterError, applied: Applied
+) -> None:
+    """The error of the last attempt said that nothing had happened."""
+    async with gateways() as cluster, connect(cluster.addresses[0], principal=ALICE, call_timeout_ms=300) as client:
+        failing(monkeypatch, first, later)
+        with pytest.raises(type(later)) as raised:
+            await client.create("text", "a", idempotency_key="task-7")
+        assert raised.value.applied is applied
+
+
+async def test_the_end_of_an_ask_is_repeated_under_one_key(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Without one, the repeat found the ask closed by the first attempt, and said that nothing had happened."""
+    async with gateways() as cluster, connect(cluster.addresses[0], principal=ALICE) as client:
+        requests = failing(monkeypatch, LOST, UnknownDocument())
+        with pytest.raises(UnknownDocument):
+            await client.refuse("text", "a", "ask-1", "no idea")
+        first, second = requests
+        assert first.idempotency_key == second.idempotency_key != b""
 
 
 async def test_a_refusal_under_an_idempotency_key_is_that_of_the_author() -> None:
