@@ -227,11 +227,12 @@ class Session:
         open_max = self._limits.open_operations_max
         payload_max = self._limits.payload_bytes_max
         submitted: list[Operation] = []
+        grants: list[wire.Operation] = []
         for operation in operations:
             kind = operation.WhichOneof("request")
             identifier = operation.id
             if kind == "grant":
-                self._grant(identifier, operation.grant.credit_bytes)
+                grants.append(operation)
                 continue
             if kind == "unwatch":
                 self._unwatch(identifier, submitted)
@@ -270,6 +271,8 @@ class Session:
             if follow is not None and frame.traces:
                 follow({trace.operation: trace.parent for trace in frame.traces})
             self._stream.submit(submitted)
+        for grant in grants:  # last, because the frame may open their watches
+            self._grant(grant.id, grant.grant.credit_bytes)
 
     def _take_run(self, run: wire.SendRun) -> list[Operation]:
         """The operations of a run. Refuses those that cannot be submitted. Raises InvalidRequest to end the stream."""

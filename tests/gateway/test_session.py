@@ -307,6 +307,17 @@ async def test_a_watch_without_credit_is_sent_nothing_until_it_is_granted_some(c
     assert frame.events[-1].delta.position.index == 18
 
 
+async def test_credit_counts_in_the_frame_that_opens_its_watch(caller: Caller) -> None:
+    """The backend got it before the watch, and the watch stood still."""
+    call = await created(caller)
+    await ask(call, [echo(3, 2)])
+    opening = [operation(2, "a", watch=wire.Watch(credit_bytes=1)), operation(2, grant=wire.Grant(credit_bytes=100_000))]
+    await call.write(wire.SessionRequest(operations=opening))
+    await call.read()
+    (watcher,) = caller.backend.documents["text", "a"].watchers.values()
+    assert watcher.credit > 90_000
+
+
 async def test_credit_beyond_the_bound_does_not_count() -> None:
     async with serving(limits=Limits(watch_credit_bytes=1000, watch_credit_bytes_max=1000)) as caller:
         granted: list[int] = []
