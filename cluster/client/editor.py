@@ -28,7 +28,7 @@ from cluster.client.own_loop import OwnLoop
 from cluster.client.watch import Change
 from cluster.documents.state.errors import StaleEdit
 from cluster.documents.state.patch import pointer
-from cluster.errors import InvalidRequest, PositionRewound
+from cluster.errors import InvalidRequest, PositionRewound, Unavailable
 from cluster.ids import Position
 
 if TYPE_CHECKING:
@@ -158,6 +158,7 @@ class TextEditor:
         async with self._document.watch() as watch:
             async for change in watch:
                 self._take_in(change)
+        raise Unavailable("the client was closed")
 
     def _take_in(self, change: Change) -> None:
         text = change.view

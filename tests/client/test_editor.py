@@ -7,9 +7,13 @@ import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from cluster.client import Change, TextEditor
+import pytest
+
+from cluster.client import Change, TextEditor, connect
 from cluster.documents.state.patch import apply_patch
+from cluster.errors import Unavailable
 from cluster.ids import Position
+from tests.client.cluster_of_gateways import gateways
 from tests.gateway.test_client_js import _told
 
 FIRST = {"cards": {"a": {"body": "x"}, "a/b": {"body": "tea"}}}
@@ -48,6 +52,18 @@ async def test_an_editor_follows_the_text_of_a_row_also_when_the_row_is_replaced
             document.changes.put_nowait(Change(Position(1, index), view, patch, 0, ()))
             await editor.reached(index)
             assert editor.text == text
+
+
+async def test_nobody_waits_for_an_editor_whose_client_was_closed() -> None:
+    """Its watch ended without an error, and `reached` waited for ever."""
+    async with gateways() as cluster:
+        async with connect(cluster.addresses[0], principal="alice@acme") as client:
+            await client.create("text", "a")
+            await client.send("text", "a", "echo", {"body": "tea"})
+            editor = await client.document("text", "a").edit_text(["last", "body"]).__aenter__()
+        with pytest.raises(Unavailable, match="closed") as raised:
+            await asyncio.wait_for(editor.reached(3), 2)
+        await editor.__aexit__(Unavailable, raised.value, None)
 
 
 def test_a_page_follows_it_too() -> None:
