@@ -124,11 +124,15 @@ class Http2Channel:
             return self._link
         if self._opening is None:
             self._opening = asyncio.get_running_loop().create_task(self._open())
+        opening = self._opening
         try:
             async with asyncio.timeout_at(None if deadline_s == math.inf else deadline_s):
-                opened = await asyncio.shield(self._opening)
+                await asyncio.wait([opening])
         except TimeoutError:
             raise RpcError(StatusCode.DEADLINE_EXCEEDED, f"{self._address} took no connection in time") from None
+        if opening.cancelled():  # by `close`, before it began
+            raise RpcError(*CLOSED)
+        opened = opening.result()
         if isinstance(opened, OSError):
             raise RpcError(StatusCode.UNAVAILABLE, f"cannot connect to {self._address}: {reason_of(opened)}") from opened
         if not opened.connection.takes_requests:

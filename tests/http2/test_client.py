@@ -237,6 +237,17 @@ async def test_closing_a_channel_ends_its_calls() -> None:
             assert (await failure(ended)).code is StatusCode.CANCELLED
 
 
+async def test_closing_a_channel_ends_a_call_that_has_just_begun_to_connect() -> None:
+    """The call raised CancelledError, though nobody had cancelled its task."""
+    async with served() as (_, to, _):
+        waiting = asyncio.ensure_future(unary(to, "Echo", b""))
+        await asyncio.sleep(0)
+        await to.close()
+        await asyncio.wait([waiting])
+        assert not waiting.cancelled()
+        assert (await failure(waiting)).code is StatusCode.CANCELLED
+
+
 async def test_nothing_is_left_for_the_garbage_collector() -> None:
     """A crowd of clients that come and go would otherwise fill the memory, and keep connections open, until it runs."""
     gc.collect()
