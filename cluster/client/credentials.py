@@ -30,6 +30,7 @@ from typing import Final
 import msgspec
 
 from cluster.client.context_file import Context, ContextInvalid, check_certificate, check_no_url
+from cluster.decoding import UNDECODABLE
 from cluster.errors import PASSING, TokenExpired, Unauthenticated, Unavailable
 from cluster.text_files import certificates_of, text_of
 
@@ -309,7 +310,7 @@ def claims_of(token: str) -> Claims:
     try:
         claims = token.split(".")[1]
         return msgspec.json.decode(base64.urlsafe_b64decode(claims + "=" * (-len(claims) % 4)), type=Claims)
-    except (IndexError, ValueError, msgspec.MsgspecError):
+    except (IndexError, ValueError, *UNDECODABLE):
         return Claims()
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import base64
 import logging
 import shlex
 import threading
@@ -284,6 +285,11 @@ def test_a_token_that_says_nothing_has_no_end() -> None:
     assert claims_of(TokenSigner(Secrets.create().token_key, "c1").create("alice@staff", 60, 1000)) == Claims(
         "alice", "staff", 1060
     )
+
+
+def test_a_token_that_is_nested_too_deep_says_nothing() -> None:
+    claims = base64.urlsafe_b64encode(b'{"a":' + b"[" * 100_000).decode()
+    assert claims_of(f"a.{claims}.c") == Claims()
 
 
 async def test_streams_with_one_source_of_tokens_share_each_newer_one() -> None:
