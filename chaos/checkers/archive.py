@@ -79,7 +79,8 @@ class Archive(Checker):
                     raise Violation("archive", f"{name} has another entry {index} of shard {part.shard} than was committed")
         if runs and part.first in there:
             self.world.marks["archive_overlaps"] += 1
-        skipped = set(range(max(there, default=min(committed) - 1) + 1, part.first))
+        begins = min(committed, default=part.first)  # a shard that was just split off has committed nothing
+        skipped = set(range(max(there, default=begins - 1) + 1, part.first))
         if skipped:
             if not skipped <= self._given_up.get(part.shard, set()):
                 raise Violation(

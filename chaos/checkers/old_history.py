@@ -67,6 +67,7 @@ class OldHistory(Checker):
                 for epoch in epochs
                 for _, _, body in history.read(document, epoch, history.earliest_index(document, epoch) or 0, ALL)
             ]
+            record = first_record(replica.cache, history, document)
         except HistoryTrimmed as error:
             if not installed:
                 raise Violation("old history", f"{node.name}: {error.message}") from None
@@ -88,7 +89,6 @@ class OldHistory(Checker):
         self.world.marks["histories_cut"] += 1
         self.world.marks["histories_cut_in_use"] += len(rows) > 1
         self._check_time(node, name, decode_row(first.body))
-        record = first_record(replica.cache, history, document)
         if record:
             self.world.replicas.kept(node.name, replica.id, name, first.last, record)
         elif not installed:

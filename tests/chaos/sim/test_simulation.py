@@ -158,6 +158,8 @@ FOUND_BUGS = {
     948145671394: "the simulator's own: it read a restored document after a link had changed it, in the turn of the replay",
     5300119: "a worker whose refused answer was forgotten gave the question back, and answered it again without an end",
     13001359: "a follower that had just fallen asleep held on to its crashed leader for an election timeout",
+    16000103: "the simulator's own: it read a record that it had made rot, to check a history",
+    16000202: "the simulator's own: it expected entries of a shard that was just split off",
 }
 """Seeds that failed once, and the bug that each found."""
 
