@@ -21,6 +21,7 @@ from cluster.http2.messages import (
     TRAILERS_OK,
     CallFailed,
     MessageReader,
+    Packed,
     framed,
     trailers,
 )
@@ -148,7 +149,9 @@ class Call:
                 return None
             self._waiter = self._protocol.loop.create_future()
             await self._waiter
-        message = self._messages.popleft()
+        message = self._next()
+        if message is None:
+            raise asyncio.CancelledError  # as for every handler whose call has failed
         if not self._messages:
             self._protocol.let_come(self._stream, self._reader)
         return method.decode(message)
@@ -228,7 +231,8 @@ class Call:
             self._protocol.let_come(self._stream, self._reader)
         if self._task is None:
             if ended and len(self._messages) == 1:
-                self._take_only(self._messages.popleft())
+                if (only := self._next()) is not None:
+                    self._take_only(only)
             elif ended or len(self._messages) > 1:
                 self.finish(StatusCode.INTERNAL, "the call must have one message")
         elif self._waiter is not None and not self._waiter.done():
@@ -276,6 +280,19 @@ class Call:
             return
         if begins or self not in incomplete:
             incomplete[self] = protocol.loop.time()
+
+    def _next(self) -> bytes | None:
+        """Take the next message. None if it cannot be unpacked: then the call has failed."""
+        assert self._messages, "one has come"
+        message = self._messages.popleft()
+        if type(message) is not Packed:
+            return message
+        assert self._reader is not None, "it has made the message"
+        try:
+            return self._reader.plain(message)
+        except CallFailed as failed:
+            self._fail(failed)
+            return None
 
     def _take_only(self, message: bytes) -> None:
         """The request of a call that has one."""

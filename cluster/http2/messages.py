@@ -168,6 +168,14 @@ def framed(message: bytes) -> bytes:
     return PREFIX.pack(0, len(message)) + message
 
 
+class Packed(bytes):
+    """A message that is still compressed. A frame of them can be a thousand times as large when it is unpacked, and all bounds
+    count what has come. So each is unpacked only when it is its turn.
+    """
+
+    __slots__ = ()
+
+
 class MessageReader:
     """Takes the messages out of a body, however it was cut. window_bits: of its compression, 0 for none."""
 
@@ -187,7 +195,7 @@ class MessageReader:
         return self._needed - self.size if self.size else 0
 
     def feed(self, data: bytes) -> list[bytes]:
-        """The messages that are whole now. Raises CallFailed."""
+        """The messages that are whole now, perhaps `Packed`. Raises CallFailed."""
         if self.size or len(data) < self._needed:
             self._held += data
             self.size += len(data)
@@ -205,18 +213,17 @@ class MessageReader:
             if end > size:
                 self._needed = PREFIX_BYTES + length
                 break
-            found.append(self.plain(data[at], data[at + PREFIX_BYTES : end]))
+            if data[at] and (data[at] != 1 or not self._window_bits):
+                raise CallFailed(StatusCode.INTERNAL, "a message is compressed, though no compression was agreed on")
+            message = data[at + PREFIX_BYTES : end]
+            found.append(Packed(message) if data[at] else message)
             at = end
         self._held = bytearray(data[at:])
         self.size = size - at
         return found
 
-    def plain(self, compressed: int, message: bytes) -> bytes:
+    def plain(self, message: Packed) -> bytes:
         """The message as it was before compression. Raises CallFailed."""
-        if not compressed:
-            return message
-        if compressed != 1 or not self._window_bits:
-            raise CallFailed(StatusCode.INTERNAL, "a message is compressed, though no compression was agreed on")
         decompressor = zlib.decompressobj(self._window_bits)
         try:
             plain = decompressor.decompress(message, self._message_bytes_max + 1)

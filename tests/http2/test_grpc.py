@@ -23,6 +23,7 @@ from grpc import aio
 from cluster.http2 import frames
 from cluster.http2.call import Call, Conversation, Method, Single
 from cluster.http2.limits import Http2Limits
+from cluster.http2.messages import MessageReader
 from cluster.http2.protocol import Http2Protocol
 from cluster.http2.server import Http2Server
 from cluster.http2.status import StatusCode
@@ -223,6 +224,20 @@ async def test_a_small_message_that_unpacks_to_a_large_one_is_refused() -> None:
     async with serving(message_bytes_max=10_000) as (_, _, _, port):
         sent = call(b"\1" + len(bomb).to_bytes(4, "big") + bomb, ("grpc-encoding", "gzip"))
         assert b"grpc-status\x018" in (await raw(port, sent))[-1].data
+
+
+async def test_messages_are_unpacked_one_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    """All of a frame were unpacked at once: 60 KB became 60 MB, which no bound counted."""
+    steps: list[str] = []
+    plain, write = MessageReader.plain, Call.write
+    monkeypatch.setattr(MessageReader, "plain", lambda *given: steps.append("unpacked") or plain(*given))
+    monkeypatch.setattr(Call, "write", lambda *given: steps.append("answered") or write(*given))
+    packed = [gzip.compress(bytes(size)) for size in (1_000, 1_000, 100_000, 1_000)]
+    body = b"".join(b"\1" + len(each).to_bytes(4, "big") + each for each in packed)
+    async with serving(message_bytes_max=10_000) as (_, _, _, port):
+        ended = (await raw(port, call(body, ("grpc-encoding", "gzip"), path="/test.Service/Talk")))[-1]
+    assert steps == ["unpacked", "answered", "unpacked", "answered", "unpacked"]
+    assert b"grpc-status\x018" in ended.data
 
 
 async def test_more_calls_than_the_server_takes_are_refused() -> None:
