@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 from typing import Annotated
 
+import msgspec
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
@@ -52,6 +53,8 @@ from cluster.shardmap.nodes import Standing
 LIMITS_PROTOCOL_VERSION = 3
 """From this version of the peer protocol on, nodes know delegates, removed authorities, spaces without Python, logins of pages,
 and limits of the size of open asks."""
+_NEWER_FIELDS = frozenset(("authority", "client_id", "reach"))
+"""Of requests. Replicas of releases before 0.3 refuse a request that has one of them, even if it is empty."""
 AUTHORITIES_MAX = 100
 GRANTS_MAX = 1_000
 INVITATIONS_MAX = 100
@@ -226,6 +229,12 @@ def check(request: AccessRequest) -> None:
                 raise InvalidPayload(f"{origin!r} is no origin: write it like https://api.login.example, without a path")
     if isinstance(request, AddIssuer | ReplaceKeys) and any(len(each.key) > KEY_BYTES_MAX for each in request.keys):
         raise InvalidPayload(f"a key of an issuer has at most {KEY_BYTES_MAX} bytes")
+
+
+def encode(request: AccessRequest) -> bytes:
+    """A request as it is logged: without newer fields that it does not use."""
+    fields = msgspec.to_builtins(request)
+    return msgspec.json.encode({name: value for name, value in fields.items() if value or name not in _NEWER_FIELDS})
 
 
 def check_sender(sender: Principal, access: Access, request: Struct) -> None:

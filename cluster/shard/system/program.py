@@ -223,6 +223,7 @@ class SystemProgram:
             recoveries.check(request)
         elif isinstance(request, access.AccessRequest):
             access.check(request)
+            return access.encode(request)
         return msgspec.json.encode(request)
 
     def _joined(self, request: DeployParts) -> bytes:

@@ -297,3 +297,18 @@ def test_a_node_that_has_stolen_secrets_lets_nobody_in() -> None:
     assert cluster.refusal(cluster.join("n3")) == "InvalidRequest"
     assert cluster.join("n3", secrets=1).code is Code.OK
     assert cluster.join("n1", client_address="moot.example:443").code is Code.OK, "who is known may have a new address"
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"do": "grant", "principal": "alice@staff", "role": 3, "space": "chat"},
+        {"do": "revoke", "principal": "alice@staff", "role": 2},
+        {"do": "add_issuer", "name": "acme", "url": "https://a", "audience": "b", "keys": [["1", "RS256", ""]], "spaces": []},
+        {"do": "invite", "secret": SECRET, "expires_ms": 1},
+    ],
+)
+def test_a_leader_adds_no_field_that_release_0_2_refuses(fields: dict[str, object]) -> None:
+    """It wrote out the defaults of new fields. Older replicas refused these commands, and kept a role that was revoked."""
+    logged = msgspec.json.decode(Cluster().program.check("access", msgspec.json.encode(fields)))
+    assert logged.keys() <= {*fields, "space", "reason", "fetched", "ca"}
