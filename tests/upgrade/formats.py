@@ -34,6 +34,7 @@ _SINCE_3: Mapping[str, str] = {
     "Decisions.origins": "0.3.0: likewise, until a cluster with large files is restored from its archive",
     "AddIssuer.client_id": "0.3.0: left out until it is used; after that, older releases are refused",
     "AddIssuer.reach": "0.3.0: likewise",
+    "Invite.cluster_ms": "0.3.0: sent only while all nodes know it; after that, older releases are refused",
     "FindHeldRequest": "0.3.0: asked only by nodes that know it; an older one refuses it, and its values count as held",
     "FindHeldResponse": "0.3.0: likewise",
     "call FindHeld": "0.3.0: likewise",

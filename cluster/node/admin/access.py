@@ -17,7 +17,7 @@ from cluster.ids import Principal, check_space
 from cluster.node.admin import spaces
 from cluster.node.admin.context import AdminContext, Row
 from cluster.node.membership.membership import NodeStatus
-from cluster.shard.system.access import LIMITS_PROTOCOL_VERSION
+from cluster.shard.system.access import INVITATIONS_MAX, LIMITS_PROTOCOL_VERSION
 
 if TYPE_CHECKING:
     from cluster.node.admin.context import Security
@@ -121,9 +121,21 @@ async def create_invitation(context: AdminContext, request: Row) -> Row:
         raise InvalidRequest("an invitation can be used for a minute to 7 days")
     invitation = Invitation.create(security.authority_fingerprint)
     expires_ms = _cluster_ms(context) + request["duration_ms"]
-    await decide(context, {"do": "invite", "secret": invitation.digest, "expires_ms": expires_ms})
+    await decide(context, {"do": "invite", "secret": invitation.digest, "expires_ms": expires_ms, **_room(context)})
     addresses = [address_text(node.address.host, node.address.peer_port) for node in _alive(context)]
     return {"invitation": invitation.text, "expires_at_ms": _by_the_clocks(context, expires_ms), "peer_addresses": addresses}
+
+
+def _room(context: AdminContext) -> Row:
+    """What an invitation needs if others that have ended leave no room for it. The system document goes by the clocks, and does
+    not see that they have. Raises InvalidRequest.
+    """
+    now_ms = _cluster_ms(context)
+    kept = [each.expires_ms for each in known_access(context).invitations if each.expires_ms > _by_the_clocks(context, now_ms)]
+    if len(kept) < INVITATIONS_MAX or min(kept) > now_ms:
+        return {}
+    check_releases(context, "forget invitations that have ended")
+    return {"cluster_ms": now_ms}
 
 
 async def list_access(context: AdminContext, request: Row) -> Row:

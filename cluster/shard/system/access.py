@@ -52,8 +52,8 @@ from cluster.shardmap.nodes import Standing
 
 LIMITS_PROTOCOL_VERSION = 3
 """From this version of the peer protocol on, nodes know delegates, removed authorities, spaces without Python, logins of pages,
-and limits of the size of open asks."""
-_NEWER_FIELDS = frozenset(("authority", "client_id", "reach"))
+limits of the size of open asks, and `Invite.cluster_ms`."""
+_NEWER_FIELDS = frozenset(("authority", "client_id", "reach", "cluster_ms"))
 """Of requests. Replicas of releases before 0.3 refuse a request that has one of them, even if it is empty."""
 AUTHORITIES_MAX = 100
 GRANTS_MAX = 1_000
@@ -176,10 +176,15 @@ class RevokeTokens(Struct, forbid_unknown_fields=True, frozen=True, tag_field="d
 
 
 class Invite(Struct, forbid_unknown_fields=True, frozen=True, tag_field="do", tag="invite"):
-    """Let one new node join. secret: the digest of the invitation that it must show."""
+    """Let one new node join. secret: the digest of the invitation that it must show.
+
+    expires_ms, cluster_ms: by the cluster's time, which may be far ahead of this document's. Invitations that have ended by
+    `cluster_ms` are forgotten.
+    """
 
     secret: Annotated[str, Meta(pattern="^[0-9a-f]{64}$")]
     expires_ms: Time
+    cluster_ms: Time = 0
 
 
 class ReplaceSecrets(Struct, forbid_unknown_fields=True, frozen=True, tag_field="do", tag="replace_secrets"):
@@ -330,7 +335,8 @@ def change(request: AccessRequest, now: Decisions, by: str, now_ms: int) -> Deci
         after = _with_login(request, after, by, now_ms)
     if after is now:
         return now
-    if isinstance(request, GrantRole) and request.role is Role.DELEGATE:
+    delegates = isinstance(request, GrantRole) and request.role is Role.DELEGATE
+    if delegates or (isinstance(request, Invite) and request.cluster_ms):
         after = replace(after, protocol=max(now.protocol, LIMITS_PROTOCOL_VERSION))
     if isinstance(request, ReplaceSecrets) and request.distrusted:
         after = distrust(request, after, now_ms)
@@ -441,7 +447,7 @@ def decide(request: AccessRequest, before: Access, by: str, now_ms: int) -> Acce
             after = _without_tokens(request, before, now_ms // 1000)
             what = f"revoked the tokens of {request.principal}"
         case Invite():
-            open_ones = tuple(each for each in before.invitations if each.expires_ms > now_ms)
+            open_ones = tuple(each for each in before.invitations if each.expires_ms > max(now_ms, request.cluster_ms))
             _check_room(open_ones, INVITATIONS_MAX, "invitations")
             invitation = Invitation(bytes.fromhex(request.secret), request.expires_ms, by)
             return noted(replace(before, invitations=(*open_ones, invitation)), Change(now_ms, by, "invited a node"))

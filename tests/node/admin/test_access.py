@@ -31,6 +31,7 @@ from cluster.security.invitation import Invitation
 from cluster.security.tokens import TokenSigner, TokenVerifier
 from cluster.shard.model.deployments import Deployment, Space
 from cluster.shard.model.entries import SEMANTICS
+from cluster.shard.system.access import INVITATIONS_MAX
 from tests.shard.system.test_access import Cluster
 
 KEY = Ed25519PrivateKey.generate()
@@ -327,3 +328,22 @@ async def test_a_plain_cluster_says_how_a_secure_one_is_made() -> None:
     for call in calls:
         with pytest.raises(InvalidRequest, match="moot up --secure"):
             await call
+
+
+async def test_invitations_that_have_ended_make_room_after_a_clock_was_far_ahead() -> None:
+    """They end by the cluster's time, which stays ahead, and were forgotten only by the time of the system document."""
+    node, ahead_ms = Node(), 365 * DAY_MS
+    context = cast(Any, node.context)
+    context.pump.cluster_time = SimpleNamespace(read=lambda _: node.cluster.now_ms + ahead_ms, ahead_ms=ahead_ms)
+    for _ in range(INVITATIONS_MAX):
+        await access.create_invitation(context, {"duration_ms": DAY_MS})
+    with pytest.raises(InvalidRequest, match="at most 100 invitations"):
+        await access.create_invitation(context, {"duration_ms": DAY_MS})
+    node.cluster.now_ms += DAY_MS
+    context.versions = lambda: {"n0": 2}
+    with pytest.raises(InvalidRequest, match="upgrade all nodes first"):
+        await access.create_invitation(context, {"duration_ms": DAY_MS})
+    assert node.decisions.protocol == 0
+    context.versions = dict
+    await access.create_invitation(context, {"duration_ms": DAY_MS})
+    assert (len(node.decisions.access.invitations), required_version(node.decisions)) == (1, 3)
