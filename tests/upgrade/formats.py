@@ -39,6 +39,7 @@ _SINCE_3: Mapping[str, str] = {
     "FindHeldResponse": "0.3.0: likewise",
     "call FindHeld": "0.3.0: likewise",
     "answer FindHeld": "0.3.0: likewise",
+    "FindPendingRequest.end": "0.3.0: an older leader answers for what is left of its shard, and an older node does not say it",
     "RemoveAuthority": "0.3.0: sent only while all nodes know it; after that, older releases are refused",
     "RestrictCode": "0.3.0: likewise",
     "Role.DELEGATE": "0.3.0: granted only while all nodes know it; after that, older releases are refused",

@@ -60,12 +60,13 @@ class TransferLeaderResponse(Struct, frozen=True):
     done: bool = False
 
 
-class FindPendingRequest(Struct, frozen=True):
-    """Asks which of `handlers` an alarm or an ask of a document in `space` names."""
+class FindPendingRequest(Struct, frozen=True, omit_defaults=True):
+    """Asks which of `handlers` an alarm or an ask of a document in `space` names. end: of the shard, in the map of who asks."""
 
     shard_id: int = 0
     space: str = ""
     handlers: tuple[str, ...] = ()
+    end: int = 0
 
 
 class FindPendingResponse(Struct, frozen=True):
@@ -73,7 +74,9 @@ class FindPendingResponse(Struct, frozen=True):
 
 
 class FindHeldRequest(Struct, frozen=True):
-    """Asks in which of `fields` a document in `space` holds a value. keys, prefix, percent: the plan of the deployment."""
+    """Asks in which of `fields` a document in `space` holds a value. keys, prefix, percent: the plan of the deployment.
+    end: of the shard, in the map of who asks.
+    """
 
     shard_id: int = 0
     space: str = ""
@@ -81,6 +84,7 @@ class FindHeldRequest(Struct, frozen=True):
     keys: tuple[str, ...] = ()
     prefix: str = ""
     percent: int = 100
+    end: int = 0
 
 
 class FindHeldResponse(Struct, frozen=True):

@@ -29,7 +29,7 @@ from cluster.documents.deploy.version_check import (
     values_lost,
 )
 from cluster.documents.runtime import Program
-from cluster.errors import ClusterError, InvalidBundle, InvalidRequest
+from cluster.errors import ClusterError, InvalidBundle, InvalidRequest, Unavailable
 from cluster.ids import SYSTEM_SHARD, ShardId
 from cluster.node.admin.context import AdminContext, Row, serving_replica
 from cluster.node.admin.leader_messages import (
@@ -47,6 +47,7 @@ from cluster.shard.model.deployments import Deployment, Plan, Space
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.settings import given_settings
 from cluster.shard.pending_handlers import pending
+from cluster.shard.replica import ShardReplica
 from cluster.shard.system.parts import PART_BYTES_MAX, PARTS_FORMAT_MIN
 from cluster.shard.system.program import bundle_hash
 from cluster.shard.system.spaces import version_stands
@@ -193,15 +194,15 @@ async def _pending_handlers(context: AdminContext, space: str, handlers: frozens
     found: set[str] = set()
     for shard in context.pump.router.map.shards:
         if shard.shard != SYSTEM_SHARD and found != handlers:
-            request = FindPendingRequest(shard.shard, space, tuple(sorted(handlers)))
+            request = FindPendingRequest(shard.shard, space, tuple(sorted(handlers)), shard.end)
             response = await context.leaders.call(FIND_PENDING, shard.shard, request)
             found |= set(response.handlers)
     return frozenset(found)
 
 
 async def find_pending_as_leader(context: AdminContext, request: FindPendingRequest) -> FindPendingResponse:
-    """Raises NotLeader. All handlers are named when not every document could be looked at."""
-    replica = serving_replica(context.pump, ShardId(request.shard_id))
+    """Raises NotLeader or Unavailable. All handlers are named when not every document could be looked at."""
+    replica = _whole_replica(context.pump, request)
     wanted = frozenset(request.handlers)
     found = context.loop.run_long(lambda: pending(replica.cache, request.space, wanted))
     return FindPendingResponse(tuple(sorted(found.handlers if found.complete else wanted)))
@@ -213,7 +214,7 @@ async def _held(context: AdminContext, space: str, fields: list[str], plan: Plan
     for shard in context.pump.router.map.shards:
         if shard.shard != SYSTEM_SHARD and len(found) < len(fields):
             wanted = tuple(name for name in fields if name not in found)
-            request = FindHeldRequest(shard.shard, space, wanted, plan.keys, plan.prefix, plan.percent)
+            request = FindHeldRequest(shard.shard, space, wanted, plan.keys, plan.prefix, plan.percent, shard.end)
             try:
                 found |= set((await context.leaders.call(FIND_HELD, shard.shard, request)).fields)
             except ClusterError:
@@ -222,14 +223,22 @@ async def _held(context: AdminContext, space: str, fields: list[str], plan: Plan
 
 
 async def find_held_as_leader(context: AdminContext, request: FindHeldRequest) -> FindHeldResponse:
-    """Raises NotLeader. Others are served between the pieces that are read."""
+    """Raises NotLeader or Unavailable. Others are served between the pieces that are read."""
     plan = Plan(request.keys, request.prefix, request.percent)
     search = HeldValues(request.space, frozenset(request.fields), plan)
     while not search.complete:
-        replica = serving_replica(context.pump, ShardId(request.shard_id))
+        replica = _whole_replica(context.pump, request)
         search.take(replica.cache, replica.stored.read(replica.cache.generation, search.after, PIECE_BYTES))
         await asyncio.sleep(0)
     return FindHeldResponse(tuple(sorted(search.found)))
+
+
+def _whole_replica(pump: Pump, request: FindPendingRequest | FindHeldRequest) -> ShardReplica:
+    """The replica to search. Raises NotLeader, and Unavailable if it has given documents to a shard that nobody will ask."""
+    replica = serving_replica(pump, ShardId(request.shard_id))
+    if replica.shard.end < request.end:
+        raise Unavailable(f"shard {request.shard_id} was just split", retry_after_ms=200)
+    return replica
 
 
 async def wait_until_known(context: AdminContext, version: int, code: bytes = b"") -> None:

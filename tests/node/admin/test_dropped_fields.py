@@ -4,14 +4,20 @@ from __future__ import annotations
 
 import asyncio
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, cast
 
 import pytest
 
 from cluster.client import connect
-from cluster.errors import InvalidBundle
+from cluster.errors import InvalidBundle, Unavailable
+from cluster.node.admin import spaces
+from cluster.node.admin.leader_messages import FIND_HELD
 from cluster.shard import held_values
+from cluster.shard.model.deployments import Plan
+from cluster.shardmap.hashing import key_hash
 from tests.cli.terminal import called
-from tests.node.membership.test_bootstrap import a_cluster
+from tests.node.membership.test_bootstrap import a_cluster, comes
 
 HEAD = """from cluster import Command, Document, Record, Table, anyone, field, on
 
@@ -122,3 +128,31 @@ async def test_dropped_values_come_back_from_the_history_unless_there_are_newer_
         label, rows, listed = await texts("b", "label", "headline")
         assert (label, rows[:2], rows[-1], listed) == ("newest", ["b 1", "b 2"], "newest", ["", "", "", "newest"])
         assert (await restored())["documents"] == 0, "a repetition changes nothing"
+
+
+async def test_a_node_that_has_not_heard_of_a_split_misses_nothing_in_the_new_shard(tmp_path: Path) -> None:
+    """It asked only the old shard, which said that no document holds a value or waits for a handler."""
+    async with (
+        a_cluster(tmp_path, placement="off") as (node, _),
+        connect(f"127.0.0.1:{node.config.client_port}", principal="ann@acme", call_timeout_ms=60_000) as client,
+    ):
+        await client.admin("DeploySpace", space="notes", files=files(FIRST))
+        await client.send("notes", "a", "add", {"text": "precious"})
+        before, at = node.pump.router.map, key_hash("notes", "a")
+        (shard,) = (each.shard for each in before.shards if each.start <= at < each.end)
+        await client.admin("SplitShard", shard_id=shard, at=at)
+        await comes(lambda: len(node.pump.router.map.shards) > len(before.shards))
+        await client.read("notes", "a")
+
+        async def call(method: Any, _shard: int, request: Any) -> Any:
+            answer: Any = spaces.find_held_as_leader if method is FIND_HELD else spaces.find_pending_as_leader
+            return await answer(cast(Any, SimpleNamespace(pump=node.pump, loop=node.loop)), request)
+
+        behind: Any = SimpleNamespace(
+            pump=SimpleNamespace(router=SimpleNamespace(map=before)), leaders=SimpleNamespace(call=call)
+        )
+        assert await spaces._held(behind, "notes", ["name"], Plan()) == ["name"]
+        with pytest.raises(Unavailable, match="was just split"):
+            await spaces._pending_handlers(behind, "notes", frozenset({"remind"}))
+        behind.pump.router.map = node.pump.router.map
+        assert await spaces._pending_handlers(behind, "notes", frozenset({"remind"})) == frozenset()
