@@ -279,7 +279,6 @@ class NodeLoop:
                 else:
                     self._sync_in_thread()
             self._carry_out(self._compute(pump.apply))
-        self._marker.clear()
         if pump.control:
             for stream, operation in pump.control.take():
                 self.on_control(stream, operation)
@@ -349,7 +348,9 @@ class NodeLoop:
         began_ms = monotonic_ms()
         self.long_steps.begin(began_ms, self.pump.liveness.repeatable)
         try:
-            return step(began_ms)
+            result = step(began_ms)
+            self._marker.clear()  # no command is to blame for a disk that hangs afterwards
+            return result
         finally:
             self.long_steps.end()
             self._note_standstill(monotonic_ms())

@@ -17,6 +17,7 @@ from cluster.ids import NodeId
 from cluster.node.disk_space import LOOK_EVERY_BYTES, DiskSpace
 from cluster.node.loop import NodeLoop
 from cluster.node.node import Node
+from cluster.node.poison import PageMarker
 from cluster.pump.lanes import Lane
 from cluster.pump.outbox import Output
 from cluster.session.operations import Reply
@@ -152,3 +153,28 @@ async def test_a_sync_in_the_thread_is_measured_too(monkeypatch: pytest.MonkeyPa
         await over.wait()
     loop.stop()
     assert loop.sync_times.percentile(0.5, now_ms[-1]) == (1, 256.0)
+
+
+async def test_no_command_is_marked_while_a_lone_node_waits_for_its_disk(tmp_path: Path) -> None:
+    """The last one stayed marked. A node that was ended twice in a sync that hung halted its shard there."""
+    marker, marked, over = PageMarker(tmp_path), [], asyncio.Event()
+
+    def apply(_now_ms: float) -> Output:
+        marker.note(3, 7, 0, MagicMock())
+        pump.needs_sync = True
+        return Output()
+
+    def sync() -> None:
+        marked.append(marker.active)
+        pump.needs_sync = False
+        over.set()
+
+    pump = quiet_pump(peers=[], goes_on=False, apply=apply)
+    pump.step.return_value = pump.persisted.return_value = Output()
+    loop = NodeLoop(pump, MagicMock(sync=sync), MagicMock(), marker, "inline", ROOMY, MagicMock(), MagicMock())
+    loop.wake()
+    async with asyncio.timeout(10):
+        await over.wait()
+    loop.stop()
+    marker.close()
+    assert marked == [False]
