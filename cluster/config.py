@@ -48,7 +48,7 @@ LEASE_HEARTBEATS_MIN = 3
 _BINARY_UNITS = {"": 1, "B": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30, "TiB": 1 << 40}
 _ORIGIN = re.compile(r"https?://[a-z0-9.-]+(:[0-9]{1,5})?", re.IGNORECASE)
 _HTTP_URL = re.compile(r"https?://([A-Za-z0-9.-]+|\[[0-9A-Fa-f:.]+\])(:[0-9]{1,5})?(/[!-~]*)?")
-_BYTES = re.compile(r"([0-9]+) ?(B|KiB|MiB|GiB|TiB)?\Z")
+_BYTES = re.compile(r"([0-9]{1,100}) ?(B|KiB|MiB|GiB|TiB)?\Z")
 _ARCHIVE = re.compile(r"(file://)?/.+|(s3|gs|az)://[A-Za-z0-9][A-Za-z0-9._-]*(/[^?#]*)?")
 _HOST = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9.-]{0,251}[A-Za-z0-9])?\Z|[0-9A-Fa-f:.]{2,45}\Z")
 
@@ -172,7 +172,7 @@ def address_text(host: str, port: int) -> str:
 
 def number_of(name: str, text: str) -> int | None:
     """The number of a setting, from text. If it counts bytes it may have a unit, as in `16 MiB`. None if it is no number."""
-    found = _BYTES.match(text) if "_bytes" in name else re.match(r"([0-9]+)()\Z", text)
+    found = _BYTES.match(text) if "_bytes" in name else re.match(r"([0-9]{1,100})()\Z", text)
     return int(found[1]) * _BINARY_UNITS[found[2] or ""] if found else None
 
 

@@ -17,6 +17,7 @@ from urllib.parse import urlencode
 
 import msgspec
 
+from cluster.decoding import UNDECODABLE
 from cluster.documents import canonical_json
 from cluster.documents.declaration.channels import Channel
 from cluster.documents.execution.program import DocumentProgram
@@ -213,7 +214,7 @@ def _other_request(payload: str) -> bytes:
     elif request.media_type == JSON_MEDIA_TYPE:
         try:
             body = msgspec.json.encode(another(msgspec.json.decode(request.body)))
-        except (msgspec.DecodeError, UnicodeDecodeError):
+        except UNDECODABLE:
             body = request.body
     else:
         body = request.body.translate(FLIPPED)

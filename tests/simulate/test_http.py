@@ -9,7 +9,8 @@ from pathlib import Path
 import pytest
 
 from cluster.documents.declaration.document import Document
-from cluster.errors import HandlerFailed, InvalidBundle, PermissionDenied, UnknownRoute
+from cluster.documents.http.requests import BadRequest
+from cluster.errors import HandlerFailed, InvalidBundle, InvalidRequest, PermissionDenied, UnknownRoute
 from cluster.ids import Principal
 from cluster.replay.audit import audit
 from cluster.replay.timeline import causes
@@ -214,3 +215,11 @@ def test_whom_the_gate_admits_and_a_policy_refuses_is_told_which_of_them_it_was(
     with pytest.raises(PermissionDenied, match="does not let you delete it"):
         Visitor.delete(ben)
     assert made.replay().equal
+
+
+def test_an_audit_says_that_it_cannot_change_a_body_that_is_nested_too_deep(ann_box: Simulation) -> None:
+    """The request is in the history although its handler refused it, and the audit ended with RecursionError."""
+    with pytest.raises(BadRequest):
+        ann_box.visitor(BEN).http.post("/secrets", body=b"[" * 5_000, media_type="application/json")
+    with pytest.raises(InvalidRequest, match="holds nothing that could be changed"):
+        audit(ann_box.history(), Principal("eve", "acme"), 4, None)

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import shlex
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
 from cluster.cli import node_drain
-from cluster.errors import ClusterError
+from cluster.errors import ClusterError, InvalidRequest
 from cluster.overview.calls import Way
 from cluster.web.dashboard.actions import Actions
+from cluster.web.dashboard.server import DashboardServer
 from tests.cli.terminal import called
 from tests.web.dashboard_serving import dashboard
 
@@ -77,3 +79,11 @@ async def test_only_the_page_itself_may_order_something_and_a_page_for_looking_m
     async with dashboard(lambda: NOWHERE.places) as page:
         refused = await page.post("/api/do", order)
         assert (refused.status, refused.reason) == (403, "PERMISSION_DENIED")
+
+
+async def test_an_order_that_is_not_utf_8_is_a_wrong_request() -> None:
+    """It counted as an error of the dashboard."""
+    request = AsyncMock()
+    request.body.return_value = b'{"action": "\xff", "fields": {}}'
+    with pytest.raises(InvalidRequest, match="this is no order"):
+        await DashboardServer(list, actions=Actions())._line(request)

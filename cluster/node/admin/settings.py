@@ -6,6 +6,7 @@ import msgspec
 from msgspec.structs import asdict
 
 from cluster.config import Choice
+from cluster.decoding import UNDECODABLE
 from cluster.errors import InvalidRequest, InvalidSetting
 from cluster.node.admin import access, spaces
 from cluster.node.admin.context import AdminContext, Row
@@ -47,7 +48,7 @@ async def _restrict_code(context: AdminContext, request: Row) -> Row:
     """Operators decide this, also before the space is there. Whoever deploys Python runs it in the processes of the nodes."""
     try:
         wanted = msgspec.json.decode(request["settings"][CODE])
-    except msgspec.DecodeError:
+    except UNDECODABLE:
         wanted = ""
     if wanted is not None and wanted not in LANGUAGES:
         told = str(wanted)[:200]

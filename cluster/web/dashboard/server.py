@@ -35,6 +35,7 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response, StreamingResponse
 from starlette.routing import Route
 
+from cluster.decoding import UNDECODABLE
 from cluster.errors import ClusterError, InvalidRequest, OutcomeUnknown, PermissionDenied, Unauthenticated
 from cluster.gateway.guard import Guard, Site
 from cluster.gateway.http_errors import STATUSES
@@ -270,7 +271,7 @@ class DashboardServer:
             raise PermissionDenied("this dashboard was started with --read-only")
         try:
             return self._actions, msgspec.json.decode(await request.body(), type=_Order)
-        except msgspec.MsgspecError as error:
+        except UNDECODABLE as error:
             raise InvalidRequest(f"this is no order: {error}") from None
 
 

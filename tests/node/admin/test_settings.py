@@ -7,7 +7,7 @@ from typing import cast
 
 import pytest
 
-from cluster.errors import InvalidRequest
+from cluster.errors import InvalidRequest, InvalidSetting
 from cluster.node.admin.context import AdminContext
 from cluster.node.admin.settings import configure_space
 from cluster.pump.clients.balances import ACCOUNTS
@@ -56,3 +56,14 @@ async def test_settings_do_not_wait_for_nodes_to_compile_code() -> None:
     context = cast(AdminContext, SimpleNamespace(pump=pump, system_document=system))
     answer = await configure_space(context, {"space": "chat", "settings": {"steps_max": "5000"}, "reason": ""})
     assert (answer, sent) == ({"changed": True}, [CONFIGURE_CHANNEL])
+
+
+@pytest.mark.parametrize(
+    "settings", [{"code": "[" * 100_000}, {"steps_max": f'"{"9" * 5_000}"'}, {"state_bytes_max": f'"{"9" * 5_000} B"'}]
+)
+async def test_a_value_that_python_cannot_read_is_refused_like_other_wrong_ones(settings: dict[str, str]) -> None:
+    """Deep nesting and thousands of digits have errors of their own."""
+    directory = SimpleNamespace(space=lambda name: SimpleNamespace(name=name))
+    context = cast(AdminContext, SimpleNamespace(pump=SimpleNamespace(directory=directory)))
+    with pytest.raises(InvalidSetting):
+        await configure_space(context, {"space": "chat", "settings": settings, "reason": ""})
