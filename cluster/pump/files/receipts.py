@@ -120,9 +120,10 @@ class Receipts:
         self._ask(hash, receipt, now_ms)
 
     def _pause(self, hash: str, receipt: _Receipt, now_ms: float) -> None:
-        """No node that can be asked has a file."""
+        """No node that can be asked has a file. A leader that still waits for it asks again before the next round."""
         self._paused[hash] = now_ms + PAUSE_MS
-        if hash not in self._promised and (receipt.lacking or not self._peers):
+        awaited = self._promised.pop(hash, None)
+        if not awaited and (receipt.lacking or not self._peers):
             self._files.found_nowhere(hash, certain=receipt.lacking.issuperset(self._peers))
 
     def _ask(self, hash: str, receipt: _Receipt, now_ms: float) -> None:

@@ -210,6 +210,26 @@ def test_a_file_is_not_damaged_in_the_turn_in_which_its_last_part_comes() -> Non
 # What is refused before a byte is taken
 
 
+def test_a_file_that_nobody_has_is_gone_also_where_a_leader_once_waited_for_it() -> None:
+    """The promise outlived the question. Until a restart that node asked no archive, and told readers to try again."""
+    world, client = opened()
+    leader = world.leader("wall", "album")
+    slow = world.others(leader)[0]
+    rows = slow.pump._inbox.rows
+    slow.pump._inbox.rows = {**rows, PartReply: rows[PartReply]._replace(handle=lambda *_: None)}
+    sent = uploaded(client, "wall", film(1))
+    hang(client, "wall", "a", sent)
+    for node in world.others(slow):
+        stored = node.directory.files.store.find(sent["hash"])
+        node.engine.corrupt(Family.BUNDLES, keys.file_part(stored.receipt, 0), b"rotten")
+    slow.pump._inbox.rows = rows
+    world.run(40_000)
+    leader.pump.changes.transfer(world.shard_of("wall", "album"), slow.name, world.now_ms)
+    world.run(1_000)
+    assert world.leader("wall", "album") is slow
+    assert failure_of(client.call(Kind.READ, "wall", f"{sent['hash']}/1", b"", **ALBUM)).reason == FileGone.reason
+
+
 def test_the_gate_is_asked_first() -> None:
     _, client = opened()
     client.insist(Kind.SEND, "wall", "close", **ALBUM)
