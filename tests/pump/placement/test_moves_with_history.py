@@ -6,11 +6,12 @@ import pytest
 
 from cluster.ids import DocumentId, NodeId, ShardId
 from cluster.pump.config import PumpConfig
+from cluster.pump.replicas import splits
 from cluster.session.operations import Kind
 from cluster.storage import keys
 from cluster.storage.engine import Family
 from tests.pump.moving import KEY, SHARD, followers, holders, leader_of, move, replica_at, started, step_of
-from tests.pump.world import SHORT_LOGS, World, tallies
+from tests.pump.world import SHORT_LOGS, SimulatedNode, World, tallies
 
 CHILD = ShardId(2)
 DOCUMENT = DocumentId("tally", KEY)
@@ -25,6 +26,18 @@ def with_long_history(nodes: int, replicas: int) -> World:
     for amount in range(100):
         client.result(Kind.SEND, KEY, "add", {"amount": amount})
     return world
+
+
+def just_split() -> tuple[World, SimulatedNode, SimulatedNode]:
+    """The first node has both shards, and has begun to hand over history. The other one has neither."""
+    world, client = tallies(nodes=2, shards=1, replication_factor=1)
+    client.submit_all(*[client.operation(Kind.CREATE, key) for key in MANY])
+    world.run_until(lambda: len(client.replies) >= len(MANY))
+    (old,) = world.holders(SHARD)
+    (new,) = world.others(old)
+    client.decide("split", shard=SHARD, at=1)
+    world.run_until(lambda: CHILD in old.pump.replicas and old.pump.replicas[CHILD].serves)
+    return world, old, new
 
 
 def move_all(world: World) -> None:
@@ -49,6 +62,19 @@ def test_history_that_nobody_can_read_does_not_hold_up_a_move_for_ever() -> None
     engine.corrupt(Family.HISTORY, next(iter(engine.scan(Family.HISTORY, prefix, keys.after_prefix(prefix))))[0], b"rotten")
     move_all(world)
     assert leader_of(world).pump.replicas[SHARD].stored.lacking is not None
+
+
+def test_a_move_waits_for_history_that_a_busy_node_gives_later() -> None:
+    """Its rate limit is used up, as by the snapshots of other shards. That must not count as a refusal."""
+    world = with_long_history(2, 1)
+    old = leader_of(world)
+    (new,) = world.others(old)
+    old.pump.changes.move_step(SHARD, old.name, new.name, world.now_ms)
+    world.run_until(lambda: SHARD in new.pump.replicas and new.pump.replicas[SHARD].stored.lacking is not None)
+    old.pump._transfers._bucket.charge(25 * world.pump.snapshot_bytes_per_second, world.now_ms)
+    world.run(20_000)
+    move(world, old.name, new.name)
+    assert new.pump.replicas[SHARD].stored.lacking is None
 
 
 def test_a_dead_replica_is_replaced_while_the_leader_fetches_history() -> None:
@@ -81,13 +107,7 @@ def test_a_leader_that_fetches_history_splits_when_it_has_all() -> None:
 @pytest.mark.parametrize("moved", [SHARD, CHILD], ids=["old", "new"])
 def test_a_shard_that_is_moved_right_after_a_split_takes_no_history_with_it(moved: ShardId) -> None:
     """The replica was erased while the old shard still handed histories to the new one."""
-    world, client = tallies(nodes=2, shards=1, replication_factor=1)
-    client.submit_all(*[client.operation(Kind.CREATE, key) for key in MANY])
-    world.run_until(lambda: len(client.replies) >= len(MANY))
-    (old,) = world.holders(SHARD)
-    (new,) = world.others(old)
-    client.decide("split", shard=SHARD, at=1)
-    world.run_until(lambda: CHILD in old.pump.replicas and old.pump.replicas[CHILD].serves)
+    world, old, new = just_split()
     while moved in old.pump.replicas:
         for node in world.holders(moved):
             if node.pump.replicas[moved].leads:
@@ -96,3 +116,13 @@ def test_a_shard_that_is_moved_right_after_a_split_takes_no_history_with_it(move
     stored = world.holders(CHILD)[0].pump.replicas[CHILD].stored
     world.run_until(lambda: stored.lacking is None)
     assert all(stored.history.first(DocumentId("tally", key)) is not None for key in MANY)
+
+
+def test_a_new_shard_expects_its_history_as_long_as_the_old_one_hands_it_over(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A replica on another node hears from the first one that it comes later."""
+    monkeypatch.setattr(splits, "PAUSE_MS", 200.0)
+    world, old, new = just_split()
+    world.run(100)
+    old.pump.changes.move_step(CHILD, None, new.name, world.now_ms)
+    world.run(20_000)
+    assert [node.pump.replicas[CHILD].stored.expects_history for node in (old, new)] == [True, True]
