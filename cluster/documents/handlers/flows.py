@@ -18,7 +18,7 @@ the same command.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Container, Iterable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, get_type_hints
 
@@ -230,10 +230,13 @@ class DocumentFlows:
                     running.value = (place, running.results[place])
                     self._drop(running.ctx, [*running.waits[:place], *_waits_in(parts[place + 1 :])])
                     return False
+            if len(running.results) < len(parts) and any(isinstance(part, Call) for part in parts):
+                self._check_again(running, parts)
         except _HALTING:
             raise
         except Exception:
-            self._drop(running.ctx, [*running.waits, *_waits_in(parts[len(running.waits) :])])
+            ids = [*running.waits, *_waits_in(parts[len(running.waits) :])]
+            self._drop(running.ctx, [id for id in ids if id not in self._waits])  # another flow waits for these
             raise
         if len(running.results) < len(parts):
             return True
@@ -249,11 +252,24 @@ class DocumentFlows:
             return below.id
         if not isinstance(part, Wait):
             raise TypeError(f"a flow waits for ctx.ask, ctx.sleep, ctx.send, another flow, or several of them, not {part!r}")
-        if part.id in running.waits or part.id in self._waits:
-            raise ValueError("this is waited for already")
-        if not isinstance(part, Sent) and self._pending.next_ms(part.id) is None:
-            raise Cancelled
+        self._check_free(part, running.waits)
         return part.id
+
+    def _check_free(self, wait: Wait, taken: Container[str] = ()) -> None:
+        """Raise ValueError if a flow waits for this already, and Cancelled if it will never come."""
+        if wait.id in taken or wait.id in self._waits:
+            raise ValueError("this is waited for already")
+        if not isinstance(wait, Sent) and self._pending.next_ms(wait.id) is None:
+            raise Cancelled
+
+    def _check_again(self, running: Running, parts: list[Any]) -> None:
+        """The flows below have run to their first await. They may have cancelled this one, or what it is about to wait for."""
+        if running.cancelled:
+            running.cancelled = False
+            raise Cancelled
+        for part in parts:
+            if isinstance(part, Wait):
+                self._check_free(part)
 
     def suspend(self, running: Running, step: str, variables: Mapping[str, Any]) -> None:
         """Keep a flow until what it waits for has come."""

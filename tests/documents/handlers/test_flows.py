@@ -417,3 +417,60 @@ def test_a_flow_that_cannot_wait_leaves_nothing_behind_if_its_error_is_caught(st
     document.answer("attempt")
     assert document.view()["said"] == "failed"
     assert (document.instance.pending.asked, flows_in(document.instance.dump())) == ((), [])
+
+
+BESIDE = """
+from datetime import timedelta
+from moot import Cancelled, Command, Document, anyone, field, on
+
+DAY = timedelta(days=1)
+
+class Stage(Document):
+    gate = anyone
+    said: list[str] = field.public()
+    flow: str = field.private("")
+
+    @on.message
+    def begin(self, ctx: Command, how: str) -> None:
+        self.flow = ctx.start(self.whole, how)
+
+    async def whole(self, ctx: Command, how: str) -> None:
+        await ctx.sleep(timedelta(0))
+        try:
+            pause = ctx.sleep(DAY)
+            if how == "gives it away":
+                ctx.start(self.part, "awaits it", pause)
+            await ctx.all(pause, self.part(ctx, how, pause))
+        except (Cancelled, ValueError) as error:
+            self.said.append(type(error).__name__)
+
+    async def part(self, ctx: Command, how: str, pause: object) -> None:
+        if how == "awaits it":
+            await pause
+            self.said.append("woken")
+            return
+        ctx.cancel(self.flow if how == "cancels the whole" else pause.id)
+        await ctx.sleep(DAY)
+"""
+
+
+@pytest.mark.parametrize(
+    ("how", "said"),
+    [
+        ("cancels it", ["Cancelled"]),
+        ("cancels the whole", ["Cancelled"]),
+        ("awaits it", ["ValueError"]),
+        ("gives it away", ["ValueError", "woken"]),
+    ],
+)
+def test_a_flow_hears_what_another_one_does_while_it_begins_to_wait(
+    stage: Callable[..., Any], how: str, said: list[str]
+) -> None:
+    """It went on waiting though it was cancelled, or waited for a pause that was gone. Or it took the pause from the other."""
+    document, now_ms = stage(BESIDE), 1_700_000_000_000
+    document.answer("begin", how=how)
+    for at_ms in (now_ms, now_ms + 86_400_000):
+        for due in document.instance.pending.due(at_ms, 10):
+            assert document.fire(due.channel, due.payload, Principal.parse(BOB), at_ms).code is Code.OK
+    assert document.view()["said"] == said
+    assert flows_in(document.instance.dump()) == []
