@@ -60,6 +60,11 @@ _SERIALS: Final = itertools.count(1)
 _STALE_MAX: Final = 64
 """Outdated entries that the heap may have, beyond the number of items."""
 
+_Entry = tuple[int, bool, int, str]
+"""Of the heap: due, whether it is an ask, a number that rises in the order of the state, and id. So what is due at one time
+comes in the same order whether or not the document was loaded since.
+"""
+
 
 class Alarm(Record):
     """due: Unix milliseconds.
@@ -203,9 +208,9 @@ class PendingHandlers:
         self._declaration = declaration
         self._settings = settings
         self.flows: DocumentFlows | None = None
-        self._heap: list[tuple[int, int, bool, str]] = []
-        """(due, order of arming, whether it is an ask, id)"""
+        self._heap: list[_Entry] = []
         self._order = 0
+        """The number of the newest ask."""
         self._open: OpenAsks | None = None
         """None until the document asks something."""
         self.serial = next(_SERIALS)
@@ -218,12 +223,15 @@ class PendingHandlers:
         self._open = OpenAsks(self._journal, asks) if asks else None
 
     def _reload_heap(self) -> None:
-        self._order = 0
-        alarms = [(alarm.due, False, id) for id, alarm in self._root.raw(ALARMS_FIELD)._moot_parts()]
-        asks = [(ask.due, True, id) for id, ask in self._root.raw(ASKS_FIELD)._moot_parts()]
-        self._heap = [(due, order, is_ask, id) for order, (due, is_ask, id) in enumerate([*alarms, *asks])]
-        self._order = len(self._heap)
+        alarms, asks = (self._root.raw(name)._moot_parts() for name in (ALARMS_FIELD, ASKS_FIELD))
+        self._heap = [(alarm.due, False, self._number_of(id), id) for id, alarm in alarms]
+        self._heap += [(ask.due, True, number, id) for number, (id, ask) in enumerate(asks)]
+        self._order = len(asks)
         heapq.heapify(self._heap)
+
+    def _number_of(self, alarm: str) -> int:
+        number: int = self._root.raw(ALARMS_FIELD)._sequences()[alarm]
+        return number
 
     @property
     def _alarms(self) -> Dict[str, Alarm]:
@@ -253,6 +261,8 @@ class PendingHandlers:
         if name not in alarms and len(alarms) >= self._settings.alarms_max:
             METER.exhaust("alarms")
         charge_items(len(arguments) + 64)
+        if self._declaration.semantics >= 3 and name in alarms and name != next(reversed(alarms)):
+            del alarms[name]  # it goes behind those that were set meanwhile
         alarms.put(name, Alarm(channel.name, arguments, due_ms, every_ms))
         self._push(due_ms, False, name)
         return name
@@ -333,15 +343,15 @@ class PendingHandlers:
         return channel
 
     def _push(self, due_ms: int, is_ask: bool, id: str) -> None:
-        self._order += 1
-        heapq.heappush(self._heap, (due_ms, self._order, is_ask, id))
+        self._order += is_ask
+        heapq.heappush(self._heap, (due_ms, is_ask, self._order if is_ask else self._number_of(id), id))
 
     # Called when time has passed or an answer came
 
-    def _counts(self, entry: tuple[int, int, bool, str]) -> bool:
-        due_ms, _, is_ask, id = entry
+    def _counts(self, entry: _Entry) -> bool:
+        due_ms, is_ask, number, id = entry
         item: Alarm | Ask | None = self._asks.get(id) if is_ask else self._alarms.get(id)
-        return item is not None and item.due == due_ms
+        return item is not None and item.due == due_ms and (is_ask or number == self._number_of(id))
 
     @property
     def due_ms(self) -> int | None:
@@ -353,22 +363,22 @@ class PendingHandlers:
         return heap[0][0] if heap else None
 
     def due(self, now_ms: int, limit: int) -> list[Due]:
-        """The first `limit` items that are due, as commands to propose. Ordered by time, then by when they were armed."""
+        """The first `limit` items that are due, as commands to propose. See `_Entry` for their order."""
         heap = self._heap
-        found: list[tuple[int, int, bool, str]] = []
+        found: list[_Entry] = []
         seen: set[tuple[bool, str]] = set()
         while heap and heap[0][0] <= now_ms and len(found) < limit:
             entry = heapq.heappop(heap)
-            if self._counts(entry) and entry[2:] not in seen:
+            if self._counts(entry) and (entry[1], entry[3]) not in seen:
                 found.append(entry)
-                seen.add(entry[2:])
+                seen.add((entry[1], entry[3]))
         for entry in found:
             heapq.heappush(heap, entry)
         return [
             Due(ANSWER_CHANNEL, canonical_json.encode({"ask": id}), due_ms)
             if is_ask
             else Due(ALARM_CHANNEL, canonical_json.encode({"alarm": id}), due_ms)
-            for due_ms, _, is_ask, id in found
+            for due_ms, is_ask, _, id in found
         ]
 
     def alarm(self, payload: bytes, now_ms: int) -> tuple[str, Alarm]:

@@ -172,6 +172,28 @@ def test_alarms_fire_by_time_and_those_of_one_time_in_the_order_of_arming(clock:
     assert waits_of(clock.instance.dump()) == armed.NO_WAITS
 
 
+@pytest.mark.parametrize("reload", [False, True])
+@pytest.mark.parametrize(
+    ("calls", "rung"),
+    [
+        ([("named", 10), ("after", 2000), ("named", 2000)], ["#3.1", "x"]),
+        ([("named", 2000), ("after", 2000), ("named", 2000)], ["#3.1", "x"]),
+        ([("every", 1), ("after", 2000)], ["e", "#3.1"]),
+    ],
+    ids=["set again", "set again to the same time", "repeated"],
+)
+def test_alarms_that_are_set_again_or_repeat_run_in_the_order_of_arming(
+    clock: Stage, calls: list[tuple[str, int]], rung: list[str], reload: bool
+) -> None:
+    """The order depended on whether the document had been loaded since."""
+    for do, n in calls:
+        clock.answer("go", do=do, n=n)
+    ring(clock, NOW + 1000)
+    if reload:
+        reloaded(clock)
+    assert [json.loads(due.payload)["alarm"] for due in clock.instance.pending.due(NOW + 2000, 9)] == rung
+
+
 def test_what_was_sent_may_be_changed_for_the_next_time(stage: Staged) -> None:
     made = stage("""
 from datetime import timedelta
