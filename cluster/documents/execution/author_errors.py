@@ -16,7 +16,7 @@ from cluster.documents.canonical_json import encodable
 from cluster.documents.declaration.refusals import carried_by, constructor_of
 from cluster.documents.handlers.flow_calls import FLOWS_MAX, VARIABLES_BYTES_MAX
 from cluster.documents.handlers.links import KEYS_MAX
-from cluster.documents.meter import METER, Exhausted
+from cluster.documents.meter import METER, Exhausted, Fault
 from cluster.documents.runtime import ASKS_MAX_BEFORE_3, READ_BYTES_MAX, Invocation, Settings
 from cluster.documents.sandbox.author_types import as_named
 from cluster.documents.sandbox.costs import charge_traversal
@@ -62,6 +62,12 @@ def refusal_body(refusal: Exception) -> dict[str, Any]:
         return {"name": name, "message": name if hides else text_of(refusal), "arguments": arguments} | names
     message = text_of(refusal) if refusal.args else (type(refusal).__doc__ or name).strip().partition("\n")[0]
     return {"name": name, "message": message, "arguments": [json_form(argument) for argument in refusal.args]}
+
+
+def check_no_fault() -> None:
+    """Raise Fault if the running code has met one, however it has ended: a `finally` block may raise something else."""
+    if METER.fault is not None:
+        raise Fault(str(METER.fault)) from METER.fault
 
 
 def error_id_of(invocation: Invocation) -> str:

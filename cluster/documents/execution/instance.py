@@ -22,7 +22,14 @@ from cluster.documents.declaration.channels import Channel
 from cluster.documents.declaration.document import Document, anyone
 from cluster.documents.declaration.messages import Message
 from cluster.documents.execution import repairs
-from cluster.documents.execution.author_errors import author_line, budget_error, error_id_of, refusal_body, traceback_of
+from cluster.documents.execution.author_errors import (
+    author_line,
+    budget_error,
+    check_no_fault,
+    error_id_of,
+    refusal_body,
+    traceback_of,
+)
 from cluster.documents.execution.blobs import DocumentBlobs, unknown_blob
 from cluster.documents.handlers import events
 from cluster.documents.handlers.additions import NOT_ASKED, decode_additions, encode_added
@@ -554,6 +561,7 @@ class DocumentInstance:
                 else:
                     journal.end_unchanged()
             except Exhausted as error:
+                check_no_fault()
                 return self._undo(self._exhausted(error, invocation))
             except (MemoryError, RecursionError, SystemError, Fault):
                 raise
@@ -644,8 +652,7 @@ class DocumentInstance:
 
     def _outcome_of_caught_error(self, invocation: Invocation, trigger: Trigger | None) -> Outcome:
         """A limit or a fault that the handler caught, or a refusal under rules before 2: it stands all the same."""
-        if METER.fault is not None:
-            raise Fault(str(METER.fault)) from METER.fault
+        check_no_fault()
         if METER.limit:
             return self._exhausted(Exhausted(METER.limit), invocation)
         assert METER.refusal is not None
@@ -692,13 +699,13 @@ class DocumentInstance:
             if admitted and channel.allow is not None:
                 denied = _DENIED_BY_ALLOW if METER.semantics >= 2 else _DENIED
                 admitted = verdict_of(channel.allow(self._document, who))
-            if METER.fault is not None:
-                raise Fault(str(METER.fault))
+            check_no_fault()
             error = METER.refusal or (Exhausted(METER.limit) if METER.limit else None)
             return None if admitted and error is None else self._denied(denied, invocation, error)
         except (MemoryError, RecursionError, SystemError):
             raise
         except (Exception, Exhausted) as raised:
+            check_no_fault()
             return self._denied(denied, invocation, raised)
         finally:
             journal.read_only = False

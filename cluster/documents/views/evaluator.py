@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from cluster.documents import canonical_json
 from cluster.documents.declaration.document import Document, anyone
-from cluster.documents.execution.author_errors import budget_error, traceback_of
+from cluster.documents.execution.author_errors import budget_error, check_no_fault, traceback_of
 from cluster.documents.meter import METER, Exhausted, Fault
 from cluster.documents.runtime import ReadFailure, Settings
 from cluster.documents.state import Changes, Journal, Record, StateRoot, encode, operations
@@ -371,9 +371,10 @@ class Evaluator:
         result: Any = None
         failed: BaseException | None = None
         try:
-            result = action()
-            if METER.fault is not None:
-                raise Fault(str(METER.fault))
+            try:
+                result = action()
+            finally:
+                check_no_fault()
             if METER.limit or METER.refusal is not None:
                 failed = METER.refusal or Exhausted(METER.limit)
         except (MemoryError, RecursionError, SystemError, Fault) as error:

@@ -12,8 +12,8 @@ import pytest
 
 from cluster.documents.handlers.context import Random, Stream
 from cluster.documents.runtime import Code, Outcome, Settings
-from cluster.errors import InvalidBundle, StorageDamaged
-from cluster.ids import DocumentId
+from cluster.errors import ApplyHalted, InvalidBundle, StorageDamaged
+from cluster.ids import DocumentId, Principal
 
 Handler = Callable[..., Outcome]
 
@@ -436,3 +436,48 @@ def test_what_cannot_be_sent_fails_with_the_line(handler: Handler, body: str, li
     assert outcome.code is Code.FAILED
     assert outcome.error.splitlines()[-2].strip() == line
     assert told in outcome.error.splitlines()[-1]
+
+
+RAISING_INSTEAD = """
+from cluster import Command, Document, Principal, on, read
+
+def check(who, name):
+    if who == Principal(name, "acme"):
+        try:
+            try:
+                Principal.parse("ann@acme")
+            except Exception:
+                pass
+        finally:
+            {instead}
+    return True
+
+class Stage(Document):
+    @read.gate
+    def enter(self, who: Principal) -> bool:
+        return check(who, "gate")
+
+    @on.message
+    def go(self, ctx: Command) -> None:
+        check(ctx.sender, "handler")
+
+    @read.view
+    def seen(self, who: Principal) -> bool:
+        return check(who, "view")
+"""
+
+
+@pytest.mark.parametrize("instead", ["[][1]", "sum(range(10**9))"])
+@pytest.mark.parametrize("place", ["gate", "handler", "view"])
+def test_a_fault_halts_even_if_a_finally_block_ends_with_something_else(
+    stage: Callable[..., Any], monkeypatch: pytest.MonkeyPatch, place: str, instead: str
+) -> None:
+    """The replica that had run out of memory denied the command, or ended it at its budget. The others ran it."""
+
+    def breaks(text: str) -> None:
+        raise MemoryError
+
+    document = stage(RAISING_INSTEAD.replace("{instead}", instead))
+    monkeypatch.setattr(Principal, "parse", breaks)
+    with pytest.raises(ApplyHalted):
+        document.view(place) if place == "view" else document.run("go", sender=place)
