@@ -115,7 +115,8 @@ class Instance:
         self.memory = memoryview(b"")
 
     def __del__(self, _store_delete: Any = _store_delete) -> None:
-        _store_delete(self._store)
+        if self._store:
+            _store_delete(self._store)
 
     def begin(self, fuel: int) -> None:
         """Make the instance before its first call. Raises Trapped or Fault."""
@@ -125,7 +126,7 @@ class Instance:
         self.begun = fuel - self._room.fuel
 
     def call(self, request: bytes, fuel: int) -> Ended:
-        """See Guest. More fuel than `begun` is needed."""
+        """See Guest. More fuel than `begun` is needed. An instance that has raised something is gone."""
         set_fuel(self.context, fuel - self.begun)
         answer, trap, limit = b"", "", ""
         try:
@@ -136,6 +137,12 @@ class Instance:
                 answer, limit = b"", "answer"
         except Trapped as error:
             trap, limit = "" if error.limit else str(error), error.limit
+        except BaseException:
+            # The traceback may hold this object until the garbage is collected, and the engine has few slots.
+            self.memory.release()
+            _store_delete(self._store)
+            self._store = None
+            raise
         self._get_fuel()
         return Ended(answer, trap, limit, fuel - self._room.fuel)
 

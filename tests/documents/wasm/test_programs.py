@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import json
 from collections import Counter
 from dataclasses import replace
@@ -24,6 +25,7 @@ from cluster.ids import DocumentId, Principal
 from cluster.pytest_plugin import Simulate
 from cluster.stubs import python_stub
 from cluster.wasm import kept
+from cluster.wasm.core_module import SLOTS
 from cluster.wasm.interpreter import JavaScript
 from tests.documents.wasm.auctions import ANN, Auction
 
@@ -173,6 +175,24 @@ def test_reads_cost_by_what_they_give_and_have_a_limit(bank: Bank) -> None:
     outcome = bank.run("look", field="notes", key="")
     assert (outcome.code, outcome.answer) == (Code.BUDGET, b'{"limit":"read"}')
     assert outcome.error == f"  in message look\nBudgetExceeded: the limit of read was reached: {READ_BYTES_MAX}"
+
+
+def test_views_that_read_too_much_leave_no_instance_behind() -> None:
+    """Their errors held the instances until the garbage was collected. Then the engine had no slot left, and shards halted."""
+    program = PROGRAM.replace("({ ok: account(who)?.cents ?? 0 })", '({ ok: mootRead("notes", "").length })')
+    bank = Bank()
+    bank.instance = BundleLoader().load(bundle(program).encode()).load(DocumentId("bank", "one"), bank.instance.dump())
+    for key in range(5):
+        note = [{"op": "put", "path": f"/notes/{key}", "value": "x" * (READ_BYTES_MAX // 5)}]
+        assert bank.run("patch", patch=json.dumps(note)).code is Code.OK
+    gc.disable()  # as nodes do
+    try:
+        for viewer in range(SLOTS + 1):
+            bank.instance.view(Principal(f"viewer{viewer}", "acme"))
+        assert bank.run("open", cents=1).code is Code.OK
+    finally:
+        gc.enable()
+    assert "the limit of read" in str(bank.instance.read_failures())
 
 
 def test_a_handler_changes_thousands_of_rows_but_not_as_many_other_places(bank: Bank) -> None:
