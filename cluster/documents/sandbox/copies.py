@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import dataclasses
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 from enum import Enum
 from types import BuiltinFunctionType, FunctionType, MemberDescriptorType, MethodType
 from typing import Any, Final
@@ -21,6 +21,8 @@ from cluster.documents.state.fields import ABSENT
 
 _SHARED: Final = (str, bytes, type, Enum, range, FrozenSet, FunctionType, MethodType, BuiltinFunctionType)
 """What never changes is not copied."""
+_Copying = Generator[Any, Any, Any]
+"""Yields each part of a value, is sent what takes its place, and returns the copy."""
 
 
 def copy(x: Any) -> Any:
@@ -29,26 +31,50 @@ def copy(x: Any) -> Any:
 
 
 def deepcopy(x: Any) -> Any:
-    """copy.deepcopy."""
+    """copy.deepcopy. It does not recurse: nothing bounds how long a chain of the author's own objects is."""
     charge_traversal(x)
     known: dict[int, tuple[Any, Any]] = {}  # the original is kept too, so that its id stays its own
+    unfinished: list[tuple[Any, _Copying]] = [(x, _copying(x, known))]
+    made = None
+    while unfinished:
+        value, copying = unfinished[-1]
+        try:
+            part = copying.send(made)
+        except StopIteration as ended:
+            made = ended.value
+            known[id(value)] = (value, made)
+            unfinished.pop()
+            continue
+        if part.__class__ in SCALAR_TYPES or part.__class__ is str:
+            made = part
+        elif id(part) in known:
+            made = known[id(part)][1]
+        else:
+            made = None
+            unfinished.append((part, _copying(part, known)))
+    return made
 
-    def deep(part: Any) -> Any:
-        if id(part) not in known:
-            made = _copied(part, deep, lambda empty: known.__setitem__(id(part), (part, empty)))
-            known[id(part)] = (part, made)
-        return known[id(part)][1]
 
-    return deep(x)
+def _copied(value: Any, of_part: Callable[[Any], Any]) -> Any:
+    """A copy whose parts are `of_part(part)`."""
+    copying, made = _copying(value, {}), None
+    while True:
+        try:
+            part = copying.send(made)
+        except StopIteration as ended:
+            return ended.value
+        made = of_part(part)
 
 
-def _copied(value: Any, of_part: Any, begun: Any = lambda empty: None) -> Any:
-    """A copy whose parts are `of_part(part)`. begun: is told the copy before it has parts, which may contain it."""
+def _copying(value: Any, known: dict[int, tuple[Any, Any]]) -> _Copying:
+    """Makes a copy. known: gets it before it has parts, which may contain it."""
     kind = value.__class__
     if kind in SCALAR_TYPES or isinstance(value, _SHARED):
         return value
     if isinstance(value, tuple):
-        parts = [of_part(part) for part in list_of(value)]
+        parts = list_of(value)
+        for place, part in enumerate(parts):
+            parts[place] = yield part
         return kind._make(parts) if hasattr(kind, "_make") else tuple(parts)
     if isinstance(value, Record):
         charge(1)
@@ -58,27 +84,28 @@ def _copied(value: Any, of_part: Any, begun: Any = lambda empty: None) -> Any:
         return value.copy()
     if isinstance(value, list | List):
         made = []
-        begun(made)
-        made.extend(of_part(part) for part in list_of(value))
+        known[id(value)] = (value, made)
+        for part in list_of(value):
+            made.append((yield part))
     elif isinstance(value, dict | Dict):
         made = {} if ordinary(kind) is dict else value.copy()
-        begun(made)
+        known[id(value)] = (value, made)
         for key, part in list_of(value.items()):
-            made[key] = of_part(part)
+            made[key] = yield part
     elif isinstance(value, deque):
         made = value.copy()
-        begun(made)
+        known[id(value)] = (value, made)
         for place, part in enumerate(list_of(value)):
-            made[place] = of_part(part)
+            made[place] = yield part
     else:
         slots = [name for base in kind.__mro__[:-1] for name, one in vars(base).items() if type(one) is MemberDescriptorType]
         names = [*getattr(value, "__dict__", ()), *(name for name in slots if hasattr(value, name))]
         if not kind.__module__.startswith(PREFIX):
             raise TypeError(f"a {kind.__name__} cannot be copied")
         made = object.__new__(kind)
-        begun(made)
+        known[id(value)] = (value, made)
         for name in names:
-            object.__setattr__(made, name, of_part(getattr(value, name)))
+            object.__setattr__(made, name, (yield getattr(value, name)))
     return made
 
 

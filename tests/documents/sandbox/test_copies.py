@@ -1,0 +1,44 @@
+"""`copy.deepcopy` of the author's own objects."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import pytest
+
+from cluster.documents.runtime import Code, Outcome
+
+NODE = """
+import copy
+class Node:
+    def __init__(self, before):
+        self.before = before
+"""
+
+
+@pytest.mark.parametrize("held", ["{}", "[{}]", "({},)", "{{0: {}}}"])
+def test_a_long_chain_of_objects_is_copied(handler: Callable[..., Outcome], held: str) -> None:
+    """The copy reached the interpreter's limit of recursion, which halted the shard."""
+    inside = "" if held == "{}" else "[0]"
+    body = f"""
+        last = None
+        for _ in range(1000):
+            last = Node({held.format("last")})
+        made, count = copy.deepcopy(last), 0
+        while made is not None:
+            assert made is not last
+            made, last, count = made.before{inside}, last.before{inside}, count + 1
+        return count
+    """
+    outcome = handler(body, top=NODE, result="int")
+    assert (outcome.code, outcome.answer) == (Code.OK, b"1000"), outcome.error
+
+
+def test_a_copy_has_the_circles_of_its_original(handler: Callable[..., Outcome]) -> None:
+    body = """
+        first = Node(None)
+        first.before = [Node(first), first]
+        made = copy.deepcopy(first)
+        return made is not first and made.before[0].before is made and made.before[1] is made
+    """
+    assert handler(body, top=NODE, result="bool").answer == b"true"
