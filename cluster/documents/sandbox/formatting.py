@@ -22,7 +22,7 @@ from types import EllipsisType, FunctionType, MethodType, NotImplementedType
 from typing import Any, Final
 from uuid import UUID
 
-from cluster.documents.meter import METER, charge, charge_items
+from cluster.documents.meter import METER, charge, charge_items, enter_call, leave_call
 from cluster.documents.sandbox.author_types import TYPES_BY_GUARD, as_named, name_of
 from cluster.documents.sandbox.costs import NESTING_MAX
 from cluster.documents.sandbox.messages import arguments_of, is_known, portable
@@ -239,7 +239,12 @@ def _text_of(value: object) -> str:
             return f"{type(value).__name__}({value.value})"
         return str(value.value) if isinstance(value, StrEnum) else f"{type(value).__name__}.{value.name}"
     if isinstance(value, BaseException):
-        return _message_of(value)
+        if METER.semantics < 3:
+            return _message_of(value)
+        enter_call()  # its argument may be another exception
+        message = _message_of(value)
+        leave_call()
+        return message
     own = own_method(value, "__str__")
     if own is not None:
         return _own_text(own(), "__str__")
@@ -280,7 +285,12 @@ def _repr_of(value: object, levels: int) -> str:
         return _repr_of_items(value, levels)  # type: ignore[arg-type]
     own = own_method(value, "__repr__")
     if own is not None:
-        return text_of(own())
+        # It begins to count levels anew. So those around it count as calls: two need as much of the interpreter's stack.
+        calls = (NESTING_MAX - levels) // 2 if METER.semantics >= 3 else 0
+        METER.calls_left -= calls
+        made = own()
+        METER.calls_left += calls
+        return text_of(made)
     if METER.semantics >= 2 and (shown := _repr_of_other(value, levels)):
         return shown
     if isinstance(value, Set | OrderedSet):

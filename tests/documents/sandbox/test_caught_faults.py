@@ -68,6 +68,11 @@ DEEP = {
         "a = None\nfor n in range(3000):\n    a = D(a)\n{a: 1}",
     ),
     "nested dictionaries": ("", "a = {}\nb = {}\nfor n in range(3000):\n    a = {1: a}\n    b = {1: b}\na == b"),
+    "text of nested exceptions": ("", "e = None\nfor n in range(3000):\n    e = ValueError(e)\nstr(e)"),
+    "text of an object that its containers lead back to": (
+        "class P:\n    def __repr__(self):\n        return f'P({self.teams})'",
+        "p = P()\np.teams = {'a': {'x': [(1, p)]}}\nstr(p)",
+    ),
 }
 
 
