@@ -19,6 +19,7 @@ from uuid import UUID
 
 from cluster.documents.meter import METER, charge
 from cluster.documents.state import Dict, List, Record, Table
+from cluster.documents.state.scalars import DECIMAL_DIGITS_MAX
 from cluster.ids import Position, Principal
 
 T = TypeVar("T")
@@ -28,6 +29,8 @@ COMPARED_PER_STEP: Final = 64
 """Characters that are compared or hashed for one step."""
 FUNCTION_STEPS: Final = 256
 """Steps for an exponential or a logarithm."""
+DECIMAL_BYTES: Final = Decimal(0).__sizeof__()
+"""Of each decimal that is loaded from the state."""
 
 SCALAR_TYPES: Final = frozenset(
     {int, bool, float, NoneType, Position, Principal, UUID, datetime, date, time, timedelta, timezone, Decimal}
@@ -55,6 +58,16 @@ def charge_hash(value: T) -> T:
         return value
     charge_traversal(value)
     return value
+
+
+def size_of(number: object) -> int:
+    """The bytes of a number that are charged for. A decimal that the state can hold counts as it does after a load: the result
+    of an operation may still have the room that it needed before it was rounded.
+    """
+    size = number.__sizeof__()
+    if size > DECIMAL_BYTES and isinstance(number, Decimal) and len(number.as_tuple().digits) <= DECIMAL_DIGITS_MAX:
+        return DECIMAL_BYTES
+    return size
 
 
 def charge_traversal(value: object) -> int:

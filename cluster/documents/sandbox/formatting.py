@@ -24,7 +24,7 @@ from uuid import UUID
 
 from cluster.documents.meter import METER, charge, charge_items, enter_call, leave_call
 from cluster.documents.sandbox.author_types import TYPES_BY_GUARD, as_named, name_of
-from cluster.documents.sandbox.costs import NESTING_MAX
+from cluster.documents.sandbox.costs import NESTING_MAX, size_of
 from cluster.documents.sandbox.messages import arguments_of, is_known, portable
 from cluster.documents.sandbox.moments import strftime
 from cluster.documents.sandbox.ordered_sets import FrozenSet
@@ -185,7 +185,7 @@ def _charge_for_spec(value: str | int | float | Decimal, spec: str) -> None:
     width, precision, _ = match.groups()
     _charge_for_width(width, precision)
     if isinstance(value, Decimal):
-        charge_items(abs(value.adjusted()) + value.__sizeof__())
+        charge_items(abs(value.adjusted()) + size_of(value))
     else:
         charge_items(len(value) if isinstance(value, str) else 64)
 

@@ -216,6 +216,11 @@ def _is_number(node: ast.expr) -> bool:
     return isinstance(node, ast.Constant) and type(node.value) in (int, float)
 
 
+def _is_singleton(node: ast.expr) -> bool:
+    """None, True, False or `...`: no other object stands for the same value."""
+    return isinstance(node, ast.Constant) and type(node.value) not in (str, bytes, int, float)
+
+
 def _is_type(node: ast.expr) -> bool:
     """A type as it stands in `int | None` or `list[int]`."""
     if isinstance(node, ast.Name):
@@ -523,11 +528,9 @@ class _Instrumentation(ast.NodeTransformer):
             return self._membership(node)
         if len(node.ops) > 1 and self._in_method and any(isinstance(operator, ast.Is | ast.IsNot) for operator in node.ops):
             return self._expression(ast.copy_location(self._pairs(node), node))
-        if (
-            len(node.ops) == 1
-            and isinstance(node.ops[0], ast.Is | ast.IsNot)
-            and not any(isinstance(item, ast.Constant) for item in operands)
-        ):
+        if len(node.ops) == 1 and isinstance(node.ops[0], ast.Is | ast.IsNot) and not any(map(_is_singleton, operands)):
+            if isinstance(operands[1], ast.Constant):  # the first one is charged for
+                operands.reverse()
             found: ast.expr = call("is_same", *(self._expression(item) for item in operands))
             if isinstance(node.ops[0], ast.IsNot):
                 found = ast.UnaryOp(op=ast.Not(), operand=found)

@@ -21,11 +21,13 @@ from cluster.documents.meter import METER, charge, charge_items
 from cluster.documents.sandbox.constants import ConstantList
 from cluster.documents.sandbox.costs import (
     COMPARED_PER_STEP,
+    DECIMAL_BYTES,
     FUNCTION_STEPS,
     SCALAR_TYPES,
     charge_compare,
     charge_hash,
     charge_traversal,
+    size_of,
 )
 from cluster.documents.sandbox.iteration import (
     DICT_VALUES,
@@ -38,6 +40,7 @@ from cluster.documents.sandbox.iteration import (
 )
 from cluster.documents.sandbox.nearest_floats import power, power_of_format_1
 from cluster.documents.sandbox.ordered_sets import PlainSet
+from cluster.documents.state import Blob
 
 T = TypeVar("T")
 
@@ -99,7 +102,7 @@ def is_same(left: Any, right: Any, /) -> bool:
         return left is right
     if left.__class__ is not right.__class__:  # `type(price) is Price` after `Price = Decimal` compares by value
         return bool(left == right) if left.__class__ is FunctionType or right.__class__ is FunctionType else left is right
-    if isinstance(left, str | bytes | tuple) or _frozen_members(left.__class__):
+    if isinstance(left, str | bytes | tuple) or _frozen_members(left.__class__) is not None:
         charge_compare(left)
     return _is_one_value(left, right)
 
@@ -108,22 +111,25 @@ def _is_one_value(left: Any, right: Any) -> bool:
     kind = left.__class__
     if kind is not right.__class__ or isinstance(left, Enum):
         return left is right
-    if kind in SCALAR_TYPES or kind is str or kind is bytes:
+    if kind in SCALAR_TYPES or kind is str or kind is bytes or kind is Blob:
         return bool(left == right)
     if isinstance(left, tuple):
         return len(left) == len(right) and all(map(_is_one_value, left, right))
     members = _frozen_members(kind)
-    if members:
+    if members is not None:
         return all(_is_one_value(getattr(left, name, None), getattr(right, name, None)) for name in members)
     return left is right
 
 
-def _frozen_members(kind: Any) -> tuple[str, ...]:
-    """The fields of a frozen dataclass or Struct; empty for every other class."""
+def _frozen_members(kind: Any) -> tuple[str, ...] | None:
+    """The fields of a frozen dataclass or Struct; None for every other class."""
     options = getattr(kind, "__dataclass_params__", None) or getattr(kind, "__struct_config__", None)
     if options is None or not options.frozen:
-        return ()
-    return tuple(getattr(kind, "__dataclass_fields__", None) or kind.__struct_fields__)
+        return None
+    names = getattr(kind, "__dataclass_fields__", None)
+    if METER.semantics < 3:  # raises AttributeError for a dataclass without fields
+        return tuple(names or kind.__struct_fields__)
+    return tuple(kind.__struct_fields__ if names is None else names)
 
 
 def assignable(value: T) -> T:
@@ -264,7 +270,10 @@ def _charge_decimals(left: Any, right: Any) -> None:
     """Charge for the length of decimal operands. Results are rounded to the precision of the context, but operands may be
     longer.
     """
-    charge(1 + (left.__sizeof__() + right.__sizeof__() >> 7))
+    size = left.__sizeof__() + right.__sizeof__()
+    if size > 2 * DECIMAL_BYTES:
+        size = size_of(left) + size_of(right)
+    charge(1 + (size >> 7))
 
 
 def _set_operator(native: Callable[[Any, Any], Any]) -> Callable[[Any, Any], Any]:

@@ -1,0 +1,49 @@
+"""Author code cannot tell a value that a handler has stored from the same one after a load."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.documents.runtime import Code
+from tests.documents.state.test_loaded_or_not import agreed, code_of
+
+
+@pytest.mark.filterwarnings("ignore::SyntaxWarning")
+@pytest.mark.parametrize("format", [2, 3])
+@pytest.mark.parametrize(
+    ("kind", "value"), [("str", "'open'"), ("bytes", "b'open'"), ("int", "1000"), ("float", "0.5"), ("bool", "True")]
+)
+def test_a_stored_value_is_the_literal_that_equals_it(kind: str, value: str, format: int) -> None:
+    """It was that very object, until the document was loaded."""
+    second = f"return str([self.value is {value}, {value} is not self.value])"
+    code = code_of(f"value: {kind} | None = field.public(None)", f"self.value = {value}", second, format=format)
+    assert agreed(code).answer == b'"[True, False]"'
+
+
+@pytest.mark.parametrize("format", [2, 3])
+def test_equal_blobs_are_one(format: int) -> None:
+    """A blob in two places was two after a load."""
+    first = "cover = Blob(b'x'); self.pictures = [cover, cover, Blob(b'y')]"
+    second = "return str([self.pictures[0] is each for each in self.pictures])"
+    assert (
+        agreed(code_of("pictures: list[Blob] = field.public()", first, second, format=format)).answer
+        == b'"[True, True, False]"'
+    )
+
+
+@pytest.mark.parametrize(("format", "ends"), [(2, Code.FAILED), (3, Code.OK)])
+def test_frozen_values_without_fields_are_one(format: int, ends: Code) -> None:
+    """`is` raised AttributeError for them."""
+    mark = "@dataclasses.dataclass(frozen=True)\nclass Nothing:\n    pass"
+    second = "assert self.marks[0] is self.marks[1]; return ''"
+    code = code_of("marks: list[Nothing] = field.public()", "self.marks = [Nothing()] * 2", second, mark, format)
+    assert agreed(code).code is ends
+
+
+@pytest.mark.parametrize("format", [1, 2, 3])
+@pytest.mark.parametrize("used", ["f'{self.price:.2f}'", "str(self.price * self.price)"])
+def test_a_decimal_costs_the_same_however_it_was_computed(used: str, format: int) -> None:
+    """It was charged by its size in memory, which still had room for the product before that was rounded."""
+    first = "self.price = Decimal(0.1) * Decimal(0.3)"
+    code = code_of("price: Decimal = field.public(0)", first, f"return {used}", "from decimal import Decimal", format)
+    assert agreed(code).code is Code.OK
