@@ -248,6 +248,8 @@ class Routes:
             self._by_text[route.method, route.path] = route
         self.all.append(route)
         self.all.sort(key=lambda one: [(not isinstance(part, str), str(part)) for part in one.parts])
+        if METER.semantics >= 3:  # in older code the names in braces count too, by the alphabet
+            self.all.sort(key=lambda one: [(part == "{}", part) for part in one.shape])
         return ""
 
     def route_of(self, request: Request | _Line) -> Route:

@@ -204,6 +204,21 @@ def test_text_in_a_path_is_preferred_to_names_from_the_left(path: str, text: str
     assert Site(SHAPES).read(path)["text"] == text
 
 
+@pytest.mark.parametrize(("format", "text"), [(2, "any"), (3, "edit")])
+def test_text_is_preferred_however_the_names_before_it_are_called(format: int, text: str) -> None:
+    """The names were compared by the alphabet, so `edit` got no request. Older code keeps that."""
+    source = f"""{HEAD}
+class Site(Document):
+    gate = anyone
+    @read.http("/{{key}}/{{action}}")
+    def other(self, key: str, action: str) -> str: return "any"
+    @read.http("/{{number}}/edit")
+    def edit(self, number: int) -> str: return "edit"
+"""
+    instance = loaded(source, format=format).new(DocumentId("site", "one"))
+    assert json.loads(instance.respond(ANN, encoded(Request("GET", "/1/edit"))))["text"] == text
+
+
 @pytest.mark.parametrize("path", ["/a", "/a/", "/a//b", "/a/b/", "/n/1.0", "/n/+1", "/n/1_0", "/n/" + "9" * 19, "/n/٣"])
 def test_a_path_that_fits_nothing_is_unknown(path: str) -> None:
     with pytest.raises(UnknownRoute):
