@@ -191,6 +191,8 @@ class Request:
         except (InvalidPayload, TooLarge):
             # without the parser's message, which may change with the next Python: the answer must be the same in a replay
             raise BadRequest("the body is not JSON") from None
+        if len(given) > 1 and METER.semantics >= 3:  # older code reads it as null
+            raise BadRequest("the body is not JSON")
         value = given["value"] if given.keys() == {"value"} else None
         if wanted is None:
             sent = get_origin(kind) or kind

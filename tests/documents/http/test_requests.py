@@ -399,6 +399,13 @@ def test_requests_are_read_as_what_the_handler_takes() -> None:
         Request("POST", body=b"{}").json(object)
 
 
+@pytest.mark.parametrize("kind", [Any, int | None])
+def test_a_value_with_a_member_behind_it_is_no_json(kind: Any) -> None:
+    """It was read as null."""
+    with pytest.raises(BadRequest, match="not JSON"):
+        Request("POST", body=b'1,"more":2').json(kind)
+
+
 @pytest.mark.parametrize(
     ("encoded_form", "fields"),
     [
