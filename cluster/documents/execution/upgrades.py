@@ -95,7 +95,7 @@ def _with_new_classes(before: DocumentProgram, after: DocumentProgram) -> Docume
     """The old code, but what it loads has the classes of the new code where they fit."""
     declaration = copy.copy(before.declaration)
     hooked = {record for since, record in after.declaration.record_upgrades if since == declaration.version}
-    declaration.fields = Renewal(after.classes, hooked).fields(declaration.fields)
+    declaration.fields = Renewal(after.classes, hooked, after.declaration.semantics).fields(declaration.fields)
     renewed = copy.copy(before)
     renewed.declaration = declaration
     return renewed

@@ -5,7 +5,7 @@ need classes of the new code, and the old state was written with classes of the 
 class or an Enum is read as the new one, if that takes everything that the old one could hold.
 
 Invariant: a value of a new class fits it entirely. Where the new class has lost or changed something, values stay of the old
-class; so do records that a hook of their own converts.
+class; so do records that a hook of their own converts, and keys of which the new class would make one.
 """
 
 from __future__ import annotations
@@ -18,12 +18,13 @@ from typing import Any
 
 from cluster.documents.state.annotations import state_type
 from cluster.documents.state.conversion import PARTS, members, renumbered
+from cluster.documents.state.dicts import DictType
 from cluster.documents.state.record import Record, RecordType
 from cluster.documents.state.root import FieldSpec
 from cluster.documents.state.scalars import EnumType
 from cluster.documents.state.sets import OrderedSet, OrderedSetType
 from cluster.documents.state.table import TableType
-from cluster.documents.state.tuples import FixedTupleType
+from cluster.documents.state.tuples import FixedTupleType, TupleType
 from cluster.documents.state.types import MembersType, OptionalType, StateType
 
 
@@ -68,12 +69,13 @@ class _RenewedSet(OrderedSetType):
 class Renewal:
     """Finds the types with which the state of old code is read.
 
-    classes: of the new code, by name. hooked: the records that hooks make from old ones.
+    classes: of the new code, by name. hooked: the records that hooks make from old ones. semantics: the rules of the new code.
     """
 
-    def __init__(self, classes: Mapping[str, type], hooked: Set[type[Record]]) -> None:
+    def __init__(self, classes: Mapping[str, type], hooked: Set[type[Record]], semantics: int) -> None:
         self._classes = classes
         self._hooked = hooked
+        self._semantics = semantics
         self._made: dict[int, StateType] = {}  # by the id of the old type
 
     def fields(self, old: Mapping[str, FieldSpec]) -> dict[str, FieldSpec]:
@@ -148,4 +150,19 @@ class Renewal:
         if isinstance(kind, RecordType):
             copied.sort_fields()
         if isinstance(kind, TableType) and kind.key_field is not None:
+            if self._loses_keys(kind.name_type):
+                copied.row = copy.copy(copied.row)
+                copied.row.fields = copied.row.fields | {kind.key_field: kind.name_type}
+                copied.row.sort_fields()
             copied.name_type = copied.row.fields[kind.key_field]
+        if isinstance(kind, DictType) and self._loses_keys(kind.key):
+            copied.key = kind.key
+
+    def _loses_keys(self, key: StateType) -> bool:
+        """Whether two old keys may be one new key. Code before format 3 finds only the last of their entries."""
+        new = self._renewed(key)
+        if isinstance(new, _RenewedEnum):
+            return self._semantics >= 3 and len(set(new.members.values())) < len(new.members)
+        if isinstance(key, FixedTupleType):
+            return any(map(self._loses_keys, key.items))
+        return isinstance(key, TupleType) and self._loses_keys(key.item)

@@ -667,3 +667,52 @@ class Box(Document, version={version}):
 """
     old, new = program(source.format(version=1, value="grey")), program(source.format(version=2, value="gray") + hook)
     assert view(carried(old, new, filled(old, ("fill", {})))) == {"colors": ["gray"]}
+
+
+@pytest.mark.parametrize(
+    ("declared", "fill", "pairs"),
+    [
+        ("dict[Color, int] = field.public()", "self.stock[color] = 1", "before.stock.items()"),
+        (
+            "dict[tuple[int, Color], int] = field.public()",
+            "self.stock[0, color] = 1",
+            "[(key[1], count) for key, count in before.stock.items()]",
+        ),
+        (
+            "Table[Paint] = field.public(key='color')",
+            "self.stock.put(Paint(color, 1))",
+            "[(row.color, row.count) for row in before.stock]",
+        ),
+    ],
+)
+def test_a_hook_sees_all_entries_whose_keys_become_one_member(declared: str, fill: str, pairs: str) -> None:
+    """The last one took the place of the others, and the upgrade lost them without a word."""
+    source = f"""
+import enum
+
+class Color(enum.Enum):
+    GRAY = "gray"
+    GREY = {{value!r}}
+
+class Paint(Record):
+    color: Color
+    count: int
+
+class Shop(Document, version={{version}}):
+    gate = anyone
+    stock: {declared}
+    total: dict[Color, int] = field.public()
+
+    @on.message
+    def fill(self, ctx: Command) -> None:
+        for color in Color:
+            {fill}
+"""
+    hook = f"""
+    @on.upgrade(since=1)
+    def merge(self, ctx: Command, before: Before) -> None:
+        for color, count in {pairs}:
+            self.total[Color[color.name]] = self.total.get(Color[color.name], 0) + count
+"""
+    old, new = program(source.format(version=1, value="grey")), program(source.format(version=2, value="gray") + hook)
+    assert view(carried(old, new, filled(old, ("fill", {}))))["total"] == {"gray": 2}
