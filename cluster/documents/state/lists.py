@@ -31,6 +31,8 @@ class List(Node, MutableSequence[T]):
 
     __slots__ = ("_items", "_type")
 
+    _moot_is_list = True
+
     def __init__(self, list_type: ListType, items: list[Any]) -> None:
         self._lifetime = None
         self._parent = None

@@ -47,6 +47,8 @@ class Node:
     _slot: Any
     _moot_is_root: ClassVar[bool] = False
     _moot_is_table: ClassVar[bool] = False
+    _moot_is_list: ClassVar[bool] = False
+    """Whether the slots below are positions. They are only hints, in which replicas differ."""
     _moot_has_alike: ClassVar[bool] = False
     """Whether it may be new and hold one part twice. Only a Record with two fields of one type does."""
     _key_field: str | None = None

@@ -143,7 +143,7 @@ def release(value: Any, parent: Node, slot: Any, journal: Journal | None) -> Non
         return
     if journal is not None:
         journal.undo.append((partial(_return, value, home, before),))
-    _return(value, *(places[0] if places else (None, before)))
+    _return(value, *(places[0] if places else (None, None if parent._moot_is_list else before)))
 
 
 def _has_left(value: Node, parent: Node | None, slot: Any) -> bool:

@@ -357,9 +357,12 @@ class Table(Keyed, Generic[R]):
         else:
             name, present = self._moot_named(row)
         if name is None:
-            if isinstance(row, Record) and row._slot is None and METER.semantics >= 2:
+            if not isinstance(row, Record):
+                raise KeyError(row)
+            slot = None if row._parent is not None and row._parent._moot_is_list else row._slot
+            if slot is None and METER.semantics >= 2:
                 raise KeyError(f"this {type(row).__name__} is in no table: name the row")
-            raise KeyError(row if not isinstance(row, Record) else row._slot)
+            raise KeyError(slot)
         if journal is not None:
             step = self._type.name_type.wire_key(self._type.name_type.to_plain(name))
             log(journal, self, 0, self._type.row.size(present) + 9, (REMOVE, (step,), None, None))

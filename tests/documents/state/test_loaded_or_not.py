@@ -167,3 +167,12 @@ def test_a_set_loses_the_size_of_the_value_that_it_had() -> None:
     tag = "@dataclasses.dataclass(frozen=True)\nclass Tag:\n    name: str\n    note: str = dataclasses.field(compare=False)"
     first, second = "self.tags.add(Tag('a', 'a long note'))", "self.tags.discard(Tag('a', '')); return ''"
     assert agreed(code_of("tags: OrderedSet[Tag] = field.public()", first, second, tag)).code is Code.OK
+
+
+@pytest.mark.parametrize("row", ["self.rows[1]", "self.rows.pop()"])
+def test_a_table_says_the_same_of_a_row_of_a_list_whether_it_has_moved_or_not(row: str) -> None:
+    """The KeyError named the position at which the replica had last seen the row."""
+    declared = "rows: list[Row] = field.public()\n    table: Table[Row] = field.public(key='key')"
+    first = "self.rows.append(Row('a')); self.rows.insert(0, Row('b'))"
+    second = f"try:;     self.table.remove({row}); except KeyError as error:;     return str(error); return ''"
+    assert b"in no table" in agreed(code_of(declared, first, second)).answer
