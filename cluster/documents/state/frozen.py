@@ -22,9 +22,9 @@ from typing import Any, Final
 
 import msgspec
 
-from cluster.documents.meter import METER
+from cluster.documents.meter import METER, uncounted
 from cluster.documents.state.fields import ABSENT
-from cluster.documents.state.node import check_depth
+from cluster.documents.state.node import check_immutable
 from cluster.documents.state.types import MembersType, StateType, expected, located
 
 _MADE_BY_US = frozenset({"__init__", "__post_init__", "__new__", "__eq__", "__hash__", "__getattribute__", "__setattr__"})
@@ -49,7 +49,7 @@ class FrozenType(MembersType):
         self.exact = METER.semantics < 2  # until the fields are known: one may hold the class itself
 
     def admit(self, value: Any, depth: int = 0) -> Any:
-        check_depth(depth)
+        check_immutable(depth, len(self.fields))
         if type(value) is not self.of:
             raise expected(self.name, value)
         given = {name: getattr(value, name, ABSENT) for name in self.fields}
@@ -144,7 +144,8 @@ def _fill(found: FrozenType, name: str, field_type: StateType, default: Any) -> 
         if not field_type.leaf:
             raise TypeError(f"{field_type.name} can change: use tuple[T, ...], or derive {found.name} from Record")
         if default is not ABSENT:
-            field_type.check(default)
+            with uncounted():
+                field_type.check(default)
             found.defaults[name] = default
     except (TypeError, ValueError) as error:
         raise located(error, f"{found.name}.{name}") from None

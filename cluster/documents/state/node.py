@@ -21,7 +21,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING, Any, ClassVar, Final, NoReturn, TypeVar
 
-from cluster.documents.meter import METER, Stored
+from cluster.documents.meter import ITEMS_PER_STEP, METER, Stored, charge
 from cluster.documents.state.errors import StaleHandle
 from cluster.documents.state.journal import Journal, Lifetime
 
@@ -178,3 +178,13 @@ def check_depth(depth: int) -> None:
     """Raise ValueError when a value at this depth may not have parts."""
     if depth >= DEPTH_MAX:
         raise ValueError(f"values are nested more than {DEPTH_MAX} deep")
+
+
+def check_immutable(depth: int, parts: int) -> None:
+    """Do `check_depth` for an immutable value, and pay for looking at its parts. They may all be one object, at each depth, so
+    making the value has not paid for that. Small values near the top are free, and so are all in code before format 3.
+    """
+    if depth > 1 or parts >= ITEMS_PER_STEP:
+        check_depth(depth)
+        if METER.semantics >= 3:
+            charge(1 + parts // ITEMS_PER_STEP)

@@ -12,8 +12,8 @@ from typing import Any, Final
 
 import msgspec
 
-from cluster.documents.meter import METER
-from cluster.documents.state.node import check_depth
+from cluster.documents.meter import METER, uncounted
+from cluster.documents.state.node import check_depth, check_immutable
 from cluster.documents.state.scalars import DecimalType
 from cluster.documents.state.types import KeyType, Schema, StateType, expected, located
 
@@ -91,7 +91,7 @@ class TupleType(_ArrayType):
         return ((self.item, item) for item in items)
 
     def admit(self, value: Any, depth: int = 0) -> tuple[Any, ...]:
-        check_depth(depth)
+        check_immutable(depth, len(value) if type(value) is tuple else 0)
         if type(value) is not tuple:
             raise expected(self.name, value)
         return self._admitted(value, [self.item.admit(item, depth + 1) for item in value])  # type: ignore[no-any-return]
@@ -142,7 +142,7 @@ class FixedTupleType(_ArrayType):
         return tuple.__new__(self.of, items)
 
     def admit(self, value: Any, depth: int = 0) -> Any:
-        check_depth(depth)
+        check_immutable(depth, len(self.items))
         if type(value) is not self.of:
             raise expected(self.name, value)
         if len(value) != len(self.items):
@@ -237,7 +237,8 @@ def _made_type(cls: Any, resolve: Callable[[Any, type], StateType]) -> FixedTupl
         try:
             items[name] = resolve(annotations[name], cls)
             if name in cls._field_defaults:
-                items[name].check(cls._field_defaults[name])
+                with uncounted():
+                    items[name].check(cls._field_defaults[name])
         except (TypeError, ValueError) as error:
             raise located(error, f"{cls.__name__}.{name}") from None
     check_items(cls.__name__, items.values())
