@@ -21,7 +21,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING, Any, ClassVar, Final, NoReturn, TypeVar
 
-from cluster.documents.meter import METER, Stored
+from cluster.documents.meter import ITEMS_PER_STEP, METER, Stored, charge
 from cluster.documents.state.errors import StaleHandle
 from cluster.documents.state.journal import Journal, Lifetime
 
@@ -47,6 +47,8 @@ class Node:
     _slot: Any
     _moot_is_root: ClassVar[bool] = False
     _moot_is_table: ClassVar[bool] = False
+    _moot_is_list: ClassVar[bool] = False
+    """Whether the slots below are positions. They are only hints, in which replicas differ."""
     _moot_has_alike: ClassVar[bool] = False
     """Whether it may be new and hold one part twice. Only a Record with two fields of one type does."""
     _key_field: str | None = None
@@ -176,3 +178,13 @@ def check_depth(depth: int) -> None:
     """Raise ValueError when a value at this depth may not have parts."""
     if depth >= DEPTH_MAX:
         raise ValueError(f"values are nested more than {DEPTH_MAX} deep")
+
+
+def check_immutable(depth: int, parts: int) -> None:
+    """Do `check_depth` for an immutable value, and pay for looking at its parts. They may all be one object, at each depth, so
+    making the value has not paid for that. Small values near the top are free, and so are all in code before format 3.
+    """
+    if depth > 1 or parts >= ITEMS_PER_STEP:
+        check_depth(depth)
+        if METER.semantics >= 3:
+            charge(1 + parts // ITEMS_PER_STEP)
