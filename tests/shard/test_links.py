@@ -9,10 +9,11 @@ import msgspec
 import pytest
 
 from cluster.documents.handlers.links import Update
-from cluster.ids import DocumentId
+from cluster.ids import DocumentId, Principal
 from cluster.session.operations import Delta, Kind
 from cluster.shard.proposals import links as proposals
 from cluster.shard.proposals.links import HOPS_AT_ONCE, OPENED_AT_ONCE, PAUSE_MS, Links
+from tests.documents.handlers.test_links import SOURCE, Linked
 
 
 class Memory(dict[tuple[str, str], Any]):
@@ -142,3 +143,31 @@ def test_a_document_that_links_to_nothing_takes_no_memory() -> None:
     links.take(0.0)
     assert not links._targets
     assert not links.urgent
+
+
+def test_a_source_is_followed_anew_if_its_value_was_dropped_while_the_link_was_gone_for_a_part_of_an_entry() -> None:
+    """The update of another source cleared it away. The leader saw the same links, so the source did not send it again."""
+    memory: Any = Memory()
+    links, room, live = Links(memory), Linked("Room", source=SOURCE.replace("next = link", "# ")), memory.add("a")
+    room.create()
+    live.instance = room.instance
+    room.answer("sit", host="", members=["ann", "bob"])
+    links.changed(live)
+    links.take(0.0)
+
+    def arrives(key: str) -> list[Any]:
+        number = next(each.id for each in links.operations if each.key == key)
+        links.arrived([Delta(number, 0, -1, 1, 1, True, msgspec.json.encode(Update(f"people.card/{key}", 1, 1, 0, True)))], 0.0)
+        return links.take(0.0)
+
+    for key in ("ann", "bob"):
+        (command,) = arrives(key)
+        if key == "bob":
+            room.answer("sit", host="", members=["bob"])
+        room.fire(command.channel, command.payload, Principal("system:link", "moot"))
+        room.answer("sit", host="", members=["ann", "bob"])
+        links.concluded([command])
+        links.changed(live)
+    links.take(0.0)
+    watches = [each for each in links.operations if each.key == "ann" and each.kind == Kind.WATCH]
+    assert room.instance.links.received("people.card/ann") is not None or len(watches) == 2
