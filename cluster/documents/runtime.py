@@ -308,6 +308,10 @@ class Links(Protocol):
         """Whether handlers are told of updates. Then the document gets them also while it is not in memory. Constant."""
         ...
 
+    def received(self, source: str) -> object | None:
+        """What the document keeps of a source; None if nothing has arrived, or if that was cleared away."""
+        ...
+
     def lacks(self, payload: bytes) -> bool:
         """Whether an update would change what the document has."""
         ...
@@ -667,6 +671,10 @@ class Instance(Protocol):
         """The canonical form of arguments for views and windows, `{view: {parameter: value}}` as JSON; b"" when there are
         none. Raises InvalidArguments.
         """
+        ...
+
+    def gate_may_differ(self, changes: list[Any]) -> bool:
+        """Whether the gate may have said something else before one of these changes, about somebody who was asked about now."""
         ...
 
     def visibility_class(self, who: Principal) -> Hashable:

@@ -769,6 +769,10 @@ class DocumentInstance:
         """See runtime.Instance."""
         return self._evaluator.arguments(raw).canonical
 
+    def gate_may_differ(self, changes: list[Changes]) -> bool:
+        """See runtime.Instance."""
+        return self._gate is not None and any(self._evaluator.may_differ(self._gate, change.fields) for change in changes)
+
     def visibility_class(self, who: Principal) -> Hashable:
         """See runtime.Instance."""
         return self._evaluator.visibility_class(who)

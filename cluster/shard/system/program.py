@@ -499,6 +499,9 @@ class SystemInstance(Instance):
             raise InvalidArguments("this document has no views")
         return b""
 
+    def gate_may_differ(self, changes: list[Any]) -> bool:
+        return False
+
     def visibility_class(self, who: Principal) -> Hashable:
         return None
 
