@@ -161,11 +161,11 @@ def watch_resumes_one_too_early(patch: Patch) -> None:
 
 @mutant("viewers of different visibility classes are sent the same patch")
 def patch_shared_across_classes(patch: Patch) -> None:
-    def send(fanout: Fanout, watched: Any, viewer: Any, shared: Any, turn: Any, *, opening: bool) -> None:
+    def send(fanout: Fanout, watched: Any, viewer: Any, shared: Any, turn: Any, **how: bool) -> None:
         kept = viewer.sight
         viewer.held = viewer.sight = (None, kept[1])
         try:
-            original(fanout, watched, viewer, shared, turn, opening=opening)
+            original(fanout, watched, viewer, shared, turn, **how)
         finally:
             viewer.held = viewer.sight = kept
 
