@@ -77,6 +77,21 @@ def test_a_leader_whose_state_rots_hands_over_in_a_few_round_trips() -> None:
     world.run_until(lambda: len(set(world.records("a"))) == 1)
 
 
+def test_a_damaged_replica_is_repaired_by_a_sleeping_leader_that_it_had_lost_sight_of() -> None:
+    """It has no election timer, at which others find their leader again. So it knew nobody to ask until the next write."""
+    world = started()
+    leader = world.leader("a")
+    sick = world.others(leader)[0]
+    replica = sick.pump.replicas[SHARD]
+    world.run_until(lambda: leader.pump.replicas[SHARD].raft.asleep and replica.raft.asleep)
+    world.cut_off(sick.name, leader.name)
+    replica.found_unreadable("rot", sick.pump._turn)
+    sick.pump.replica_changed(replica, world.now_ms)
+    world.run_until(lambda: replica.leader_node is None)
+    world.cut = set()
+    world.run_until(lambda: not replica.health.damaged, within_ms=10_000)
+
+
 def test_a_replica_that_was_repaired_takes_over_although_nothing_is_written() -> None:
     """Its Raft core still counted the entries that came while it was damaged, and declined until the next one was applied."""
     world = started()

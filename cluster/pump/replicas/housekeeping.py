@@ -13,6 +13,7 @@ from cluster.pump.replicas.lagging import LaggingReplicas
 from cluster.pump.replicas.lifecycle import ReplicaLifecycle
 from cluster.pump.replicas.old_logs import OldLogs
 from cluster.pump.snapshot.transfers import Transfers
+from cluster.raft.events import LivenessChanged
 
 EVERY_MS = 1_000.0
 
@@ -73,6 +74,9 @@ class Housekeeping:
         while untidy:
             shard = next(iter(untidy))
             replica = context.replicas[shard]
+            if replica.health.damaged and replica.leader_node is None:
+                # It has no election timer, at which others find a sleeping leader again.
+                replica.handle(LivenessChanged(), now_ms, context.turn)
             if replica.incomplete:
                 self._transfers.look_after(replica, now_ms, context.turn)
             if not replica.health.damaged:

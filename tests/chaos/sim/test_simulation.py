@@ -160,6 +160,7 @@ FOUND_BUGS = {
     13001359: "a follower that had just fallen asleep held on to its crashed leader for an election timeout",
     16000103: "the simulator's own: it read a record that it had made rot, to check a history",
     16000202: "the simulator's own: it expected entries of a shard that was just split off",
+    18000948: "a damaged replica that had lost sight of its sleeping leader never asked it for a snapshot",
 }
 """Seeds that failed once, and the bug that each found."""
 
