@@ -6,7 +6,7 @@ them.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 from cluster.ids import NodeId, ShardId
 from cluster.session.operations import Kind, Operation
@@ -66,12 +66,15 @@ class InflightOperations:
             misled += lost
         return misled
 
-    def take_late(self, now_ms: float) -> list[Key]:
-        """What peers have sat on for too long; looked at now and then."""
+    def take_late(self, now_ms: float, hears: Callable[[NodeId], bool]) -> list[Key]:
+        """What peers have sat on for too long; looked at now and then. hears: whether a peer still gets what this node sends.
+        If not, it may never have got a standing question, and nobody would say that another node leads.
+        """
         if now_ms - self._looked_at_ms < LOOK_EVERY_MS:
             return []
         self._looked_at_ms = now_ms
-        late = []
+        deaf = [node for node in self._standing if not hears(node)]
+        late = [key for node in deaf for key in self._standing.pop(node)]
         for by_node, timeout_ms in ((self._by_node, REMOTE_OPERATION_TIMEOUT_MS), (self._standing, STANDING_TIMEOUT_MS)):
             for owed in by_node.values():
                 older = []

@@ -197,6 +197,20 @@ def test_a_page_survives_the_death_of_leaders(seed: int) -> None:
     assert page.resets == 1
 
 
+def test_a_page_goes_on_when_its_question_is_lost_at_a_leader_that_hears_nobody() -> None:
+    """A gateway without a replica sees no election, and it still heard that node. So it waited for a minute."""
+    world, _ = started(nodes=4, shards=1)
+    leader = world.leader_of(ShardId(1))
+    client = world.client(next(node.name for node in world.nodes.values() if ShardId(1) not in node.pump.replicas))
+    page = first_page(client, 3)
+    world.run(1_000)
+    put(world.client(leader.name), "k0", 100)
+    world.cut |= {(node.name, leader.name) for node in world.others(leader)}
+    world.run(5_000)
+    put(client, "k1", 101)
+    world.run_until(lambda: page.keys == KEYS[2:5], within_ms=3_000)
+
+
 def test_a_split_changes_nothing() -> None:
     world, client = started(shards=1)
     page = first_page(client, 5)
