@@ -473,7 +473,8 @@ class Batcher:
         if kind in _CREATES:
             self._creates(name, draft.code_hash)
         elif name in self._creating and kind == CommandKind.DELETE:
-            self._deleting = {**self._deleting, name: None}
+            self._deleting = self._deleting or {}
+            self._deleting[name] = None
         return command
 
     def _check_files(self, command: Command) -> None:
