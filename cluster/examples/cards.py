@@ -99,8 +99,12 @@ class Cards(Document, version=1):
 
     @on.message
     def draw(self, ctx: Command) -> None:
-        """Take a card instead of playing one; when none is left this is a pass."""
+        """Take a card instead of playing one. Played cards become the next stock; when there are none this is a pass."""
         self.must_have_the_turn(ctx)
+        if not self.stock:
+            out = [self.top, *(held.card for held in self.hands)]
+            self.stock = [Card(rank, suit) for suit in SUITS for rank in RANKS if Card(rank, suit) not in out]
+            ctx.random.shuffle(self.stock)
         if self.stock:
             self.hands.put(Held(ctx.sender, self.stock.pop()))
         self.turn += 1

@@ -20,7 +20,7 @@ NAMES = ("ann@acme", "ben@acme", "cleo@acme", "dan@acme")
 SPACE, KEY = "stacked", "table"
 PATIENT = Settings(operation_timeout_ms=60_000)
 STACKED = "pack = [pack[place * 7 % 52] for place in range(52)]"
-"""Instead of shuffling: some deals end with an empty stock and no card that fits."""
+"""Instead of shuffling: the game has the same moves in every run."""
 MOVES = 33
 
 

@@ -134,3 +134,16 @@ def test_moves_against_the_rules_are_refused() -> None:
     with pytest.raises(DoesNotFit):
         ann.play(**misfits[0])
     assert ann.view() == view
+
+
+def test_played_cards_are_drawn_again_when_the_stock_is_empty() -> None:
+    """Without them, nobody might have a card that fits, for ever."""
+    _, players = dealt(0)
+    moves = 0
+    while sum(players[0].view()["counts"].values()) == 20 + moves:  # until somebody has played a card
+        turn(players[moves % 4])
+        moves += 1
+    for number in range(moves, moves + 40):
+        players[number % 4].draw()
+    cards = [(card["rank"], card["suit"]) for card in (players[0].view()["top"], *(c for p in players for c in hand(p)))]
+    assert len(cards) == len(set(cards)) == 52
