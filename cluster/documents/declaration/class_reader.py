@@ -49,7 +49,7 @@ from cluster.documents.sandbox.author_types import TYPES_BY_GUARD
 from cluster.documents.state import Event, FieldOptions, FieldSpec, Record, Refused, StateType, field_spec, state_type
 from cluster.documents.state.annotations import told_of, unresolved
 from cluster.documents.state.fields import default_in
-from cluster.documents.state.table import TableType
+from cluster.documents.state.table import SentTableType, TableType
 from cluster.documents.state.tally import ADDED
 from cluster.documents.views.projection import sources_of
 from cluster.errors import InvalidName
@@ -474,7 +474,8 @@ class _ClassReader:
 
     def _result_of(self, function: Callable[..., Any]) -> StateType | None:
         """What an export shows other documents, which keep it."""
-        return self._type(function, self._hints(function), "return", "exported result")
+        found = self._type(function, self._hints(function), "return", "exported result")
+        return SentTableType(found.row) if isinstance(found, TableType) and self.declaration.semantics >= 3 else found
 
     def _viewer(self, function: Callable[..., Any]) -> None:
         names = list(inspect.signature(function).parameters)[1:]

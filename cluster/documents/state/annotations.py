@@ -40,7 +40,7 @@ from cluster.documents.state.scalars import (
     UuidType,
 )
 from cluster.documents.state.sets import OrderedSet, OrderedSetType
-from cluster.documents.state.table import Table, TableType
+from cluster.documents.state.table import SentTableType, Table, TableType
 from cluster.documents.state.tally import TALLY, Tally
 from cluster.documents.state.text import Text, TextType
 from cluster.documents.state.tuples import FixedTupleType, TupleType, check_items, is_named_tuple, named_tuple_type
@@ -112,7 +112,7 @@ def state_type(
         row_type = _of(row, owner)
         if not isinstance(row_type, RecordType):
             raise TypeError(f"{row_type.name}: the rows of a Table are Records")
-        return TableType(row_type, key, index)
+        return _one(SentTableType, row_type) if sent and METER.semantics >= 3 else TableType(row_type, key, index)
     if key is not None or index:
         raise TypeError("only a Table has a key or an index")
     return _of(resolved, owner, sent)

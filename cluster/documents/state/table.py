@@ -19,7 +19,7 @@ from itertools import islice
 from typing import Any, Final, Generic, TypeVar, overload
 
 from cluster.documents.meter import METER, check_newer, uncounted
-from cluster.documents.state.dicts import Keyed
+from cluster.documents.state.dicts import Dict, DictType, Keyed
 from cluster.documents.state.errors import StaleHandle
 from cluster.documents.state.fields import ABSENT
 from cluster.documents.state.index import Indexes
@@ -27,7 +27,7 @@ from cluster.documents.state.journal import ADD, REMOVE, REPLACE, Journal
 from cluster.documents.state.node import STORED, Node, clone, hand_out, stored
 from cluster.documents.state.places import depth_of, log, place, taken
 from cluster.documents.state.record import Record, RecordType, write_field
-from cluster.documents.state.scalars import EnumType
+from cluster.documents.state.scalars import EnumType, StrType
 from cluster.documents.state.types import KeyType, Schema, StateType, as_key, expected, of_another_document
 
 R = TypeVar("R", bound=Record)
@@ -544,3 +544,23 @@ class TableType(StateType):
 
     def size(self, value: Any) -> int:
         return 5 + sum(9 + self.row.size(row) for row in value._items.values())
+
+
+class SentTableType(DictType):
+    """`Table[R]` as the type of a result: the rows of any table, by the names that views show."""
+
+    __slots__ = ()
+
+    def __init__(self, row: RecordType) -> None:
+        super().__init__(StrType("str"), row)
+        self.name = f"Table[{row.name}]"
+
+    def admit(self, value: Any, depth: int = 0) -> Dict[Any, Any]:
+        if isinstance(value, Table):
+            value._check_live()
+            value = {value._locate(row, name): row for name, row in value._items.items()}
+        elif isinstance(value, list | tuple):
+            if value:
+                raise expected(self.name, value, f"these rows have no names, so declare list[{self.value.name}]")
+            value = {}
+        return super().admit(value, depth)

@@ -1,0 +1,61 @@
+"""A view, an answer or an export whose type is a Table."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from cluster.documents.views.exports import exported
+from cluster.ids import Principal
+from tests.documents.conftest import loaded
+
+SOURCE = """
+from cluster import Command, Document, Record, Table, anyone, field, on, read
+
+class Job(Record):
+    number: int
+    secret: str = field.private("hidden")
+
+class Jobs(Document):
+    gate = anyone
+    jobs: Table[Job] = field.public({key})
+
+    @on.message
+    def add(self, ctx: Command, number: int) -> Table[Job]:
+        self.jobs.put(Job(number))
+        return self.jobs
+
+    @read.view
+    def again(self) -> Table[Job]:
+        return {shown}
+
+    @read.export
+    def offered(self) -> Table[Job]:
+        return self.jobs
+"""
+
+
+@pytest.mark.parametrize("key", ["", "key='number'"])
+def test_a_table_is_shown_as_its_field_is(stage: Callable[..., Any], key: str) -> None:
+    jobs = stage(SOURCE.format(key=key, shown="self.jobs"))
+    answer, view = jobs.answer("add", number=7), jobs.view()
+    assert list(view["jobs"].values()) == [{"number": 7}]
+    assert answer == view["again"] == view["jobs"]
+    (export,) = jobs.program.declaration.exports
+    offered = json.loads(exported(jobs.instance._evaluator, export, Principal("ann", "acme"), related=True) or b"")
+    assert {name: job.number for name, job in export.type.from_json(offered).items()} == dict.fromkeys(view["jobs"], 7)
+
+
+def test_a_list_of_rows_is_told_which_type_it_has(stage: Callable[..., Any]) -> None:
+    jobs = stage(SOURCE.format(key="", shown="self.jobs.where(number=7)"))
+    assert jobs.view()["again"] == {}
+    jobs.answer("add", number=7)
+    assert "again" not in jobs.view()
+    assert "declare list[Job]" in jobs.instance._evaluator.failures[0].error
+
+
+def test_code_of_format_2_still_deploys() -> None:
+    assert loaded(SOURCE.format(key="", shown="self.jobs"), format=2).declaration.views
