@@ -135,7 +135,9 @@ def analyse(data: bytes, origins: Mapping[str, str] = MappingProxyType({})) -> A
     sources = {name: plain(parsed(source)) if name in flows else parsed(source) for name, _, source in files if newer}
     renamed = private & FRAMEWORK_PRIVATE - NAMED_TUPLE
     run = trees if findings else trees | flows
-    code = {name: _code(run[name], filename_of(path, code_hash, origins), renamed, mixins) for name, path, _ in files}
+    code = {
+        name: _code(run[name], filename_of(path, code_hash, origins), renamed, mixins, bundle.format) for name, path, _ in files
+    }
     return Analysis(
         bundle=bundle,
         code_hash=code_hash,
@@ -178,9 +180,11 @@ def _lowered(flows: Mapping[str, ast.Module], trees: Mapping[str, ast.Module], p
         yield from (Finding(paths[name], *found) for found in lower(tree, names, documents, records))
 
 
-def _code(tree: ast.Module, filename: str, renamed: frozenset[str], mixins: frozenset[str]) -> CodeType | Exception:
+def _code(
+    tree: ast.Module, filename: str, renamed: frozenset[str], mixins: frozenset[str], semantics: int
+) -> CodeType | Exception:
     """Instrument and compile a module. An error is one of the module: whoever executes it gets it."""
     try:
-        return compile(instrument(tree, renamed, mixins), filename, "exec", dont_inherit=True, optimize=0)
+        return compile(instrument(tree, renamed, mixins, semantics), filename, "exec", dont_inherit=True, optimize=0)
     except Exception as error:
         return error

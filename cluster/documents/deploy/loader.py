@@ -30,7 +30,7 @@ from cluster.documents.deploy.importer import BundleModules
 from cluster.documents.execution.author_errors import text_of_error
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.http.static_files import static_files
-from cluster.documents.meter import METER, SEMANTICS, Exhausted
+from cluster.documents.meter import METER, SEMANTICS, Exhausted, Fault
 from cluster.documents.runtime import Settings
 from cluster.documents.sandbox.author_types import as_named
 from cluster.documents.state import Event, Refused
@@ -197,7 +197,7 @@ def _declaration(modules: BundleModules, analysis: Analysis) -> Declaration:
         for name, path in modules.paths.items():
             current = path
             modules.module(name)
-    except (Exception, Exhausted) as error:
+    except (Exception, Exhausted, Fault) as error:
         line, reason = _author_line(error, modules.files), as_named(text_of_error(error))
         instead = next((text for known, text in _INSTEAD.items() if known in reason), "correct it")
         raise _Unsuitable([Finding(current, line, "load", reason, instead)]) from error

@@ -84,14 +84,20 @@ def leave_lambda(_: None, result: Any) -> Any:
     return result
 
 
-def caught() -> None:
-    """The first statement of every `except` block. Faults are raised again, so that author code cannot catch them."""
+def pass_fault() -> None:
+    """Runs before every `finally` block, and before the classes of an `except` are evaluated. A fault goes on from here, so
+    that author code can neither catch it nor raise something else in its place.
+    """
     error = sys.exception()
-    if isinstance(error, MemoryError | RecursionError | SystemError):
+    if isinstance(error, MemoryError | RecursionError | SystemError | Fault):
         METER.fault = METER.fault or error
-        raise Fault(str(error)) from error
+        raise Fault(f"{type(METER.fault).__name__}: {METER.fault}") from error
+
+
+def caught() -> None:
+    """The first statement of every `except` block."""
     charge(1)
-    charge_caught(error)
+    charge_caught(sys.exception())
 
 
 def kept(value: Any) -> Any:
@@ -555,6 +561,7 @@ def table(importer: Callable[..., Any], semantics: int) -> dict[str, Any]:
     found["__name__"] = "builtins"
     inner: dict[str, Any] = {"meter": METER, "step": step, "enter": enter_lambda, "leave": leave_lambda, "caught": caught}
     inner |= {
+        "pass_fault": pass_fault,
         "raised": raised,
         "constant": constant,
         "kept": kept,

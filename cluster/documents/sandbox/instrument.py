@@ -22,6 +22,7 @@ import ast
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, TypeVar
 
+from cluster.documents.meter import SEMANTICS
 from cluster.documents.sandbox.inserted_code import arguments, assign, call, load, place_at, place_below, store
 from cluster.documents.source import COMPREHENSIONS, children, parameters_of, walk
 
@@ -84,13 +85,16 @@ LOOKED_UP_METHODS: Final = GUARDED_METHODS | KEYED_METHODS | AMBIENT_METHODS
 S = TypeVar("S", bound=ast.AST)
 
 
-def instrument(tree: ast.Module, renamed: frozenset[str] = frozenset(), mixins: frozenset[str] = frozenset()) -> ast.Module:
+def instrument(
+    tree: ast.Module, renamed: frozenset[str] = frozenset(), mixins: frozenset[str] = frozenset(), semantics: int = SEMANTICS
+) -> ast.Module:
     """Rewrite a module that lint found nothing in. The tree is changed in place and returned.
 
     renamed: private names of the author that classes of ours have too. mixins: plain classes from which documents derive.
+    semantics: the rules of the code (see meter.py).
     """
     tree.body = [statement for statement in tree.body if not is_script(statement)]
-    _Instrumentation(renamed, mixins).visit(tree)
+    _Instrumentation(renamed, mixins, semantics).visit(tree)
     place_below(tree, 1, 0)
     return tree
 
@@ -233,7 +237,8 @@ def _is_type(node: ast.expr) -> bool:
 class _Instrumentation(ast.NodeTransformer):
     """One pass over one module."""
 
-    def __init__(self, renamed: frozenset[str], mixins: frozenset[str]) -> None:
+    def __init__(self, renamed: frozenset[str], mixins: frozenset[str], semantics: int) -> None:
+        self._semantics = semantics
         self._renamed = renamed
         self._mixins = mixins
         self._temporaries = 0
@@ -352,7 +357,16 @@ class _Instrumentation(ast.NodeTransformer):
         node.body = self._block(node.body)
         return [node, *place_at(node, [_calls_left(load("@d"))])]
 
+    def visit_Try(self, node: ast.Try) -> ast.AST:
+        self.generic_visit(node)
+        if node.finalbody:
+            node.finalbody.insert(0, ast.Expr(call("pass_fault")))
+        return node
+
     def visit_ExceptHandler(self, node: ast.ExceptHandler) -> ast.AST:
+        assert node.type is not None, "refused before: an except without classes"
+        classes = self._expression(node.type) if self._semantics >= 3 else node.type
+        node.type = ast.BoolOp(op=ast.Or(), values=[call("pass_fault"), classes])
         node.body = [*place_at(node, [ast.Expr(call("caught")), _calls_left(load("@d"))]), *self._block(node.body)]
         return node
 

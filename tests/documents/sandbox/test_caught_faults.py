@@ -4,13 +4,18 @@ from __future__ import annotations
 
 import json
 import sys
+import textwrap
 from collections.abc import Callable
 from typing import Any
 
 import pytest
 
 from cluster.documents.runtime import Code, Outcome, Settings
-from cluster.errors import ApplyHalted
+from cluster.documents.state import Text
+from cluster.errors import ApplyHalted, InvalidBundle
+from cluster.ids import Principal
+from tests.documents.conftest import loaded
+from tests.documents.state.test_loaded_or_not import agreed, code_of
 
 Handler = Callable[..., Outcome]
 
@@ -314,3 +319,77 @@ def test_state_and_answers_are_bounded(handler: Handler) -> None:
     assert (grown.code, grown.answer) == (Code.BUDGET, b'{"limit":"state"}')
     long = handler("return 'x' * 2000", settings=settings, result="str")
     assert (long.code, long.answer) == (Code.BUDGET, b'{"limit":"answer"}')
+
+
+HIDING = {
+    "finally": "try:\n    needs_memory()\nfinally:\n    raise Refused",
+    "finally behind a handler": "try:\n    needs_memory()\nexcept KeyError:\n    pass\nfinally:\n    raise Refused",
+    "finally of a handler": "try:\n    [][0]\nexcept IndexError:\n    needs_memory()\nfinally:\n    raise Refused",
+    "finally without an end": "try:\n    needs_memory()\nfinally:\n    while True: pass",
+    "finally after it was caught": "try:\n    needs_memory()\nexcept Exception:\n    pass\nfinally:\n    raise Refused",
+    "the class of a handler": "try:\n    needs_memory()\nexcept [][0]:\n    pass",
+    "exit": "with Leaving():\n    needs_memory()",
+}
+HIDDEN_IN = """
+from cluster import Command, Document, Principal, Refused, Text, anyone, field, on, read
+
+class Leaving:
+    def __enter__(self):
+        return self
+    def __exit__(self, kind, error, traceback):
+        raise Refused
+
+def needs_memory():
+    Text("a")
+
+def hides():
+{}
+
+class Stage(Document):
+    gate = anyone
+
+    @on.message
+    def go(self, ctx: Command) -> None:
+        hides()
+
+    @read.view
+    def shown(self) -> bool:
+        return hides() is None
+
+    @read.listing
+    def staff(self, who: Principal) -> bool:
+        return hides() is None
+"""
+
+
+def run_out(*_: object) -> None:
+    raise MemoryError
+
+
+@pytest.mark.parametrize("name", HIDING)
+@pytest.mark.parametrize("where", ["handler", "view", "listing"])
+def test_what_runs_after_a_fault_can_not_hide_it(
+    stage: Callable[..., Any], monkeypatch: pytest.MonkeyPatch, name: str, where: str
+) -> None:
+    document = stage(HIDDEN_IN.format(textwrap.indent(HIDING[name], "    ")))
+    calls = {
+        "handler": lambda: document.run("go"),
+        "view": document.view,
+        "listing": lambda: document.program.lists_to(Principal("ann", "acme")),
+    }
+    monkeypatch.setattr(Text, "__init__", run_out)
+    with pytest.raises(ApplyHalted):
+        calls[where]()
+
+
+@pytest.mark.parametrize("name", ["finally", "finally after it was caught"])
+def test_a_fault_while_modules_load_is_named(monkeypatch: pytest.MonkeyPatch, name: str) -> None:
+    monkeypatch.setattr(Text, "__init__", run_out)
+    with pytest.raises(InvalidBundle, match="MemoryError"):
+        loaded(HIDDEN_IN.format(textwrap.indent(HIDING[name], "    ")) + "NOTHING = hides()")
+
+
+@pytest.mark.parametrize(("format", "ends"), [(2, Code.OK), (3, Code.BUDGET)])
+def test_what_names_the_class_of_a_handler_is_paid_for(format: int, ends: Code) -> None:
+    second = "try: [][0]; except 'e' * 10_000_000 and IndexError: return ''"
+    assert agreed(code_of("count: int = field.public(0)", "pass", second, format=format)).code is ends
