@@ -25,6 +25,9 @@ from cluster.ids import let_principals_equal_text
 ITEMS_PER_STEP: Final = 8
 """Characters or elements that are copied for one step."""
 
+CHECKED_PER_STEP: Final = 512
+"""Characters or bytes that are checked for one step."""
+
 PRINTED_CHARACTERS_MAX: Final = 16 * 1024
 """Characters that one command may `print` to the document's log."""
 
@@ -208,6 +211,12 @@ def charge_copied(count: int) -> None:
     """Pay for copying `count` values into or out of the state. Code of format 1 does so for nothing. Raises Exhausted."""
     if METER.semantics >= 2:
         charge_items(count)
+
+
+def charge_checked(size: int) -> None:
+    """Pay for checking or comparing a text of this size. Code before format 3 does so for nothing. Raises Exhausted."""
+    if size >= CHECKED_PER_STEP and METER.semantics >= 3:
+        charge(size // CHECKED_PER_STEP)
 
 
 def enter_call() -> None:

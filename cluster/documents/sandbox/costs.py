@@ -17,7 +17,7 @@ from types import NoneType
 from typing import Final, TypeVar
 from uuid import UUID
 
-from cluster.documents.meter import METER, charge
+from cluster.documents.meter import CHECKED_PER_STEP, METER, charge, charge_checked
 from cluster.documents.state import Dict, List, Record, Table
 from cluster.documents.state.scalars import DECIMAL_DIGITS_MAX
 from cluster.ids import Position, Principal
@@ -54,7 +54,11 @@ def charge_compare(value: T) -> T:
 def charge_hash(value: T) -> T:
     """Return `value` after charging for its hash. Exhausts the budget when it is nested too deeply."""
     kind = value.__class__
-    if kind in SCALAR_TYPES or kind is str:
+    if kind in SCALAR_TYPES:
+        return value
+    if kind is str:  # it keeps its hash, but it is compared with the key that is found
+        if len(value) >= CHECKED_PER_STEP:  # type: ignore[arg-type]
+            charge_checked(len(value))  # type: ignore[arg-type]
         return value
     charge_traversal(value)
     return value

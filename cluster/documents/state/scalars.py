@@ -12,7 +12,7 @@ import uuid
 from datetime import UTC, date, datetime, timedelta
 from typing import Any
 
-from cluster.documents.meter import METER
+from cluster.documents.meter import CHECKED_PER_STEP, METER, charge_checked
 from cluster.documents.state.types import KeyType, Schema, StateType, check_encodable, expected
 from cluster.errors import InvalidName
 from cluster.ids import AGENT_BYTES_MAX, Principal
@@ -140,6 +140,14 @@ class StrType(KeyType):
     plain_is_json = True
 
     def admit(self, value: Any, depth: int = 0) -> str:
+        if type(value) is str and len(value) < CHECKED_PER_STEP and value.isascii():
+            return value
+        if isinstance(value, str):
+            charge_checked(str.__len__(value))
+        return self.from_json(value)
+
+    def from_json(self, value: Any, depth: int = 0) -> str:
+        """Costs nothing: messages pay for their size, and replicas differ in when they load a document."""
         if type(value) is not str:
             if not isinstance(value, str):
                 raise expected("str", value)
@@ -148,7 +156,7 @@ class StrType(KeyType):
             check_encodable(value)
         return value  # type: ignore[no-any-return]
 
-    from_json = admit
+    from_plain = from_json
 
     def wire_key(self, plain: Any) -> str:
         return plain  # type: ignore[no-any-return]
@@ -167,11 +175,16 @@ class BytesType(StateType):
     plain_is_value = True
 
     def admit(self, value: Any, depth: int = 0) -> bytes:
-        if type(value) is bytes:
-            return value
-        if isinstance(value, bytes | bytearray | memoryview):
-            return bytes(value)
-        raise expected("bytes", value)
+        admitted = self.from_plain(value)
+        charge_checked(len(admitted))
+        return admitted
+
+    def from_plain(self, plain: Any) -> bytes:
+        if type(plain) is bytes:
+            return plain
+        if isinstance(plain, bytes | bytearray | memoryview):
+            return bytes(plain)
+        raise expected("bytes", plain)
 
     def plain_to_json(self, plain: Any) -> str:
         return base64.b64encode(plain).decode("ascii")
@@ -463,7 +476,10 @@ class PrincipalType(KeyType):
         agent, authority = value.agent, value.authority
         if type(agent) is not str or type(authority) is not str or "@" in authority:
             raise ValueError("a principal is an agent and an authority, and the authority has no @")
-        self._check(f"{agent}@{authority}", agent, authority)
+        text = f"{agent}@{authority}"
+        if len(text) >= CHECKED_PER_STEP:
+            charge_checked(len(text))
+        self._check(text, agent, authority)
         return value
 
     @staticmethod
@@ -580,7 +596,7 @@ class LiteralType(KeyType):
             if type(option) not in (str, int, bool):
                 raise TypeError(f"a Literal may list str, int and bool, not {option!r}")
             if type(option) is not bool:
-                (StrType("str") if type(option) is str else IntType("int")).admit(option)
+                (StrType("str") if type(option) is str else IntType("int")).from_plain(option)
         self.options = {(type(option), option): option for option in options}
         self.is_key = METER.semantics >= 2 and all(type(option) is str for option in options)
         self.exact = METER.semantics < 2 or len(set(options)) == len(self.options)

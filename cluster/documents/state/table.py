@@ -18,7 +18,7 @@ from collections.abc import Collection, Iterable, Iterator
 from itertools import islice
 from typing import Any, Final, Generic, TypeVar, overload
 
-from cluster.documents.meter import METER, check_newer, uncounted
+from cluster.documents.meter import METER, charge_checked, check_newer, uncounted
 from cluster.documents.state.dicts import Dict, DictType, Keyed
 from cluster.documents.state.errors import StaleHandle
 from cluster.documents.state.fields import ABSENT
@@ -328,6 +328,7 @@ class Table(Keyed, Generic[R]):
     def _overwrite(self, present: Any, row: R, journal: Journal | None) -> R:
         hand_out(present, self._lifetime)
         fields = self._type.row.fields
+        charge_checked(self._type.row.size(row))  # it is compared, also if nothing is written
         depth = depth_of(self) + 2
         news = {name: clone(value, depth) for name, value in row.__dict__.items()}
         for name, field_type in fields.items():

@@ -20,7 +20,7 @@ from collections import deque
 from collections.abc import Iterable
 from typing import Any
 
-from cluster.documents.meter import METER, charge
+from cluster.documents.meter import METER, charge, charge_checked
 from cluster.documents.state.errors import StaleEdit, StaleHandle
 from cluster.documents.state.journal import SPLICE, Journal
 from cluster.documents.state.node import Node
@@ -306,9 +306,11 @@ def _check_offsets(at: object, delete: object) -> None:
         raise expected("offsets as int", at if type(at) is not int else delete)
 
 
-def _check(text: object) -> None:
+def _check(text: object, *, loaded: bool = False) -> None:
     if type(text) is not str:
         raise expected("str", text)
+    if not loaded:
+        charge_checked(len(text))
     if not text.isascii():
         check_encodable(text)
 
@@ -346,7 +348,7 @@ class TextType(StateType):
         if type(plain) is not list or len(plain) != 3 or type(plain[1]) is not int or type(plain[2]) is not list:
             raise expected("a text with its splices", plain)
         text = Text()
-        _check(plain[0])
+        _check(plain[0], loaded=True)
         text._fill(plain[0])  # not charged, because replicas differ in when they load a document
         text._floor = plain[1]
         for retained in plain[2]:

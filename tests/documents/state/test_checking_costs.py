@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.documents.meter import METER
 from cluster.documents.runtime import Code
+from cluster.documents.state import Text, state_type
 from tests.documents.state.test_loaded_or_not import after_first, agreed, code_of, run
 
 FIELD = "count: int = field.public(0)"
@@ -36,3 +38,42 @@ def test_the_first_command_that_needs_a_class_does_not_pay_for_its_defaults(head
     classes = f"from typing import NamedTuple\nfrom cluster import Request\n{head}\n    cells: tuple[int, ...] = (0,) * 80"
     second = """return str(Request('POST', body=b'[]').json(list[Line]))"""
     assert agreed(code_of(FIELD, "pass", second, classes, 3)).code is Code.OK
+
+
+LONG = """title: str = field.public('')
+    data: bytes = field.public(b'')
+    body: Text = field.public()
+    owner: Principal | None = field.public(None)
+    rows: Table[Row] = field.public(key='key')"""
+IMPORTS = "from contextlib import suppress\nfrom cluster import Principal"
+CHECKED = {
+    "a record": ("long = 'é' * 100_000", "Row(long)"),
+    "a text that is there": ("self.title = long = 'e' * 100_000", "self.title = long"),
+    "bytes that are there": ("self.data = long = b'e' * 100_000", "self.data = long"),
+    "a row that is there": ("self.rows.put(Row('a', 'e' * 100_000)); row = Row('a', 'e' * 100_000)", "self.rows.put(row)"),
+    "a key": ("long = 'e' * 100_000; found = {'e' * 100_000: 1}", "found[long]"),
+    "a principal": ("who = Principal('é' * 100_000, 'acme')", "with suppress(ValueError): self.owner = who"),
+    "a splice that fails": ("long = 'é' * 100_000", "with suppress(Exception): self.body.splice(5, 0, long)"),
+}
+
+
+@pytest.mark.parametrize("name", CHECKED)
+@pytest.mark.parametrize("format", [2, 3])
+def test_a_long_text_is_paid_for_whenever_it_is_checked(name: str, format: int) -> None:
+    made, checked = CHECKED[name]
+    codes = (code_of(LONG, "pass", f"{made}; {again}; return ''", IMPORTS, format) for again in ("pass", checked))
+    without, once = (agreed(code) for code in codes)
+    assert once.code is Code.OK, once.error
+    assert (once.steps - without.steps > 150) is (format == 3)
+
+
+@pytest.mark.parametrize("kind", ["str", "bytes", "Text"])
+def test_loading_a_long_text_costs_nothing(kind: str) -> None:
+    """Replicas differ in when they load."""
+    loaded = state_type({"str": str, "bytes": bytes, "Text": Text}[kind], owner=Text)
+    plain = loaded.to_plain(loaded.admit(bytes(100_000) if kind == "bytes" else "é" * 100_000))
+    METER.begin(10, 10)
+    try:
+        loaded.from_plain(plain)
+    finally:
+        assert METER.end() == 0
