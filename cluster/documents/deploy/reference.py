@@ -65,7 +65,7 @@ PYTHON: Final = (
     "",
     "- When a handler ends, each record, list and dictionary of the state has [one place](state.md#one-place).",
     "- `copy.copy` and `dataclasses.replace` copy the lists and dictionaries of a record too.",
-    "- `cached_property` and `functools.cache` keep values until the command ends.",
+    "- `cached_property` and `functools.cache` keep values until the command ends. Equal frozen values share a property.",
     "- Sets are in insertion order. CPython's order changes from process to process.",
     "- Objects, functions and generators without a text of their own are shown without their address: `<Game>`.",
     "- Errors that you raise keep their text. Those that Python raises have one if all its versions agree on it, like",

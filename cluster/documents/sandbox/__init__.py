@@ -16,6 +16,7 @@
     standard_library.py  functions of itertools, math and dataclasses
     collection_types.py  the module collections
     copies.py            the module copy
+    same_values.py       immutable values that are one object at one replica, and two at another
     text_wrapping.py     the module textwrap
     tables_in_text.py    the modules csv and io
     text_encodings.py    encodings of text, such as cp1252

@@ -11,16 +11,20 @@ from enum import Enum
 from types import BuiltinFunctionType, FunctionType, MemberDescriptorType, MethodType
 from typing import Any, Final
 
-from cluster.documents.meter import charge, charge_items
+from cluster.documents.meter import METER, charge, charge_items
 from cluster.documents.sandbox.author_types import PREFIX, ordinary
-from cluster.documents.sandbox.costs import SCALAR_TYPES, charge_traversal
+from cluster.documents.sandbox.costs import SCALAR_TYPES, charge_hash, charge_traversal
 from cluster.documents.sandbox.iteration import list_of
 from cluster.documents.sandbox.ordered_sets import FrozenSet, PlainSet
+from cluster.documents.sandbox.same_values import attributes_of, is_value
 from cluster.documents.state import Dict, List, Record
 from cluster.documents.state.fields import ABSENT
 
 _SHARED: Final = (str, bytes, type, Enum, range, FrozenSet, FunctionType, MethodType, BuiltinFunctionType)
 """What never changes is not copied."""
+_CONTAINERS: Final = (tuple, list, List, dict, Dict, deque)
+OBJECT_STEPS: Final = 4
+"""Steps for copying one object or container, beside those for its parts."""
 _Copying = Generator[Any, Any, Any]
 """Yields each part of a value, is sent what takes its place, and returns the copy."""
 
@@ -34,7 +38,8 @@ def deepcopy(x: Any) -> Any:
     """copy.deepcopy. It does not recurse: nothing bounds how long a chain of the author's own objects is."""
     charge_traversal(x)
     known: dict[int, tuple[Any, Any]] = {}  # the original is kept too, so that its id stays its own
-    unfinished: list[tuple[Any, _Copying]] = [(x, _copying(x, known))]
+    costs: dict[int, int] = {}
+    unfinished: list[tuple[Any, _Copying]] = [(x, _copying(x, known, costs))]
     made = None
     while unfinished:
         value, copying = unfinished[-1]
@@ -48,16 +53,17 @@ def deepcopy(x: Any) -> Any:
         if part.__class__ in SCALAR_TYPES or part.__class__ is str:
             made = part
         elif id(part) in known:
+            charge(costs.get(id(part), 0))  # after a load it would be another object, and be copied again
             made = known[id(part)][1]
         else:
             made = None
-            unfinished.append((part, _copying(part, known)))
+            unfinished.append((part, _copying(part, known, costs)))
     return made
 
 
 def _copied(value: Any, of_part: Callable[[Any], Any]) -> Any:
     """A copy whose parts are `of_part(part)`."""
-    copying, made = _copying(value, {}), None
+    copying, made = _copying(value, {}, {}), None
     while True:
         try:
             part = copying.send(made)
@@ -66,15 +72,28 @@ def _copied(value: Any, of_part: Callable[[Any], Any]) -> Any:
         made = of_part(part)
 
 
-def _copying(value: Any, known: dict[int, tuple[Any, Any]]) -> _Copying:
-    """Makes a copy. known: gets it before it has parts, which may contain it."""
+def _charge_parts(count: int) -> None:
+    """Pay for copying an object with so many parts. Code before format 3 does so for nothing."""
+    if METER.semantics >= 3:
+        charge(OBJECT_STEPS + count // 2)
+
+
+def _copying(value: Any, known: dict[int, tuple[Any, Any]], costs: dict[int, int]) -> _Copying:
+    """Makes a copy. known: gets it before it has parts, which may contain it. costs: gets the steps for an immutable value,
+    with the immutable ones in it.
+    """
     kind = value.__class__
     if kind in SCALAR_TYPES or isinstance(value, _SHARED):
         return value
+    steps_before = METER.steps_left
+    _charge_parts(len(value) if isinstance(value, _CONTAINERS) else 0)
     if isinstance(value, tuple):
         parts = list_of(value)
+        steps = steps_before - METER.steps_left
         for place, part in enumerate(parts):
             parts[place] = yield part
+            steps += costs.get(id(part), 0)
+        costs[id(value)] = steps
         return kind._make(parts) if hasattr(kind, "_make") else tuple(parts)
     if isinstance(value, Record):
         charge(1)
@@ -91,7 +110,7 @@ def _copying(value: Any, known: dict[int, tuple[Any, Any]]) -> _Copying:
         made = {} if ordinary(kind) is dict else value.copy()
         known[id(value)] = (value, made)
         for key, part in list_of(value.items()):
-            made[key] = yield part
+            made[charge_hash(key) if METER.semantics >= 3 else key] = yield part
     elif isinstance(value, deque):
         made = value.copy()
         known[id(value)] = (value, made)
@@ -102,10 +121,18 @@ def _copying(value: Any, known: dict[int, tuple[Any, Any]]) -> _Copying:
         names = [*getattr(value, "__dict__", ()), *(name for name in slots if hasattr(value, name))]
         if not kind.__module__.startswith(PREFIX):
             raise TypeError(f"a {kind.__name__} cannot be copied")
+        if immutable := is_value(value):
+            names = attributes_of(value)
+        _charge_parts(2 * len(names))
+        steps = steps_before - METER.steps_left
         made = object.__new__(kind)
         known[id(value)] = (value, made)
         for name in names:
-            object.__setattr__(made, name, (yield getattr(value, name)))
+            part = getattr(value, name)
+            object.__setattr__(made, name, (yield part))
+            steps += costs.get(id(part), 0)
+        if immutable:
+            costs[id(value)] = steps
     return made
 
 

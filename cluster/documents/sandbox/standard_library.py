@@ -45,6 +45,7 @@ from cluster.documents.sandbox.operators import (
     sub,
     xor,
 )
+from cluster.documents.sandbox.same_values import first_of
 from cluster.documents.state import List, Refused
 from cluster.documents.state.node import clone
 
@@ -73,7 +74,7 @@ def reduce(function: Callable[[Any, Any], Any], items: Iterable[Any], /, initial
 
 class CachedProperty:
     """functools.cached_property. A value is kept until the command ends. So objects that live longer, such as records and
-    members of an Enum, cost the same on every replica, whatever ran there before.
+    members of an Enum, cost the same on every replica, whatever ran there before. Immutable values that are the same share it.
     """
 
     __slots__ = ("_moot_function", "_moot_name")
@@ -88,17 +89,18 @@ class CachedProperty:
     def __get__(self, instance: Any, owner: type) -> Any:
         if instance is None:
             return self
-        kept = METER.kept.get((id(instance), self._moot_name))
+        first = first_of(instance)
+        kept = METER.kept.get((id(first), self._moot_name))
         if kept is None:
             value = self._moot_function(instance)
-            kept = METER.kept[id(instance), self._moot_name] = (instance, value)
+            kept = METER.kept[id(first), self._moot_name] = (first, value)
         return kept[1]
 
     def __set__(self, instance: Any, value: Any) -> None:
-        METER.kept[id(instance), self._moot_name] = (instance, value)
+        METER.kept[id(first_of(instance)), self._moot_name] = (instance, value)
 
     def __delete__(self, instance: Any) -> None:
-        if METER.kept.pop((id(instance), self._moot_name), None) is None:
+        if METER.kept.pop((id(first_of(instance)), self._moot_name), None) is None:
             raise AttributeError(self._moot_name)
 
 

@@ -36,6 +36,17 @@ def is_frozen(cls: type) -> bool:
     return dataclasses.is_dataclass(cls) or (issubclass(cls, msgspec.Struct) and cls is not msgspec.Struct)
 
 
+def is_storable(cls: type) -> bool:
+    """Whether the class is a dataclass that the state can hold, if it can hold its fields."""
+    if not getattr(getattr(cls, "__dataclass_params__", None), "frozen", False):
+        return False
+    try:
+        _check_class(cls)
+    except TypeError:
+        return False
+    return True
+
+
 class FrozenType(MembersType):
     """A frozen dataclass or Struct."""
 

@@ -7,6 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from cluster.documents.runtime import Code, Outcome
+from tests.documents.state.test_loaded_or_not import agreed, code_of
 
 NODE = """
 import copy
@@ -42,3 +43,22 @@ def test_a_copy_has_the_circles_of_its_original(handler: Callable[..., Outcome])
         return made is not first and made.before[0].before is made and made.before[1] is made
     """
     assert handler(body, top=NODE, result="bool").answer == b"true"
+
+
+COPIED = {
+    "a chain": ("last = None; for _ in range(500): last = Node(last)", "deepcopy"),
+    "small lists": ("last = Node([[] for _ in range(500)])", "deepcopy"),
+    "a long key": ("last = Node({(0,) * 5000: 1})", "deepcopy"),
+    "attributes": ("last = Node(0); " + "; ".join(f"last.a{number} = 0" for number in range(500)), "copy"),
+}
+
+
+@pytest.mark.parametrize("name", COPIED)
+@pytest.mark.parametrize("format", [2, 3])
+def test_a_copy_pays_for_what_is_in_an_object(name: str, format: int) -> None:
+    """Older code keeps its steps."""
+    made, how = COPIED[name]
+    bodies = (f"{made}; {copied}; return ''" for copied in ("pass", f"copy.{how}(last)"))
+    without, once = (agreed(code_of("count: int = field.public(0)", "pass", body, NODE, format)) for body in bodies)
+    assert once.code is Code.OK, once.error
+    assert (once.steps - without.steps >= 500) is (format == 3)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.documents.runtime import Code
+from cluster.documents.runtime import Code, Outcome
 from tests.documents.state.test_loaded_or_not import agreed, code_of
 
 
@@ -47,3 +47,45 @@ def test_a_decimal_costs_the_same_however_it_was_computed(used: str, format: int
     first = "self.price = Decimal(0.1) * Decimal(0.3)"
     code = code_of("price: Decimal = field.public(0)", first, f"return {used}", "from decimal import Decimal", format)
     assert agreed(code).code is Code.OK
+
+
+PRICES = """
+import copy
+from decimal import Decimal
+from functools import cached_property
+from typing import NamedTuple
+
+{head}
+    amounts: tuple[Decimal, ...]
+
+    @cached_property
+    def first(self):
+        return str(self.amounts[0])
+
+class Holder:
+    def __init__(self, held):
+        self.held = held
+"""
+HEADS = ["@dataclasses.dataclass(frozen=True)\nclass Prices:", "class Prices(NamedTuple):"]
+
+
+def prices(head: str, first: str, second: str, format: int) -> Outcome:
+    return agreed(code_of("prices: list[Prices] = field.public()", first, second, PRICES.format(head=head), format))
+
+
+@pytest.mark.parametrize("format", [2, 3])
+@pytest.mark.parametrize("head", HEADS)
+@pytest.mark.parametrize("stored", ["[Prices(amounts)] * 2", "[Prices(amounts), Prices(amounts)]"])
+@pytest.mark.parametrize(
+    "used", ["copy.deepcopy(self.prices)", "copy.deepcopy(Holder(self.prices))", "[each.first for each in self.prices]"]
+)
+def test_a_value_in_two_places_costs_what_two_values_cost(used: str, stored: str, head: str, format: int) -> None:
+    """It is two values after a load."""
+    first = f"amounts = (Decimal(1),) * 80; self.prices = {stored}"
+    assert prices(head, first, f"{used}; return ''", format).code is Code.OK
+
+
+@pytest.mark.parametrize("head", HEADS)
+def test_values_that_are_equal_and_not_the_same_have_their_own_cached_properties(head: str) -> None:
+    first = "self.prices = [Prices((Decimal(text),)) for text in ('1.0', '1.00', '1.0')]"
+    assert prices(head, first, "return ' '.join(each.first for each in self.prices)", 3).answer == b'"1.0 1.00 1.0"'
