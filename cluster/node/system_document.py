@@ -9,13 +9,25 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Awaitable, Callable
+from itertools import count
 from typing import Any
 
 import msgspec
 
 from cluster import errors
 from cluster.access import on_behalf_of
-from cluster.errors import Applied, ClusterError, CodeMissing, HandlerRefused, OutcomeUnknown, Unavailable, UnknownDocument
+from cluster.errors import (
+    Applied,
+    ClusterError,
+    CodeMissing,
+    HandlerRefused,
+    NotLeader,
+    OutcomeUnknown,
+    StaleRoute,
+    Transferring,
+    Unavailable,
+    UnknownDocument,
+)
 from cluster.ids import Principal
 from cluster.pump.pump import Pump
 from cluster.session.failures import error_of
@@ -28,6 +40,9 @@ from cluster.shardmap.nodes import RegisteredNode
 
 COMMAND_TIMEOUT_MS = 10_000.0
 COMMAND_ATTEMPTS_MAX = 40
+IN_DOUBT_S = 8.0
+"""How long a command that may have run is repeated at least, because only this node has its key. That is longer than an
+election, and shorter than clients wait."""
 COMPILING_S = 6.0
 """How long a command waits for code that its leader compiles. Callers have their own time limits, and may come again."""
 VERSION_POLL_MS = 10
@@ -113,9 +128,8 @@ async def send_until_answered(
     """
     operation.session = entropy(IDENTITY_BYTES) if keyed else b""
     began_s = asyncio.get_running_loop().time()
-    last: ClusterError = Unavailable("the shard has no leader that answers", retry_after_ms=1000)
     in_doubt = False
-    for _ in range(COMMAND_ATTEMPTS_MAX):
+    for attempt in count(1):
         try:
             reply = await ask(operation, COMMAND_TIMEOUT_MS)
         except TimeoutError:
@@ -127,9 +141,14 @@ async def send_until_answered(
         if not failure.retryable and failure.reason != also_retry:
             raise last
         in_doubt |= last.applied is Applied.UNKNOWN
-        if failure.reason == CodeMissing.reason and asyncio.get_running_loop().time() - began_s > COMPILING_S:
+        past_s = asyncio.get_running_loop().time() - began_s
+        if failure.reason == CodeMissing.reason and past_s > COMPILING_S:
+            break
+        if attempt >= COMMAND_ATTEMPTS_MAX and (not in_doubt or past_s >= IN_DOUBT_S):
             break
         await asyncio.sleep(max(failure.retry_after_ms, PAUSE_MS_MIN) / 1000)
     if in_doubt:  # callers repeat what has changed nothing, and that would be another command
         raise Unavailable(last.message, applied=Applied.UNKNOWN, retry_after_ms=last.retry_after_ms) from last
+    if isinstance(last, NotLeader | StaleRoute | Transferring):  # callers choose no leader, and repeat only this error
+        raise Unavailable(last.message, retry_after_ms=last.retry_after_ms) from last
     raise last

@@ -1,10 +1,10 @@
-"""What a node says of a command of its own that it has given up."""
+"""What a node does with a command of its own while no leader answers, and what it says when it gives up."""
 
 from __future__ import annotations
 
 import pytest
 
-from cluster.errors import Applied, ClusterError, NotLeader, Unavailable
+from cluster.errors import Applied, ClusterError, NotLeader, StaleRoute, Transferring, Unavailable
 from cluster.node import system_document
 from cluster.node.system_document import send_until_answered
 from cluster.session.failures import failure_of
@@ -18,6 +18,7 @@ async def test_a_command_that_was_on_its_way_once_is_not_said_to_have_changed_no
 ) -> None:
     """Only the last attempt counted. So clients repeated a payment, a rollback or a repair, and it ran twice."""
     monkeypatch.setattr(system_document, "PAUSE_MS_MIN", 0)
+    monkeypatch.setattr(system_document, "IN_DOUBT_S", 0)
     errors = iter([Unavailable("the leader is gone", applied=first)])
 
     async def ask(operation: Operation, timeout_ms: float) -> Reply:
@@ -26,3 +27,32 @@ async def test_a_command_that_was_on_its_way_once_is_not_said_to_have_changed_no
     with pytest.raises(ClusterError, match="no leader yet") as raised:
         await send_until_answered(ask, Operation(1, Kind.REPAIR, "notes", "a", "ann@acme"))
     assert raised.value.applied is first
+
+
+async def test_a_command_that_may_have_run_is_repeated_until_an_election_is_over(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Only this node has its key. It gave up after two seconds, and the operator had to find out what had happened."""
+    monkeypatch.setattr(system_document, "PAUSE_MS_MIN", 0)
+    election = [Unavailable("no leader yet")] * 2 * system_document.COMMAND_ATTEMPTS_MAX
+    errors, keys = iter([Unavailable("the leader is gone", applied=Applied.UNKNOWN), *election]), set()
+
+    async def ask(operation: Operation, timeout_ms: float) -> Reply:
+        keys.add(operation.session)
+        error = next(errors, None)
+        return Reply(operation.id, payload=b"done") if error is None else Reply(operation.id, failure=failure_of(error))
+
+    assert (await send_until_answered(ask, Operation(1, Kind.REPAIR, "notes", "a", "ann@acme"))).payload == b"done"
+    assert len(keys) == 1
+
+
+@pytest.mark.parametrize("refusal", [NotLeader, StaleRoute, Transferring])
+async def test_a_command_that_found_no_leader_fails_so_that_clients_repeat_it(
+    refusal: type[ClusterError], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(system_document, "PAUSE_MS_MIN", 0)
+
+    async def ask(operation: Operation, timeout_ms: float) -> Reply:
+        return Reply(operation.id, failure=failure_of(refusal("not here")))
+
+    with pytest.raises(Unavailable, match="not here") as raised:
+        await send_until_answered(ask, Operation(1, Kind.REPAIR, "notes", "a", "ann@acme"))
+    assert raised.value.applied is Applied.NO
