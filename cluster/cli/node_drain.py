@@ -10,7 +10,7 @@ import typer
 
 from cluster.cli.leader import check_quorum
 from cluster.cli.output import Exit, Refused, Unreachable, changing, if_json, out, print_json, say, table, wants_json
-from cluster.cli.reach import Cluster, run
+from cluster.cli.reach import CHANGE_TIMEOUT_S, Cluster, run
 from cluster.errors import ClusterError, OutcomeUnknown, RetryableError
 from cluster.ids import SYSTEM_SHARD
 from cluster.overview.calls import Place, ask_one
@@ -20,6 +20,7 @@ from cluster.overview.words import counted, listed, numbers
 from cluster.v1 import admin_pb2
 
 LOOK_EVERY_S: Final = 0.5
+LOOK_TIMEOUT_S: Final = 2.0
 ASK_TIMEOUT_S: Final = 30.0
 NodeName = Annotated[str, typer.Argument(help="The node's name, as `moot nodes` shows it.", metavar="NODE")]
 
@@ -34,14 +35,15 @@ async def _ask(addresses: list[Place], node: str, standing: int, *, dry_run: boo
 async def ask_until_answered(addresses: list[Place], method: str, *, looks: bool = False, **fields: Any) -> Any:
     """The answer of the first node that answers. Asks again while a leader is elected. Raises ClusterError, CommandFailed.
 
-    looks: the call changes nothing, so it is also made again if its answer was lost.
+    looks: the call changes nothing, so it is also made again if its answer was lost. A change is not, so its answer is awaited
+    for longer than an election takes.
     """
     deadline = time.monotonic() + ASK_TIMEOUT_S
     last: ClusterError | None = None
     while time.monotonic() < deadline:
         for address in addresses:
             try:
-                return await ask_one(address, method, **fields)
+                return await ask_one(address, method, timeout_s=LOOK_TIMEOUT_S if looks else CHANGE_TIMEOUT_S, **fields)
             except (RetryableError, OutcomeUnknown) as error:
                 await check_quorum(SYSTEM_SHARD, addresses)  # its leader decides
                 if isinstance(error, OutcomeUnknown) and not looks:

@@ -5,8 +5,12 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+import pytest
+
+from cluster.cli import node_drain
 from cluster.cli.output import Exit
 from cluster.errors import InvalidRequest, OutcomeUnknown, StaleRegistry, UnknownNode
+from cluster.overview.calls import Place, ask_one
 from tests.cli.scripted import Said, ScriptedNode, scripted, typed
 
 
@@ -99,3 +103,20 @@ async def test_a_lost_answer_ends_the_change_and_not_the_waiting_for_it(node: Sc
     node.answers["ChangeStanding"] = [lost, answer("REMOVED")]
     told = await typed(node, tmp_path, "node", "decommission", "n2")
     assert "moot node decommission n2 --status" in told.err
+
+
+@pytest.mark.parametrize("command", ["drain n2", "decommission n2 --cancel", "maintenance n2 --end"])
+async def test_a_change_waits_for_an_election(
+    command: str, node: ScriptedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    election_s = 5.0
+
+    async def after_an_election(place: Place, method: str, *, timeout_s: float = 2.0, **fields: Any) -> Any:
+        if timeout_s < election_s and not node.asked(method):
+            raise OutcomeUnknown("no answer came in time")
+        return await ask_one(place, method, **fields)
+
+    monkeypatch.setattr(node_drain, "ask_one", after_an_election)
+    node.answers |= {"ChangeStanding": [answer("DRAINING")], "SetMaintenance": [{}]}
+    done = await typed(node, tmp_path, "node", *command.split())
+    assert done.code == Exit.DONE, done.err
