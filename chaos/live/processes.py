@@ -28,6 +28,7 @@ from cluster.documents.deploy.bundle import FORMAT, from_path
 from cluster.errors import ClusterError
 from cluster.overview.calls import Place, ask_one
 from cluster.session.client_events import Settings
+from cluster.v1 import admin_pb2
 
 HEALTHY_TIMEOUT_S: Final = 60.0
 WITHIN_S: Final = 60.0
@@ -189,10 +190,17 @@ class LiveCluster:
             self.local.start(node)
 
     async def add(self) -> LocalNode:
-        """Add a node, and wait until it serves."""
+        """Add a node, and wait until it serves and all running nodes count on it. One that has not met it holds it dead."""
         node = self.local.add()
         self.local.start(node)
         await until(lambda: self.ask(node, "GetStatus"), f"{node.node_id} serves")
+
+        async def knows(other: LocalNode) -> bool:
+            rows = {each.node_id: (each.state, each.standing) for each in (await self.ask(other, "ListNodes")).nodes}
+            return rows.get(node.node_id) == (admin_pb2.NODE_STATE_ALIVE, admin_pb2.NODE_STANDING_ACTIVE)
+
+        for other in self.running():
+            await until(partial(knows, other), f"{other.node_id} knows {node.node_id}")
         return node
 
     def place(self, node: LocalNode) -> Place:
