@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import base64
 import re
+import time
 from importlib import resources
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -16,7 +18,7 @@ from cluster.overview import findings
 from cluster.overview.calls import Place, Way
 from cluster.replay.timeline import at, end, shown
 from cluster.v1 import admin_pb2
-from cluster.web.dashboard import search
+from cluster.web.dashboard import readings, search
 from cluster.web.dashboard.past import COMMANDS_MAX, Past, _opened
 from cluster.web.dashboard.readings import parts_of, percentile
 from cluster.web.dashboard.server import FILES
@@ -78,7 +80,17 @@ async def test_a_cluster_that_does_not_answer_is_a_finding_too() -> None:
         assert (await page.get("/api/spaces?errors=0")).status == 503
 
 
-async def test_rates_are_what_all_nodes_answered_since_the_last_second() -> None:
+async def test_rates_are_what_all_nodes_answered_since_the_last_second(monkeypatch: pytest.MonkeyPatch) -> None:
+    now_s, sample = 0.0, readings.Readings._sample
+
+    async def two_seconds_later(self: readings.Readings) -> None:
+        """On a busy machine the answers of one round come at different times."""
+        nonlocal now_s
+        now_s += 2.0
+        await sample(self)
+
+    monkeypatch.setattr(readings.Readings, "_sample", two_seconds_later)
+    monkeypatch.setattr(readings, "time", SimpleNamespace(monotonic=lambda: now_s, time_ns=time.time_ns))
     async with scripted("n1", "n2", "n3") as nodes:
         well(nodes)
         nodes[0].answers["GetCounters"] = counting({1_000: 5}, {1_000: 5, 2_000: 98})
@@ -87,7 +99,7 @@ async def test_rates_are_what_all_nodes_answered_since_the_last_second() -> None
             samples = await page.until("samples", lambda samples: any(each["calls"] for each in samples))
     busy = next(each for each in samples if each["calls"])
     assert (busy["p50_ms"], busy["p99_ms"]) == (2.0, 9.0)
-    assert busy["nodes"]["n1"]["calls"] == pytest.approx(49 * busy["nodes"]["n2"]["calls"], rel=0.5)
+    assert (busy["calls"], busy["nodes"]["n1"]["calls"], busy["nodes"]["n2"]["calls"]) == (50, 49, 1)
     assert list(busy["silent"]) == ["n3"], "a node of an older release does not know the call, and the others are shown"
 
 
