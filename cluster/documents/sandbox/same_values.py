@@ -33,10 +33,11 @@ def attributes_of(value: Any) -> list[str]:
 def first_of(value: Any) -> Any:
     """The first object of this command that is the same value. Objects that can change are only themselves.
 
-    It costs no steps: a command looks at each object once, and has made it or has it from its state.
+    It costs no steps: a command looks at each object once, and has made it or has it from its state. Before format 3 every
+    object is only itself: such code may rely on a cached list for each of two equal values.
     """
     kept = METER.kept
-    if (id(value), _FIRST) not in kept and not is_value(value):
+    if METER.semantics < 3 or ((id(value), _FIRST) not in kept and not is_value(value)):
         return value
     pending: list[tuple[Any, list[Any] | None]] = [(value, None)]  # no recursion: nothing bounds how deep values are
     while pending:

@@ -73,11 +73,14 @@ def prices(head: str, first: str, second: str, format: int) -> Outcome:
     return agreed(code_of("prices: list[Prices] = field.public()", first, second, PRICES.format(head=head), format))
 
 
-@pytest.mark.parametrize("format", [2, 3])
 @pytest.mark.parametrize("head", HEADS)
 @pytest.mark.parametrize("stored", ["[Prices(amounts)] * 2", "[Prices(amounts), Prices(amounts)]"])
 @pytest.mark.parametrize(
-    "used", ["copy.deepcopy(self.prices)", "copy.deepcopy(Holder(self.prices))", "[each.first for each in self.prices]"]
+    ("used", "format"),
+    [
+        *((used, format) for used in ("copy.deepcopy(self.prices)", "copy.deepcopy(Holder(self.prices))") for format in (2, 3)),
+        ("[each.first for each in self.prices]", 3),
+    ],
 )
 def test_a_value_in_two_places_costs_what_two_values_cost(used: str, stored: str, head: str, format: int) -> None:
     """It is two values after a load."""
@@ -89,3 +92,9 @@ def test_a_value_in_two_places_costs_what_two_values_cost(used: str, stored: str
 def test_values_that_are_equal_and_not_the_same_have_their_own_cached_properties(head: str) -> None:
     first = "self.prices = [Prices((Decimal(text),)) for text in ('1.0', '1.00', '1.0')]"
     assert prices(head, first, "return ' '.join(each.first for each in self.prices)", 3).answer == b'"1.0 1.00 1.0"'
+
+
+@pytest.mark.parametrize(("format", "answer"), [(2, b'"1"'), (3, b'"set"')])
+def test_equal_values_share_a_cached_property_from_format_3_on(format: int, answer: bytes) -> None:
+    second = "one, other = Prices((1,)), Prices((1,)); one.first = 'set'; return other.first"
+    assert prices(HEADS[1], "pass", second, format).answer == answer
