@@ -25,7 +25,7 @@ def bundle_hash(body: bytes) -> bytes:
 
 
 def note_named(batch: Batch, code_hash: bytes) -> None:
-    """Store that a document on this node has this code, whether the bundle is here or not."""
+    """Store that a document on this node has or had this code, whether the bundle is here or not."""
     key = keys.NAMED_CODE + code_hash
     batch.put(_BUNDLES, key, keys.seal(_BUNDLES, key, b""))
 

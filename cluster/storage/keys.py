@@ -13,7 +13,7 @@ refuses control characters), so keys also sort by name.
     HISTORY  shard:u32 space 0x00 key 0x00 epoch:u32 first_index:u64
                                                             count:u32 and the commands of one document from one entry
     BUNDLES  hash:32                                        a bundle; the name is its checksum
-             0x00 "code" hash:32                            an empty value: records that came in a snapshot name this bundle
+             0x00 "code" hash:32                            an empty value: records or history from a peer name this bundle
              0x00 "files" 0x01 hash:32                      a large file is here: where its parts are
              0x00 "files" 0x02 receipt:16 number:u32        a part of one
              0x00 "files" 0x03 receipt:16                   an empty value: parts of this receipt arrive
@@ -229,7 +229,7 @@ FILE_HASH_BYTES = 32
 PARTS_MAX = 0xFFFF_FFFF
 _FILES = b"\0files"
 NAMED_CODE = b"\0code"
-"""The prefix in BUNDLES of the hashes of code that snapshots have named."""
+"""The prefix in BUNDLES of the hashes of code that records and history from peers have named."""
 
 
 def file_whole(hash: str) -> bytes:

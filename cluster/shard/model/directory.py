@@ -167,7 +167,7 @@ class Directory:
         self._programs: OrderedDict[bytes, Program] = OrderedDict()
         self.missing: set[bytes] = set()
         self.named: set[bytes] = set()
-        """Code of the documents that snapshots have ever brought to this node. It may be older than every timeline."""
+        """Code of the records and history that peers have ever sent to this node. It may be older than every timeline."""
         self.decisions = Decisions()
         self._spaces: dict[str, Space] = {}
         self.newly_isolated: list[Isolated] = []
@@ -256,7 +256,7 @@ class Directory:
         return self._isolated.get((shard, index), NO_ENTRIES).get(offset)
 
     def name_code(self, code_hash: bytes, batch: Batch) -> None:
-        """A record with this code is stored, and nothing loads it. The pump fetches the bundle, also after a restart."""
+        """A record or history with this code is stored, and nothing loads it. The pump fetches it, also after a restart."""
         if code_hash not in self.named and code_hash not in self._builtin:
             self.named.add(code_hash)
             note_named(batch, code_hash)

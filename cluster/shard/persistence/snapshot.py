@@ -351,7 +351,17 @@ class StoredShard:
                 if is_cut(_row_of(body)) and not decode_first_row(_row_of(body)).record:
                     self.note_cut(turn.batch)
                 self._history.put_named(turn.batch, name, body)
+                self._name_code(_row_of(body), turn.batch)
         self._note_lacking(msgspec.structs.replace(self.lacking, after=after), turn.batch)
+
+    def _name_code(self, body: bytes, batch: Batch) -> None:
+        """Have the code of a history row fetched. A replay needs it, and no record or timeline may name it any more."""
+        with suppress(StorageDamaged):  # whoever reads that history is told
+            row = decode_first_row(body)
+            codes = [command.code_hash for command in row.commands]
+            codes += [head.code_hash for head in map(decode_head, filter(None, (row.record, row.later))) if head.alive]
+            for code_hash in filter(None, codes):
+                self._cache.directory.name_code(code_hash, batch)
 
     def lack_next(self, turn: Turn) -> None:
         """Lack one more entry, which only the shard's other replicas have. So all of the history must come from them."""

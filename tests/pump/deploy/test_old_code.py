@@ -47,6 +47,22 @@ def test_a_new_replica_gets_the_code_of_its_documents_that_no_timeline_names(
     assert new.pump.bundle(bundle_hash(BUNDLE)) == BUNDLE
 
 
+def test_a_new_replica_gets_the_code_that_only_its_history_names(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Without it nobody could replay such a document, or see it as it was."""
+    monkeypatch.setattr(deployments, "DEPLOYMENTS_KEPT_MAX", 2)
+    world, client = tallies("a", nodes=3, shards=1, compaction=SHORT_LOGS, registry=True)
+    versions = [BUNDLE, *(b"tally %d" % version for version in range(2, 5))]
+    for bundle in versions[1:]:
+        client.deploy("tally", bundle)
+        for _ in range(30):
+            client.insist(Kind.SEND, "a", "add", {"amount": 1})
+    world.run(12_000)
+    new = world.join("n4", client)
+    move(world, "n3", "n4")
+    world.run(3_000)
+    assert [new.pump.bundle(bundle_hash(bundle)) for bundle in versions] == versions
+
+
 def _leaving() -> tuple[World, Client]:
     """n4 holds no replica, and is being decommissioned."""
     world, client = tallies("a", nodes=3, shards=1, registry=True)
