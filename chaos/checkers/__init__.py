@@ -15,6 +15,7 @@ Raft and apply:
     erasures.py         nothing of what was erased is left
     files.py            large files that documents name
     old_history.py      what is left when old commands are deleted
+    kept.py             history and code outlive moves, splits and nodes
 
 What clients see:
     answers.py          acknowledgements, reads and their order

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.violation import Violation
+from chaos.sim import old_code
 from cluster.documents.deploy.bundle import code_hash
 from cluster.ids import LogIndex, NodeId, ShardId
 from cluster.raft.quorum import majority
@@ -35,6 +36,8 @@ class CompiledCode(WorkloadChecker):
         self._processes.append((node.name, node.pump.directory.compilations))
 
     def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: Command) -> None:
+        if command.space == old_code.SPACE:
+            return  # nodes also forget what has left its timeline, which may be before a slow replica runs the upgrade
         if command.kind == CommandKind.UPGRADE or (command.kind == CommandKind.CREATE and command.code_hash == self._code):
             have = {name for name, compilations in self._processes if command.code_hash in compilations.own}
             voters = node.pump.replicas[ShardId(shard)].raft.configuration_at(LogIndex(index)).voters

@@ -21,6 +21,7 @@ files.py           keeping large files
 storage.py         damage, read errors, and what is written when
 documents.py       apply, replay, records, sessions and visibility
 snapshots.py       compaction, old history, snapshot transfer and installation
+keeping.py         history and code for the replicas and nodes that take over
 telling.py         reads, watches and routing
 passing.py         presence values and events
 connections.py     telling documents who watches them
@@ -62,6 +63,7 @@ from chaos.mutants import (
     files,
     flows,
     following,
+    keeping,
     leases,
     letting_in,
     links,
@@ -111,6 +113,7 @@ CATALOGUE: tuple[Mutant, ...] = (
     *storage.MUTANTS,
     *documents.MUTANTS,
     *snapshots.MUTANTS,
+    *keeping.MUTANTS,
     *telling.MUTANTS,
     *passing.MUTANTS,
     *connections.MUTANTS,

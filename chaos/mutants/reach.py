@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from chaos.checkers import own_writes
 from chaos.sim import faults, remains
 from chaos.sim.days import Story
+from chaos.sim.fault_plan import COSTLY
 from chaos.sim.faults import Fault
 from chaos.sim.faulty_leader import LeaderFault
 from chaos.sim.scenario import PATIENT_MS, Scenario, deafens
@@ -107,6 +108,10 @@ STOLEN_NODES = Reach("stolen nodes", lambda scenario: scenario.story is not None
 DEPLOYMENTS = Reach(
     "nodes killed while code is deployed", lambda scenario: scenario.story is not None and scenario.story.story is Story.DEPLOY
 )
+RENEWALS = Reach("all nodes replaced", lambda scenario: scenario.story is not None and scenario.story.story is Story.RENEW)
+RENEWALS_WITH_WHOLE_HISTORY = Reach(
+    "all nodes replaced, whole history", lambda scenario: RENEWALS.reaches(scenario) and scenario.history_ms == math.inf
+)
 SENDS = Reach("sends", lambda scenario: any(work.space == "purse" for work in scenario.work))
 SENDS_AND_FORKS = Reach("sends, operator edits", lambda scenario: SENDS.reaches(scenario) and scenario.operator_edits)
 FLOWS = Reach("flows", lambda scenario: any(work.space == "errand" for work in scenario.work))
@@ -134,6 +139,14 @@ RESTORED_UPLOADS = Reach(
 UPGRADES = Reach("new code", lambda scenario: bool(scenario.upgrades_ms))
 REMADE = Reach("new code, ledgers made anew", lambda scenario: any(work.key == "u0.0" for work in scenario.work))
 SPLITS = Reach("splits", lambda scenario: bool(scenario.splits_ms))
+SPLITS_WITH_WHOLE_HISTORY = Reach(
+    "splits, whole history, no data lost",
+    lambda scenario: (
+        SPLITS.reaches(scenario)
+        and scenario.history_ms == math.inf
+        and not any(isinstance(fault, COSTLY) for fault in scenario.faults)
+    ),
+)
 ARCHIVES = Reach("archives", lambda scenario: scenario.archive is not None)
 ARCHIVES_AND_MOVES = Reach("archives, moves", lambda scenario: ARCHIVES.reaches(scenario) and MOVES.reaches(scenario))
 ARCHIVES_AND_CLOCKS = Reach("archives, alarms", lambda scenario: ARCHIVES.reaches(scenario) and CLOCKS.reaches(scenario))

@@ -62,6 +62,7 @@ Clients and operators:
     placement.py            events for the placement controller
     late_deployment.py      deploys new code during the run
     older_code.py           begins with code of release 0.2, and raises the log's semantics
+    old_code.py             deploys until a timeline has forgotten code that documents need
     access_changes.py       revokes tokens, and replaces the keys of an issuer
     late_items.py           brings what documents send each other again, late
     late_repeats.py         repeats calls whose idempotency keys are forgotten

@@ -15,6 +15,7 @@ import contextlib
 import enum
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from chaos.checkers.configurations import is_quorum
@@ -25,6 +26,7 @@ from chaos.sim.faults import SAFETY_MS, Fault, WrongClock
 from chaos.sim.membership import CLUSTER, SimulatedMembership, config_of, introduce, join, listed
 from chaos.sim.network import SILENCE_MS
 from chaos.sim.observer import Observer
+from chaos.sim.old_code import outdate_code
 from chaos.sim.randomness import Streams
 from chaos.sim.secrets import SimulatedSecrets
 from chaos.sim.workload import Work
@@ -45,6 +47,13 @@ if TYPE_CHECKING:
 
 STORY_SHARE = 0.08
 """Share of the seeds with the theme MIXED that have a story."""
+RENEW_SHARE = 0.02
+"""Share of the same seeds that have the story RENEW, whatever else they drew."""
+RENEW_BYTES_PER_SECOND = 12_000
+RENEW_CHUNK_BYTES = 1_024
+"""In that story snapshots and history are so slow that history takes longer than several moves, as in a real cluster."""
+RENEW_SPLITS_MAX = 2
+"""With more shards to move, it would take too much of the time that a run has to converge."""
 LOOK_S = 0.05
 ASK_AGAIN_S = 0.3
 PACE_MS = 20.0
@@ -73,6 +82,7 @@ class Story(enum.Enum):
     UNWELL = "unwell"
     STOLEN = "stolen-node"
     DEPLOY = "killed-while-deploying"
+    RENEW = "all-new"
 
 
 MEANING = {
@@ -83,6 +93,7 @@ MEANING = {
     Story.UNWELL: "a node stands still for 2 s, one cannot send to another, 10 % of packets are lost: nobody is replaced",
     Story.STOLEN: "secrets are replaced while a node is away; another one is stolen, shut out, and replaced by a new one",
     Story.DEPLOY: "new code is deployed twice, and each time the leader of documents in use is killed",
+    Story.RENEW: "three nodes join, and the first three are decommissioned at once, before history and old code have spread",
 }
 NODES_AT_START = {
     Story.GROW: 3,
@@ -92,6 +103,7 @@ NODES_AT_START = {
     Story.UNWELL: 5,
     Story.STOLEN: 3,
     Story.DEPLOY: 3,
+    Story.RENEW: 3,
 }
 NODES_JOINING = {
     Story.GROW: 2,
@@ -101,11 +113,13 @@ NODES_JOINING = {
     Story.UNWELL: 0,
     Story.STOLEN: 1,
     Story.DEPLOY: 0,
+    Story.RENEW: 3,
 }
 SIMULATED_ONLY = {
     Story.UNWELL: "needs a network that loses packets",
     Story.STOLEN: "is about secure clusters, and the load of real ones is a plain cluster's",
     Story.DEPLOY: "has bounds that only hold in simulated time",
+    Story.RENEW: "needs timelines that forget code soon",
 }
 """Why a story does not run with real nodes."""
 MARK_AT_END = {
@@ -116,6 +130,7 @@ MARK_AT_END = {
     Story.UNWELL: "healthy_nodes_kept",
     Story.STOLEN: "thieves_shut_out",
     Story.DEPLOY: "deployments_survived",
+    Story.RENEW: "clusters_renewed",
 }
 """The mark that is counted when a story has ended."""
 WAIT_MS_MAX = 900.0
@@ -156,7 +171,9 @@ def draw_story(streams: Streams, story: Story | None = None) -> StoryPlan | None
     """Draw the story of a seed, if it has one. story: the one to use, in a seed that must have it."""
     source = streams.named("days")
     drawn = source.random() < STORY_SHARE
-    chosen = source.choice(list(Story))
+    chosen = source.choice([each for each in Story if each is not Story.RENEW])
+    if streams.named("days/renew").random() < RENEW_SHARE:
+        drawn, chosen = True, Story.RENEW
     rules = PlacementRules(
         dead_after_ms=source.choice((900.0, 2_500.0)),
         warm_up_ms=2_000.0,
@@ -219,6 +236,8 @@ class StoryRunner(Observer):
         if self.plan is not None and self.plan.story is Story.STOLEN:
             self._secrets = {name: SimulatedSecrets(name) for name in world.first_names}
             world.network.believes = self._believes
+        if self.plan is not None and self.plan.story is Story.RENEW:
+            world.network.tell_barred = self._tell_barred
         if self.plan is not None:
             world.network.dials_on_request = True
             first = tuple(listed(name) for name in world.first_names)
@@ -243,6 +262,12 @@ class StoryRunner(Observer):
         if node.membership is not None:
             membership, node.membership = node.membership, None
             membership.loop.end()
+
+    def _tell_barred(self, name: NodeId, by: NodeId) -> None:
+        """Nodes that are removed together still hear each other, so they learn of it only from this."""
+        node = self.world.nodes[name]
+        if node.membership is not None:
+            node.run(partial(node.membership.members.on_barred, by))
 
     def zone_of(self, name: NodeId) -> str:
         """The zone of a node. The three zones are filled in turn."""
@@ -285,6 +310,15 @@ class StoryRunner(Observer):
         stays = plan.which % len(world.first_names)
         for name in [name for place, name in enumerate(world.first_names) if place != stays]:
             await self._decommission(name)
+
+    async def _renew(self, plan: StoryPlan) -> None:
+        world = self.world
+        self._begin_step("code is outdated")
+        await outdate_code(world)
+        for name in world.names[len(world.first_names) :]:
+            await self._join(name)
+        leaving = [self._loop.begin(self._decommission(name)) for name in world.first_names]
+        await self._until("the first nodes have left", lambda: all(each.done() for each in leaving))
 
     async def _replace(self, plan: StoryPlan) -> None:
         dead = self.world.first_names[plan.which % len(self.world.first_names)]
@@ -554,4 +588,5 @@ _STORIES: dict[Story, Callable[[StoryRunner, StoryPlan], Coroutine[Any, Any, Non
     Story.UNWELL: StoryRunner._disturb,
     Story.STOLEN: StoryRunner._steal,
     Story.DEPLOY: StoryRunner._deploy,
+    Story.RENEW: StoryRunner._renew,
 }

@@ -23,6 +23,7 @@ PHASES = {
     Story.UNWELL: 4,
     Story.STOLEN: 5,
     Story.DEPLOY: DEPLOY_PHASES,
+    Story.RENEW: 2,
 }
 """How long each story takes if nothing else fails, in multiples of SAFETY_MS."""
 

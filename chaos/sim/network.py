@@ -111,6 +111,8 @@ class Network:
     def __init__(self, clock: Clock, nodes: dict[NodeId, Endpoint], source_of: dict[Link, random.Random]) -> None:
         self._clock = clock
         self._nodes = nodes
+        self.tell_barred: Callable[[NodeId, NodeId], None] = lambda node, by: None
+        """Called when a removed node dials one that refuses it."""
         self.dials_on_request = False
         self.believes: Callable[[NodeId, NodeId], bool] = lambda node, other: True
         """Whether a node believes another one to be what it says."""
@@ -240,6 +242,8 @@ class Network:
             return
         reaches = self.reaches(link.sender, link.receiver)
         if not sender.answers or not reaches or not receiver.host_up or link.barred:
+            if link.barred and reaches and sender.answers and receiver.answers:
+                self.tell_barred(link.sender, link.receiver)
             self._dial_later(link)
         elif not receiver.up:
             if not link.refused:

@@ -239,6 +239,7 @@ class SimulatedNode:
             pump=PumpConfig(
                 limits.heartbeat_ms,
                 election,
+                snapshot_bytes_per_second=limits.snapshot_bytes_per_second,
                 snapshot_chunk_bytes=limits.snapshot_chunk_bytes,
                 placement=self.world.scenario.rules,
                 archive=archive.config if archive is not None else None,

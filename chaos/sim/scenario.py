@@ -24,6 +24,9 @@ from chaos.sim.days import (
     DEPLOY_PHASES,
     NODES_AT_START,
     NODES_JOINING,
+    RENEW_BYTES_PER_SECOND,
+    RENEW_CHUNK_BYTES,
+    RENEW_SPLITS_MAX,
     Story,
     StoryPlan,
     compatible,
@@ -36,6 +39,7 @@ from chaos.sim.faults import SAFETY_MS, ClocksAhead, Divergence, Fault, LeaderCu
 from chaos.sim.faulty_leader import SEEN_BY_RAFT, LeaderFault
 from chaos.sim.gateway_partition import GATEWAY_PARTITION
 from chaos.sim.gathering import GATHERING
+from chaos.sim.old_code import SHORT_TIMELINES
 from chaos.sim.operator import Errand
 from chaos.sim.operator_edits import STEPS
 from chaos.sim.overload import OVERLOADED
@@ -64,6 +68,7 @@ from chaos.sim.workload import (
 from cluster.documents.runtime import Settings
 from cluster.ids import NodeId
 from cluster.placement.rules import PlacementRules
+from cluster.pump.config import PumpConfig
 from cluster.pump.snapshot.sender import CHUNK_BYTES
 from cluster.shard.model.entries import COMMANDS_MAX
 from cluster.shard.reads.viewers import USUAL_CROWDS, CrowdLimits
@@ -126,7 +131,7 @@ class Limits:
     principals: how many users the clients belong to. One user may have several sessions.
     commands_max: commands in one log entry. The fewer, the more entries a leader leaves uncommitted when it fails.
     reply_timeout_ms: a client without an answer for so long closes its stream.
-    snapshot_chunk_bytes: how much of a snapshot is sent at a time.
+    snapshot_chunk_bytes: how much of a snapshot is sent at a time. snapshot_bytes_per_second: of snapshots and history.
     leader_fault: a fault that one leader keeps after everything else is healed.
     crowds: when viewers are served together.
     notice_after_ms: how long a commit index waits for entries that take it along.
@@ -167,6 +172,7 @@ class Limits:
     leader_fault: LeaderFault | None
     crowds: CrowdLimits
     notice_after_ms: float
+    snapshot_bytes_per_second: int = PumpConfig().snapshot_bytes_per_second
 
     @property
     def keys_max(self) -> int:
@@ -383,6 +389,13 @@ def _with_story(scenario: Scenario, story: StoryPlan) -> Scenario:
         limits = replace(scenario.limits, election_timeout_ms=1_000.0, lease_reads=False, operation_timeout_ms=PATIENT_MS)
         limits = replace(limits, sessions_max=Settings().sessions_max)
         scenario = replace(scenario, limits=limits, upgrades_ms=(), sites=False)
+    if story.story is Story.RENEW:  # slow transfers must end, so there is little else to transfer
+        work = steady_work(scenario.clients, SAFETY_MS * story.phases)
+        limits = replace(
+            scenario.limits, snapshot_bytes_per_second=RENEW_BYTES_PER_SECOND, snapshot_chunk_bytes=RENEW_CHUNK_BYTES
+        )
+        scenario = replace(scenario, limits=limits, upgrades_ms=(), uploads=False, archive=None, bounds=(SHORT_TIMELINES,))
+        scenario = replace(scenario, splits_ms=draw_splits(Streams(scenario.seed))[:RENEW_SPLITS_MAX])
     return replace(
         scenario,
         faults=compatible(tuple(found), story),

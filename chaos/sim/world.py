@@ -38,6 +38,7 @@ from chaos.checkers.fresh_instances import FreshInstances
 from chaos.checkers.full_disks import FullDisks
 from chaos.checkers.hanging import Hanging
 from chaos.checkers.history import NOWHERE, Call, History, Name, Place
+from chaos.checkers.kept import Kept
 from chaos.checkers.kiosks import Kiosks
 from chaos.checkers.known_clocks import KnownClocks
 from chaos.checkers.ledgers import Ledgers
@@ -293,6 +294,7 @@ class World:
             self.elections,
             self.commands,
             self.replicas,
+            Kept(self),
             self.answers,
             self.own_writes,
             self.full_disks,

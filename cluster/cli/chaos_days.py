@@ -10,7 +10,7 @@ from cluster.cli.chaos import Jobs
 from cluster.cli.output import Exit, WrongUsage, command, if_json, out, progress, say, styled, table
 from cluster.overview.words import counted
 
-STORIES = "3-5-3, dead-node, zone-loss, rolling-restart, unwell, stolen-node, killed-while-deploying"
+STORIES = "3-5-3, dead-node, zone-loss, rolling-restart, unwell, stolen-node, killed-while-deploying, all-new"
 
 
 @command

@@ -1,0 +1,120 @@
+"""Moves, splits and removals of nodes leave nothing behind: in the end some disk has each command of each document's history,
+and the code that records and histories name.
+
+Both reach a new replica after it may vote, so for a while there may be only one copy. That is why this is not asked:
+
+- where a fault takes data from a disk. A machine that died or left amid faults counts with what its disk has.
+- for history, if a leader that waited for some did not hear a member, or asked in vain. A move goes on then.
+- for history that is deleted when it is old, or left to the archive: see `old_history.py`. It ends at an erasure or a thaw.
+
+Only disks and memory are looked at. Nothing is loaded, because that would have code fetched.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from chaos.checkers.checker import Checker
+from chaos.checkers.history import Name
+from chaos.checkers.violation import Violation
+from chaos.sim.disk import Disk
+from chaos.sim.fault_plan import COSTLY
+from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId
+from cluster.shard.model.document import NO_CHAIN, decode_record
+from cluster.shard.model.entries import CHAIN_MARK_BYTES, CommandKind, HistoryRow, decode_row
+from cluster.storage import keys
+from cluster.storage.engine import Family
+
+if TYPE_CHECKING:
+    from chaos.sim.node import SimulatedNode
+    from chaos.sim.world import World
+
+CALM_AFTER_MS = 2_000.0
+"""So long after the faults, all nodes hear each other again."""
+_BEGINNING = NO_CHAIN[:CHAIN_MARK_BYTES]
+_ENDS = (CommandKind.ERASE, CommandKind.THAW)
+
+
+class Kept(Checker):
+    """See the module."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        scenario = world.scenario
+        self.needed = not any(isinstance(fault, COSTLY) for fault in scenario.faults)
+        shelves = scenario.archive is not None and scenario.archive.config.cold_after_ms > 0
+        self._whole = scenario.history_ms == math.inf and not shelves
+        """Whether all history has to be there."""
+        self._calm_ms = scenario.lasts_ms + CALM_AFTER_MS if scenario.faults else 0.0
+        self._deleted: set[NodeId] = set()
+        """Nodes that left while all was well. Their directories are deleted."""
+
+    def turned(self, node: SimulatedNode) -> None:
+        world = self.world
+        if node.name in world.story.leaving and world.now_ms > world.safety_ms(self._calm_ms):
+            self._deleted.add(node.name)
+        for replica in node.pump.replicas.values() if self._whole else ():
+            stored = replica.stored
+            if (stored.lacking or stored.leaving) and replica.leads and replica.id != SYSTEM_SHARD:
+                heard = {node.name, *(name for name, peer in node.pump.liveness._peers.items() if peer.acking)}
+                if stored.asked_in_vain or any(name not in heard for _, name in replica.raft.configuration.places):
+                    self._whole = False
+
+    def behind(self) -> list[str]:
+        """Others would wait for ever for a document whose code is lost, so that is looked for before them."""
+        if self._deleted:
+            self._find_code({code: name for name, _, code in self._documents()})
+        return []
+
+    def finished(self) -> None:
+        rows = _rows(self._disks())
+        named: dict[bytes, Name] = {}
+        for name, chain, code in self._documents():
+            history = self._history(name, chain[:CHAIN_MARK_BYTES], rows)
+            named |= {code: name} | {command.code_hash: name for row in history for command in row.commands}
+        self._find_code(named)
+        if self._whole:
+            self.world.marks["histories_kept"] += 1
+
+    def _disks(self) -> list[Disk]:
+        return [node.disk for node in self.world.nodes.values() if node.name not in self._deleted]
+
+    def _documents(self) -> Iterator[tuple[Name, bytes, bytes]]:
+        """Each document at its leader, with its chain, and its code if it is alive."""
+        leaders = [replica for node in self.world.running() for replica in node.pump.replicas.values() if replica.serves]
+        for replica in leaders:
+            for name in self.world.documents_of(replica.id) if replica.id != SYSTEM_SHARD else ():
+                live = replica.cache.peek(*name)
+                body = replica.cache.stored(DocumentId(*name)) if live is None else None
+                known = decode_record(body) if body else live
+                if known is not None:
+                    yield name, known.chain, known.code_hash if known.alive else b""
+
+    def _find_code(self, named: dict[bytes, Name]) -> None:
+        disks = self._disks()
+        for code, name in named.items():
+            if code and all(disk.peek(Family.BUNDLES, code) is None for disk in disks):
+                raise Violation("kept", f"no node has the code {code.hex()[:12]}, which {'/'.join(name)} has or had")
+
+    def _history(self, name: Name, mark: bytes, rows: dict[bytes, HistoryRow]) -> list[HistoryRow]:
+        """The rows that lead to a mark of the document's chain, the newest first."""
+        found: list[HistoryRow] = []
+        while mark != _BEGINNING and mark in rows:
+            found.append(row := rows[mark])
+            mark = _BEGINNING if any(command.kind in _ENDS for command in row.commands) else row.before
+        if mark != _BEGINNING and self._whole:
+            before = f" before entry {found[-1].log_index}" if found else ""
+            raise Violation("kept", f"no node has the last command of {'/'.join(name)}{before}")
+        return found
+
+
+def _rows(disks: list[Disk]) -> dict[bytes, HistoryRow]:
+    """The history on these disks, by the mark of the chain behind each row. The system shard's is large, and left out."""
+    system = keys.history_shard(SYSTEM_SHARD)
+    values = (
+        disk.peek(Family.HISTORY, key) for disk in disks for key in disk.keys(Family.HISTORY) if not key.startswith(system)
+    )
+    rows = (decode_row(value[keys.CHECKSUM_BYTES + keys.HISTORY_COUNT_BYTES :]) for value in dict.fromkeys(values) if value)
+    return {row.after: row for row in rows}

@@ -1,0 +1,32 @@
+"""Planted bugs in bringing history and code to the replicas and nodes that take over."""
+
+from __future__ import annotations
+
+from chaos.mutants.mutant import Patch, collector
+from chaos.mutants.reach import RENEWALS, RENEWALS_WITH_WHOLE_HISTORY, SPLITS_WITH_WHOLE_HISTORY
+from cluster.pump.placement.confchange import ConfigurationChanges
+from cluster.shard.model.directory import Directory
+from cluster.shard.persistence.snapshot import StoredShard
+from cluster.shard.persistence.split_data import SplitLeftovers
+
+MUTANTS, mutant = collector()
+
+
+@mutant("a move removes the last replica with the whole history while the others still fetch it", RENEWALS_WITH_WHOLE_HISTORY)
+def move_leaves_history_behind(patch: Patch) -> None:
+    patch.set(ConfigurationChanges, "_waits_for_history", lambda changes, replica, status: False)
+
+
+@mutant("the old half of a split deletes histories, and does not hand them to the new shard", SPLITS_WITH_WHOLE_HISTORY)
+def split_leaves_history_behind(patch: Patch) -> None:
+    patch.set(SplitLeftovers, "_inherits", lambda leftovers, document, interval: False)
+
+
+@mutant("new nodes fetch only the code of the timelines, although documents have older code", RENEWALS)
+def code_of_records_not_fetched(patch: Patch) -> None:
+    patch.set(Directory, "name_code", lambda directory, code_hash, batch: None)
+
+
+@mutant("new nodes do not fetch code that only history names", RENEWALS_WITH_WHOLE_HISTORY)
+def code_of_history_not_fetched(patch: Patch) -> None:
+    patch.set(StoredShard, "_name_code", lambda stored, body, batch: None)
