@@ -177,19 +177,33 @@ def _shown(schema: dict[str, Any]) -> set[str]:
 def names_in(functions: Iterable[Callable[..., Any]], cls: type) -> set[str]:
     """Every name in these functions, and in the functions of the author that they name."""
     found: set[str] = set()
-    pending: list[Any] = list(functions)
+    pending = list(functions)
+    seen = set(pending)
     while pending:
-        part = pending.pop()
-        found |= getattr(part, "_moot_names", frozenset())  # a function in WebAssembly says itself what it uses
-        code: CodeType = part.__code__ if isinstance(part, FunctionType) else part
-        constants = [one for each in code.co_consts for one in (each if isinstance(each, tuple | frozenset) else (each,))]
-        names = {*code.co_names, *(constant for constant in constants if isinstance(constant, str))} - found
-        found |= names
-        pending += [constant for constant in code.co_consts if isinstance(constant, CodeType)]
-        pending += [each for name in names if isinstance(each := inspect.getattr_static(cls, name, None), FunctionType)]
-        if isinstance(part, FunctionType):
-            pending += [each for name in names if isinstance(each := part.__globals__.get(name), FunctionType)]
+        function = pending.pop()
+        names = set(_names_of(function.__code__))
+        found.update(names, getattr(function, "_moot_names", ()))  # a function in WebAssembly says itself what it uses
+        for name in names:
+            for named in (inspect.getattr_static(cls, name, None), function.__globals__.get(name)):
+                if isinstance(named, FunctionType) and named not in seen and not _is_ours(named):
+                    seen.add(named)
+                    pending.append(named)
     return found
+
+
+def _is_ours(function: FunctionType) -> bool:
+    return function.__globals__.get("__name__", "").partition(".")[0] == __name__.partition(".")[0]
+
+
+def _names_of(code: CodeType) -> Iterator[str]:
+    """The names and texts in some code, with its lambdas, comprehensions and inner functions."""
+    yield from code.co_names
+    for constant in code.co_consts:
+        for each in constant if isinstance(constant, tuple | frozenset) else (constant,):
+            if isinstance(each, CodeType):
+                yield from _names_of(each)
+            elif isinstance(each, str):
+                yield each
 
 
 def hooks_needed(old: Declaration, new: Declaration) -> list[Change]:
@@ -299,7 +313,7 @@ def flows_changed(old: Declaration, new: Declaration) -> dict[str, Change]:
             reason = f"several awaits are called {flow}.{label}, and they have changed, so nobody knows which one flows wait at"
             found[name] = Change(name, "flow", reason, f'give them names: `step="{step.name}"` for this one')
     for handlers, others in ((old.answers, new.answers), (old.alarms, new.alarms)):
-        for name in handlers.keys() - others.keys() if old.flows else ():
+        for name in sorted(handlers.keys() - others.keys()) if old.flows else ():
             if name in new.handlers:
                 found[name] = Change(
                     name, "flow", f"flows wait at {name} for something else", "give the new await another name"

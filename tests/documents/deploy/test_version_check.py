@@ -317,3 +317,27 @@ def test_a_constructor_takes_what_was_enough_before() -> None:
     without = loaded(f"{HEAD}class Note(Document):\n    gate = anyone\n    a: int = 0", name="note")
     assert "construct needs b now" in refusal(without, program(taking, 2))
     assert "construct takes no b any more" in refusal(program(taking), without)
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        "(lambda: mend(self))()",
+        "all(mend(self) for _ in 'x')",
+        "[mend(self) for _ in 'x']",
+        "self.one(); self.other()",
+    ],
+)
+def test_a_hook_may_set_a_field_in_a_function_wherever_it_calls_that(body: str) -> None:
+    """That depended on the version of Python, and with two methods on the hashes of the process."""
+    head = f"{HEAD}def mend(note): note.a = ['x']\n"
+    methods = "def one(self): mend(self)\ndef other(self): return lambda: mend(self)"
+    hook = f"@on.upgrade(since=1)\ndef lead(self, ctx: Command) -> None: {body}"
+    check_successor([program("a: list[int]")], program(f"a: list[str]\n{methods}\n{hook}", 2, head))
+
+
+def test_names_in_functions_of_moot_are_not_read_by_a_hook() -> None:
+    """A field that had such a name was dropped without a question."""
+    hook = "@on.upgrade(since=1)\ndef lead(self, ctx: Command) -> None: self.a = deepcopy(1)"
+    after = program(f"a: int = 0\n{hook}", 2, f"from copy import deepcopy\n{HEAD}")
+    assert fields_dropped(program("a: int = 0\nsend: int = 0"), after) == ("send",)
