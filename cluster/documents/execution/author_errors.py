@@ -119,7 +119,7 @@ def text_of_error(error: BaseException) -> str:
     """
     try:
         return encodable(f"{type(error).__name__}: {error}")
-    except (Exception, Exhausted):
+    except (Exception, Exhausted, Fault):
         return f"{type(error).__name__}, whose own text cannot be made"
 
 

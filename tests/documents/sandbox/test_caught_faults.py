@@ -393,3 +393,19 @@ def test_a_fault_while_modules_load_is_named(monkeypatch: pytest.MonkeyPatch, na
 def test_what_names_the_class_of_a_handler_is_paid_for(format: int, ends: Code) -> None:
     second = "try: [][0]; except 'e' * 10_000_000 and IndexError: return ''"
     assert agreed(code_of("count: int = field.public(0)", "pass", second, format=format)).code is ends
+
+
+def test_a_fault_in_the_text_of_an_error_costs_only_that_text(
+    stage: Callable[..., Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Only operators read it, so replicas do not differ."""
+    odd = """
+class Odd(Exception):
+    def __str__(self):
+        try: needs_memory()
+        finally: pass
+"""
+    document = stage(HIDDEN_IN.format("    raise Odd") + odd)
+    monkeypatch.setattr(Text, "__init__", run_out)
+    assert "shown" not in document.view()
+    assert "Odd, whose own text cannot be made" in document.instance._evaluator.failures[0].error
