@@ -108,7 +108,7 @@ class _ClassReader:
         declaration.refusals = refusals
         if cls.__dictoffset__:
             self._refuse(cls, "base-class", "a base class gives documents undeclared attributes", "derive from Document alone")
-        for name in RESERVED & set(cls.__dict__):
+        for name in sorted(RESERVED & set(cls.__dict__)):
             self._refuse(cls, "reserved-name", f"an attribute named {name} hides a namespace", "choose another name")
         for name, annotation, value, owner in list(self._fields()):
             self._field(name, annotation, value, owner)

@@ -358,7 +358,7 @@ class Membership:
                     self._try_other_addresses()
                 if self._introduced and self._pump.connected:
                     continue
-                for place in {*self._configured, *self._relocated.addresses} - refused:
+                for place in sorted({*self._configured, *self._relocated.addresses} - refused):
                     if place not in asked or asked[place].done():
                         asked[place] = asyncio.create_task(ask(*place))
         finally:

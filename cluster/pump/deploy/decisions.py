@@ -77,7 +77,7 @@ class DecisionSync:
         encoded = self._directory.encode()
         node_metadata.remember_directory(self._turn.batch, encoded)
         self.tell()
-        for node in set(peers).difference(self._peers):
+        for node in sorted(set(peers).difference(self._peers)):
             self._turn.send_bulk(node, DecisionsReply(encoded))  # so that a removed node learns of its removal
         self._tell_parts(ShardMap(decisions.shard_map) if decisions.shard_map is not None else None)
         if decisions.held_alarms != held:

@@ -194,7 +194,7 @@ class Files:
     def doubt(self, before: Iterable[tuple[str, int]], now: Iterable[tuple[str, int]]) -> None:
         """The record of a document named these files, and the one that replaces it names those."""
         self.has_news = True
-        self.doubtful |= {hash: None for hash, _ in set(before).difference(now)}
+        self.doubtful |= {hash: None for hash, _ in sorted(set(before).difference(now))}
 
     def need(self, hash: str, size: int) -> None:
         """This node should have a file."""
