@@ -171,7 +171,7 @@ def draw_story(streams: Streams, story: Story | None = None) -> StoryPlan | None
     """Draw the story of a seed, if it has one. story: the one to use, in a seed that must have it."""
     source = streams.named("days")
     drawn = source.random() < STORY_SHARE
-    chosen = source.choice([each for each in Story if each is not Story.RENEW])
+    chosen: Story = source.choice([each for each in Story if each is not Story.RENEW])
     if streams.named("days/renew").random() < RENEW_SHARE:
         drawn, chosen = True, Story.RENEW
     rules = PlacementRules(

@@ -192,7 +192,8 @@ def names_in(functions: Iterable[Callable[..., Any]], cls: type) -> set[str]:
 
 
 def _is_ours(function: FunctionType) -> bool:
-    return function.__globals__.get("__name__", "").partition(".")[0] == __name__.partition(".")[0]
+    module: str = function.__globals__.get("__name__", "")
+    return module.partition(".")[0] == __name__.partition(".")[0]
 
 
 def _names_of(code: CodeType) -> Iterator[str]:

@@ -156,7 +156,7 @@ class StrType(KeyType):
             check_encodable(value)
         return value  # type: ignore[no-any-return]
 
-    from_plain = from_json
+    from_plain = from_json  # type: ignore[assignment]
 
     def wire_key(self, plain: Any) -> str:
         return plain  # type: ignore[no-any-return]
