@@ -17,6 +17,7 @@ from cluster.raft.effects import Role
 from cluster.raft.messages import AppendEntriesReply, HardState, RequestVote, RequestVoteReply
 from cluster.raft.progress import Progress
 from cluster.raft.state import NOBODY, State
+from cluster.shard.replica import ShardReplica
 from cluster.storage.log import ShardLog
 
 MUTANTS, mutant = collector()
@@ -131,10 +132,9 @@ def dead_leaders_vote_awaited(patch: Patch) -> None:
     patch.set(election, "_verdict", lambda state, now_ms: quorum.vote_result(state.configuration, state.votes))
 
 
-@mutant("a replica that waits for code takes its usual turn to replace a dead leader", DEPLOYMENTS)
-def unready_replica_campaigns_first(patch: Patch) -> None:
-    patch.set(core.Raft, "apply_stalled", lambda raft: None)
-    patch.set(election, "BEHIND_ENTRIES", 1 << 62)
+@mutant("a replica that waits for code, and had to win an election, goes on leading", DEPLOYMENTS)
+def unready_leader_stays(patch: Patch) -> None:
+    patch.set(ShardReplica, "give_way", lambda replica, peer, applied, now_ms, turn: False)
 
 
 # leading

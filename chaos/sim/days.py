@@ -55,6 +55,8 @@ RENEW_CHUNK_BYTES = 1_024
 RENEW_SPLITS_MAX = 2
 """With more shards to move, it would take too much of the time that a run has to converge."""
 LOOK_S = 0.05
+GLANCE_S = 0.000_2
+GLANCES = 500
 ASK_AGAIN_S = 0.3
 PACE_MS = 20.0
 """Time between two writes of the steady load."""
@@ -411,6 +413,8 @@ class StoryRunner(Observer):
             began_ms = world.now_ms
             world.upgrades.deploy()
             await asyncio.sleep(plan.away_ms / 10_000)
+            if plan.which % 2:
+                await self._until_logs_differ()
             victim = self._steady_leader() or victim
             self._begin_step(f"{victim} dies while code is deployed")
             world.nodes[victim].down_until_ms = float("inf")
@@ -423,6 +427,15 @@ class StoryRunner(Observer):
             world.nodes[victim].restart()
         await asyncio.sleep(WAIT_MS_MAX / 1000)
         self._check_waits()
+
+    async def _until_logs_differ(self) -> None:
+        """Wait a little for a moment at which only one follower has the last entry of the steady load. Only it can win then."""
+        shard = self.world.splits.shard_map.shard_of(*STEADY)
+        replicas = [node.pump.replicas[shard] for node in self.world.running()]
+        for _ in range(GLANCES):
+            if len({replica.raft.last_index for replica in replicas if not replica.leads}) > 1:
+                return
+            await asyncio.sleep(GLANCE_S)
 
     def _can_be_missed(self, name: NodeId) -> bool:
         """Whether the others have a quorum without this node, and it has their log, but perhaps not applied it."""

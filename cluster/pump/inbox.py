@@ -268,6 +268,8 @@ class Inbox:
             self._divergences.on_applied(replica, item, now_ms, self._context.turn)
             if self._divergences.compares:
                 self._context.schedule.parts_called = True
+            if replica.health.stalled and replica.give_way(item.sender, item.index, now_ms, self._context.turn):
+                self._context.replica_changed(replica, now_ms)
             return
         check_comparison(item, self._context.router)
         if isinstance(item, HealedItem):

@@ -27,6 +27,7 @@ from cluster.raft.events import (
     PeerUnreachable,
     Receive,
     SnapshotFailed,
+    Transfer,
 )
 from cluster.raft.messages import AppendEntriesReply, Message, RequestVote, SnapshotMeta, TimeoutNow
 from cluster.session.operations import Operation
@@ -433,6 +434,15 @@ class ShardReplica:
         if self._leader_transfer is None:
             self._leader_transfer = LeaderTransfer()
         self._leader_transfer.attempt(self, now_ms, turn, wrong_clocks)
+
+    def give_way(self, peer: ReplicaId, applied: LogIndex, now_ms: float, turn: Turn) -> bool:
+        """Apply is stalled, and a peer says what it has applied. A new leader transfers leadership to one that is further: it
+        may have won only because it had the longest log. Returns whether it tried that.
+        """
+        gives = self.leads and self.intake.led_term is None and applied > self.applied
+        if gives:
+            self.handle(Transfer(peer), now_ms, turn)
+        return gives
 
     def stop(self, turn: Turn) -> None:
         """Take this replica down: answer everybody who waits here. It must not be used afterwards."""

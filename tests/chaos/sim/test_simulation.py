@@ -162,6 +162,7 @@ FOUND_BUGS = {
     16000202: "the simulator's own: it expected entries of a shard that was just split off",
     18000948: "a damaged replica that had lost sight of its sleeping leader never asked it for a snapshot",
     19000052: "live pages stood still for a minute, because their question was lost at a leader that heard nobody",
+    22000306: "a replica that had to win an election led a shard while it compiled code, although another voter had it",
 }
 """Seeds that failed once, and the bug that each found."""
 

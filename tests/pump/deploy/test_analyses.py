@@ -80,6 +80,28 @@ def test_a_node_that_restarts_goes_on_as_soon_as_its_code_is_analysed() -> None:
     assert len(set(world.records("a"))) == 1
 
 
+def test_a_new_leader_that_waits_for_code_gives_way_to_a_voter_that_has_it() -> None:
+    """It had to win, because it alone had the last entry. The shard stood still until it had compiled the code."""
+    cluster = _Cluster()
+    world = cluster.world
+    old = world.leader("a")
+    waiting, ready = world.others(old)
+    shard = old.pump.router.shard_of("tally", "a")
+    waiting.crash()
+    assert world.client(old.name).insist(Kind.SEND, "a", "add", {"amount": 1}).failure is None
+    cluster.held = {waiting}
+    waiting.boot()
+    replica = waiting.pump.replicas[shard]
+    world.run_until(lambda: replica.health.stalled)
+    world.cut_off(old.name, ready.name)
+    assert world.client(old.name).insist(Kind.SEND, "a", "add", {"amount": 1}).failure is None
+    assert replica.raft.last_index > ready.pump.replicas[shard].raft.last_index
+    old.crash()
+    world.run_until(lambda: ready.pump.replicas[shard].serves, within_ms=5_000)
+    assert world.client(ready.name).insist(Kind.SEND, "a", "add", {"amount": 1}).index == 4
+    assert replica.health.stalled
+
+
 def test_all_code_is_compiled_however_much_is_analysed_at_once() -> None:
     """The loader keeps few analyses. Code that waited for its turn was pushed out by others, and those by it."""
     cluster = _Cluster()
