@@ -32,6 +32,8 @@ def on_transfer(state: State, event: Transfer, now_ms: float) -> None:
         state.effects.refusal = InvalidRequest(f"replica {event.to} is not another voter of this group")
     elif not _is_there(state, event.to, now_ms):
         state.effects.refusal = Unavailable(f"the node of replica {event.to} is not heard", retry_after_ms=1000)
+    elif _needs_snapshot(state, event.to):
+        state.effects.refusal = Unavailable(f"replica {event.to} needs a snapshot first", retry_after_ms=1000)
     else:
         begin(state, event.to, now_ms)
 
@@ -42,10 +44,16 @@ def _is_there(state: State, voter: ReplicaId, now_ms: float) -> bool:
     return answered or now_ms - state.liveness.heard_ms(voter) < state.config.election_timeout_ms_min
 
 
+def _needs_snapshot(state: State, voter: ReplicaId) -> bool:
+    """Whether its next entry was compacted. That also holds in the pause after a snapshot has failed."""
+    return state.progress[voter].next_index <= state.log.snapshot.index
+
+
 def begin(state: State, to: ReplicaId, now_ms: float) -> None:
     state.transfer_to = to
     state.transfer_until_ms = now_ms + state.config.election_timeout_ms_min
     state.timeout_now_sent = False
+    state.progress[to].probe_sent = False  # after a long silence, the next probe would come when the transfer is over
 
 
 def transferring(state: State) -> Transferring:
@@ -55,7 +63,8 @@ def transferring(state: State) -> Transferring:
 
 
 def tell_successor(state: State) -> None:
-    """Leader, at the end of each step: send TimeoutNow once the successor has the whole log durably."""
+    """Leader, at the end of each step: send TimeoutNow once the successor has the whole log durably. Proposals do not wait for
+    one that needs a snapshot."""
     to = state.transfer_to
     if to is None or state.timeout_now_sent:
         return
@@ -66,6 +75,8 @@ def tell_successor(state: State) -> None:
             state.timeouts_sent = {}
         state.timeouts_sent[to] = last
         state.send_now(to, TimeoutNow(state.term, last))
+    elif _needs_snapshot(state, to):
+        _abort(state)
 
 
 def best_successor(state: State) -> ReplicaId | None:
@@ -90,8 +101,12 @@ def call_successor(state: State) -> None:
 def abort_if_due(state: State, now_ms: float) -> None:
     """Leader: abort a transfer that did not succeed within a minimum election timeout (trap 40)."""
     if now_ms >= state.transfer_until_ms:
-        state.transfer_to = None
-        state.transfer_until_ms = math.inf
+        _abort(state)
+
+
+def _abort(state: State) -> None:
+    state.transfer_to = None
+    state.transfer_until_ms = math.inf
 
 
 def may_still_campaign(state: State) -> bool:

@@ -9,10 +9,11 @@ import pytest
 from cluster.errors import InvalidRequest, NotLeader, Transferring, Unavailable
 from cluster.ids import ReplicaId
 from cluster.raft.effects import Effects, Role
-from cluster.raft.events import Deadline, Transfer
-from cluster.raft.messages import TimeoutNow
+from cluster.raft.events import Deadline, PeerUnreachable, SnapshotFailed, Transfer
+from cluster.raft.messages import AppendEntries, TimeoutNow
 from tests.raft.network import TEST_CONFIG, led_cluster
 from tests.raft.solo import Solo, accept, append, campaigning, leading, run, timeout_now, to, vote_reply, vote_request
+from tests.raft.test_snapshot import compacted_leader, offered
 
 
 def hand_over(solo: Solo, peer: int) -> Effects:
@@ -71,6 +72,27 @@ def test_transfer_that_does_not_succeed_is_given_up_after_an_election_timeout() 
     assert solo.core.role is Role.LEADER
     assert solo.propose(b"b").ticket is not None
     assert told(solo.receive(2, accept(1, 2)), 2) == [], "an aborted transfer does not come back"
+
+
+def test_successor_that_was_away_is_asked_at_once() -> None:
+    """The pause between probes had grown to an election timeout, and the group took no proposals until the next one."""
+    solo = leading()
+    solo.propose(b"a")
+    solo.persist()
+    solo.step(PeerUnreachable(ReplicaId(3)))
+    assert [type(message) for message in to(hand_over(solo, 3), 3)] == [AppendEntries]
+    assert told(solo.receive(3, accept(1, 2)), 3) == [timeout_now(1, 2)]
+
+
+def test_no_proposal_waits_for_the_snapshot_of_a_successor() -> None:
+    solo = compacted_leader()
+    assert hand_over(solo, 3).refusal is None
+    offered(solo)
+    assert solo.core.transferring_to is None
+    assert isinstance(hand_over(solo, 3).refusal, Unavailable)
+    solo.step(SnapshotFailed(ReplicaId(3)))
+    assert not hand_over(solo, 3).snapshot_to, "the pause after a failure is kept"
+    assert solo.propose(b"a").ticket is not None
 
 
 def test_transfer_to_the_same_successor_may_be_tried_again() -> None:
