@@ -19,7 +19,7 @@ from cluster.pump.snapshot import sender as snapshot_sending
 from cluster.session.operations import Kind
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.health import HealthEvent
-from cluster.shard.messages.turn import HistoryChunk, RaftItem, SnapshotChunk, SnapshotClose, SnapshotOpening, Turn
+from cluster.shard.messages.turn import HistoryChunk, HistoryPull, RaftItem, SnapshotChunk, SnapshotClose, SnapshotOpening, Turn
 from cluster.shard.model.epochs import EPOCHS_SKIPPED
 from cluster.shard.persistence import cache
 from cluster.shard.replica import ShardReplica
@@ -398,6 +398,16 @@ def test_missing_history_is_requested_again_after_any_interruption(
     assert late.pump.replicas[SHARD].stored.lacking is not None
     tap.loses_history = lambda chunk: False
     check_whole(world)
+
+
+def test_an_idle_node_takes_a_turn_for_a_request() -> None:
+    """It answered at its next heartbeat. So an idle node sent ten chunks a second, whatever its rate limit was."""
+    world, late, _ = without_history()
+    leader = world.leader(KEYS[0])
+    asking, asked = late.pump.replicas[SHARD], leader_replica(world)
+    world.run_until(lambda: not leader.pump.calls_for_turn)
+    leader.receive(late.name, Lane.RAFT, HistoryPull(SHARD, asking.replica, asked.replica, LogIndex(0), asked.applied, b""))
+    assert leader.pump.calls_for_turn
 
 
 def test_what_was_asked_for_before_the_newest_snapshot_is_not_all_history() -> None:
