@@ -429,7 +429,10 @@ class Authored(Observer):
         UnaryCall(self.world, self.world.streams.named(f"authored/{key.hex()}"), operation, answered).start()
 
     def end(self) -> None:
-        """The run is over."""
+        """The run is over. A check may have failed at what a message did before its sender had the answer."""
+        for seat in self._seats:
+            if seat.open_call is not None:
+                self.noted("actor", seat.actor.who, f"{seat.open_call} is on its way")
         if self._seats:
             self._workers.end()
 
@@ -455,7 +458,7 @@ class _Seat:
         self._client = world.clients[number]
         self._entering: Step | None = None
         self._task: Task | None = None
-        self._call: Call | None = None
+        self.open_call: Call | None = None
 
     @property
     def view(self) -> Any:
@@ -515,7 +518,7 @@ class _Seat:
 
     def send(self, call: Call) -> None:
         """See Seat."""
-        self._call = call
+        self.open_call = call
         self._authored.sent(call)
         work = self._work(*operation_of(call))
         if call.request or work.kind is Kind.ANSWER:  # it is no part of a session
@@ -532,7 +535,7 @@ class _Seat:
 
     def answered(self, reply: Reply) -> None:
         """The answer to the last message is there. The rule goes on as soon as the client has dealt with it."""
-        call, self._call = self._call, None
+        call, self.open_call = self.open_call, None
         assert call is not None
         assert self._task is not None
         error = None if reply.failure is None else raised_by(reply.failure, self._authored.refusals)

@@ -163,7 +163,7 @@ def test_the_command_tells_what_happened_the_state_and_how_to_see_it_again() -> 
     assert "seed 2 FAILED  cards_of_others_are_secret: assert told <= " in done.stdout
     assert done.stderr.startswith("seed 2 FAILED  cards_of_others_are_secret: "), "it is told before it is reduced"
     assert "shrunk from " in done.stdout
-    assert "draw() -> done" in done.stdout
+    assert re.search(r"draw\(\) (-> done|is on its way)", done.stdout), "others may see it before its sender does"
     assert "@test sees {" in done.stdout
     again = re.search(r"^again    moot chaos sim (.* --only .*)$", done.stdout, flags=re.MULTILINE)
     assert again is not None
