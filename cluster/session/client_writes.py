@@ -214,14 +214,14 @@ class DocumentWrites:
         A write with a lost copy never gets another number in its session, because the copy could run with the old one too. It
         moves to a new session if a gap keeps the copy from ever running, and is given up otherwise. After new numbers only the
         first write is sent, and the others after its reply. A late copy may have used its number, and then no write may
-        overtake it.
+        overtake it. The numbers of a tainted session are not given again: each might meet a copy of another write.
         """
         assert self.in_flight == 0
         if self.expected is not None:  # another write may have used this number since the server told it
             self.expected = max(self.expected, self.consumed_through + 1)
         given_up: list[Pending] = []
         moves = self.expected is not None and bool(self.sent) and (self.reused or self.expected < self.sent[0].sequence)
-        leaves = self.forgotten or (moves and any(pending.ambiguous for pending in self.sent))
+        leaves = self.forgotten or (moves and (self.tainted or any(pending.ambiguous for pending in self.sent)))
         if leaves:
             if self.forgotten or self.tainted:
                 given_up = [pending for pending in self.sent if pending.ambiguous]

@@ -288,6 +288,20 @@ def test_a_number_that_a_late_copy_has_taken_is_not_used_again() -> None:
     assert numbers([again]) == [(2, b"2")]
 
 
+def test_numbers_of_refused_writes_that_have_lost_copies_are_not_given_again() -> None:
+    """The next write filled the gap, so those copies ran, and the write behind it was told KEY_REUSED."""
+    bench = connected()
+    old = bench.client.session
+    lost = Failure("UNAVAILABLE", "", True, "unknown")
+    effects = bench.step(Received([Reply(each.id, failure=lost) for each in sent(bench.send(b"1", b"2"))]))
+    refused = Failure("BALANCE_EXHAUSTED", "", False, "no")
+    bench.step(Received([Reply(each.id, failure=refused) for each in sent(effects) or sent(bench.after(100))]))
+    (third,) = sent(bench.send(b"3"))
+    (frame,) = bench.step(Received([gap(third, 1)])).frames or bench.after(200).frames
+    assert numbers(frame.operations) == [(1, b"3")]
+    assert frame.session not in (b"", old)
+
+
 def test_a_forgotten_session_is_left_for_a_new_one_by_what_certainly_has_not_run() -> None:
     bench = connected()
     old = bench.client.session

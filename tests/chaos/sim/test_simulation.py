@@ -163,6 +163,7 @@ FOUND_BUGS = {
     18000948: "a damaged replica that had lost sight of its sleeping leader never asked it for a snapshot",
     19000052: "live pages stood still for a minute, because their question was lost at a leader that heard nobody",
     22000306: "a replica that had to win an election led a shard while it compiled code, although another voter had it",
+    23001273: "a client gave the numbers of refused writes again, and their lost copies had used them",
 }
 """Seeds that failed once, and the bug that each found."""
 
