@@ -72,6 +72,8 @@ class Files(Checker):
             prefix = keys.records_prefix(shard, replica.cache.generation)
             for key in node.disk.keys(Family.RECORDS):
                 if key.startswith(prefix + SPACE.encode()) and hash in files_of(_state(node, key)):
+                    if not replica.cache.owns(*keys.document_of(key[len(prefix) :])):
+                        continue  # what a split has left behind may be older than the record of the new shard
                     raise Violation("files", f"{node.name} erases {hash[:8]}, which {key[8:]!r} names")
 
     def behind(self) -> list[str]:
