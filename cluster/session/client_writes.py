@@ -2,7 +2,7 @@
 
 A write gets its number when it is first sent. A refused write may have used its number or not. If not, the server refuses the
 next write with the number that it expects, and all writes without a reply get new numbers from there. A number that is known to
-be used never goes to another write.
+be used never goes to another write. Nor does one that a lost copy may still use: the client goes on with a new session then.
 
 The server remembers a limited number of sessions for each document. If it has forgotten this one, the client goes on with a new
 session. Writes that may have run in the old session get OUTCOME_UNKNOWN. The others run in the new one, still once and in
