@@ -49,6 +49,20 @@ def test_a_table_is_shown_as_its_field_is(stage: Callable[..., Any], key: str) -
     assert {name: job.number for name, job in export.type.from_json(offered).items()} == dict.fromkeys(view["jobs"], 7)
 
 
+@pytest.mark.parametrize(("field", "shown"), [("private(", None), ("visible(may_see, ", {"2": {"number": 2}})])
+def test_a_result_has_all_rows_whatever_the_field_shows(stage: Callable[..., Any], field: str, shown: object) -> None:
+    """Only hidden fields of the rows stay hidden, and exports have even these."""
+    policy = "@read.policy\n    def may_see(self, job: Job, who: Principal) -> bool: return job.number == 2"
+    source = SOURCE.format(key="key='number'", shown="self.jobs").replace("Record, Table", "Principal, Record, Table")
+    jobs = stage(source.replace("jobs: Table[Job] = field.public(", f"{policy}\n    jobs: Table[Job] = field.{field}"))
+    jobs.answer("add", number=1)
+    answer, view = jobs.answer("add", number=2), jobs.view("bob")
+    offered = json.loads(jobs.instance.exported("offered", Principal("bob", "acme")))
+    assert view.get("jobs") == shown
+    assert view["again"] == answer == {"1": {"number": 1}, "2": {"number": 2}}
+    assert offered == {name: {**row, "secret": "hidden"} for name, row in answer.items()}
+
+
 def test_a_list_of_rows_is_told_which_type_it_has(stage: Callable[..., Any]) -> None:
     jobs = stage(SOURCE.format(key="", shown="self.jobs.where(number=7)"))
     assert jobs.view()["again"] == {}
