@@ -458,6 +458,13 @@ def test_a_message_whose_answer_was_lost_is_shown_once() -> None:
     assert _told("lost_answer.mjs") == {"shown": [[], ["tea"], ["tea"], ["tea"]], "index": 2}
 
 
+def test_numbers_of_refused_writes_that_have_lost_copies_are_not_given_again() -> None:
+    """The next write filled the gap, so those copies ran, and the write behind it was told KEY_REUSED."""
+    refused = [["old", 1, "tea"], ["old", 2, "milk"]]
+    written = _told("lost_copies.mjs", client=STATIC / "moot" / "session.js")
+    assert written == [*refused, *refused, ["old", 3, "cake"], ["new", 1, "cake"]]
+
+
 def test_a_page_renews_its_token_at_three_quarters_of_the_time() -> None:
     """Browsers would not wait for a year, and a token that has expired must not be asked for without a pause."""
     assert _told("renewal.mjs") == {"pauses": [2_700_000, 1_000_000_000, 1_000], "sent": ["second", "third"]}
