@@ -22,6 +22,7 @@ from cluster.documents.deploy.link_check import BrokenLink, broken_links, may_li
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.deploy.send_check import BrokenMessage, broken_messages, may_send, targets_of
 from cluster.documents.deploy.viewer_check import ChosenViewer, chosen_viewers
+from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.runtime import Program
 from cluster.errors import ClusterError, InvalidRequest, PermissionDenied, UnknownSpace
 from cluster.ids import DocumentId, Principal
@@ -62,7 +63,8 @@ def check_code(name: str, bundle: bytes, sample: int, force: bool, cluster: Clus
         return judged, programs, [await exported_history(places, DocumentId(name, key)) for key in chosen]
 
     judged, programs, histories = run(ask())
-    viewers = chosen_viewers(BundleLoader().load(bundle))
+    program = BundleLoader().load(bundle)
+    viewers, warnings = chosen_viewers(program), [*judged.warnings, *_warnings(program)]
     links = None if programs is None else broken_links(name, programs)
     messages = None if programs is None else broken_messages(name, programs)
     found, skipped = _shadowed(histories, bundle)
@@ -75,7 +77,7 @@ def check_code(name: str, bundle: bytes, sample: int, force: bool, cluster: Clus
             "version": judged.space.version,
             "differs": differs,
             "fields_dropped": dropped,
-            "warnings": list(judged.warnings),
+            "warnings": warnings,
             "links_broken": None if links is None else [asdict(each) for each in links],
             "messages_broken": None if messages is None else [asdict(each) for each in messages],
             "viewers_chosen": [asdict(each) for each in viewers],
@@ -84,7 +86,7 @@ def check_code(name: str, bundle: bytes, sample: int, force: bool, cluster: Clus
         }
     )
     print_differences(found, skipped, dropped)
-    for warning in judged.warnings:
+    for warning in warnings:
         say(warning, "yellow")
     if programs is None:
         say("links and messages were not checked: only operators may see the code of all spaces", "yellow")
@@ -94,13 +96,20 @@ def check_code(name: str, bundle: bytes, sample: int, force: bool, cluster: Clus
 
 
 def say_doubts(name: str, bundle: bytes, cluster: Cluster) -> None:
-    """After a deployment, name views whose caller chooses a principal, and what links and messages between spaces do not bring.
-    Who may not see the code of other spaces is not told of the latter.
+    """After a deployment, name what can never work, views whose caller chooses a principal, and what links and messages between
+    spaces do not bring. Who may not see the code of other spaces is not told of the last.
     """
     with suppress(ClusterError):  # the code is deployed, whatever becomes of these questions
-        _say_chosen(chosen_viewers(BundleLoader().load(bundle)))
+        program = BundleLoader().load(bundle)
+        for warning in _warnings(program):
+            say(warning, "yellow")
+        _say_chosen(chosen_viewers(program))
         if programs := cluster.call(lambda client: _linked_code(client, name, bundle)):
             _say_broken(broken_links(name, programs), broken_messages(name, programs))
+
+
+def _warnings(program: Program) -> list[str]:
+    return program.warnings() if isinstance(program, DocumentProgram) else []
 
 
 def _say_broken(links: Iterable[BrokenLink], messages: Iterable[BrokenMessage]) -> None:

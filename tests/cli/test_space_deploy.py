@@ -252,6 +252,22 @@ async def test_a_deployment_names_views_whose_caller_chooses_the_viewer(node: Sc
     assert warning in (await typed(node, tmp_path, "space", "deploy", "cards", "cards.py", "--check")).out
 
 
+async def test_a_deployment_names_a_parameter_that_can_never_be_sent(node: ScriptedNode, tmp_path: Path) -> None:
+    head = "from cluster import Document, Record, Table, anyone, read\nclass Job(Record):\n    number: int\n"
+    view = "    @read.view\n    def size(self, jobs: Table[Job]) -> int:\n        return 1\n"
+    (tmp_path / "jobs.py").write_text(head + "class Jobs(Document):\n    gate = anyone\n" + view)
+    warning = "jobs.py:7: `size`, parameter jobs: Table[Job] cannot be sent; take a list[Job]"
+    node.answers["DeploySpace"] = [{"space": {"name": "jobs", "code_hash": b"1"}, "changed": True}]
+    node.answers["ListSpaces"] = [PermissionDenied("owen@staff lacks the role observer for ListSpaces")]
+    node.answers["GetSpace"] = [UnknownSpace("no such space")]
+    deployed = await typed(node, tmp_path, "space", "deploy", "jobs", "jobs.py")
+    assert deployed.code == Exit.DONE
+    assert warning in deployed.out, deployed.out
+    assert (await typed(node, tmp_path, "space", "deploy", "jobs", "jobs.py", "--check", "--json")).json["warnings"] == [
+        warning
+    ]
+
+
 @pytest.mark.parametrize("replaced", [False, True])
 async def test_a_deployment_whose_answer_is_lost_is_repeated_unless_newer_code_came(
     node: ScriptedNode, tmp_path: Path, replaced: bool

@@ -49,7 +49,7 @@ from cluster.documents.sandbox.author_types import TYPES_BY_GUARD
 from cluster.documents.state import Event, FieldOptions, FieldSpec, Record, Refused, StateType, field_spec, state_type
 from cluster.documents.state.annotations import told_of, unresolved
 from cluster.documents.state.fields import default_in
-from cluster.documents.state.table import SentTableType, TableType
+from cluster.documents.state.table import SentTableType, TableType, unsendable
 from cluster.documents.state.tally import ADDED
 from cluster.documents.views.projection import sources_of
 from cluster.errors import InvalidName
@@ -240,7 +240,11 @@ class _ClassReader:
     def _presence(self, name: str, annotation: Any, value: Any, owner: type) -> None:
         if self.declaration.presence is not None:
             self._refuse(self._cls, "presence", "there are two Presence fields", "put what they show into one Record")
-        self.declaration.presence = read_presence(name, annotation, value, functools.partial(self._refuse, self._cls))
+        presence = self.declaration.presence = read_presence(
+            name, annotation, value, functools.partial(self._refuse, self._cls)
+        )
+        if presence is not None and (why := unsendable(presence.type, by_default=False)):
+            self.declaration.warnings.append((name, why))
         setattr(owner, name, Unreadable(name))
 
     def _adding(self, name: str, policy: Callable[..., bool]) -> None:
@@ -391,6 +395,11 @@ class _ClassReader:
             if holds_blobs(one.type):
                 self._refuse(function, "blob", f"parameter {one.name}: {reason}", "keep the blob in a field, and pass its hash")
 
+    def _warn_of_tables(self, function: Callable[..., Any], what: str, kind: StateType) -> None:
+        """Warn of a type with which no message or view ever succeeds."""
+        if why := unsendable(kind):
+            self.declaration.warnings.append((function.__name__, f"{what}: {why}"))
+
     def _check_name(self, function: object, name: str) -> None:
         try:
             check_channel(name)
@@ -419,7 +428,7 @@ class _ClassReader:
         if len(parameters) < 2 or hints.get(parameters[1].name) is not Command:
             way_out = "annotate ctx" if len(parameters) > 1 and parameters[1].name == "ctx" else "add the parameter"
             self._refuse(function, "signature", "a write handler takes (self, ctx: Command, ...)", way_out)
-        wire = self._parameters(function, hints, parameters[2:])
+        wire = self._parameters(function, hints, parameters[2:], answer=mark.kind == "answer")
         result = None
         if "return" not in hints:
             self._refuse(function, "annotation", "the result has no type", "write `-> None` or what is answered")
@@ -429,9 +438,9 @@ class _ClassReader:
         return Channel(name, function, wire, result, mark.allow, takes_files=takes_files)
 
     def _parameters(
-        self, function: Callable[..., Any], hints: dict[str, Any], parameters: list[inspect.Parameter]
+        self, function: Callable[..., Any], hints: dict[str, Any], parameters: list[inspect.Parameter], *, answer: bool = False
     ) -> tuple[Parameter, ...]:
-        """The parameters that a client gives."""
+        """The parameters that a client gives. answer: it is the result of another document."""
         wire = []
         for parameter in parameters:
             if parameter.kind not in (parameter.POSITIONAL_OR_KEYWORD, parameter.KEYWORD_ONLY):
@@ -440,12 +449,15 @@ class _ClassReader:
             found = self._type(function, hints, parameter.name, "parameter")
             if found is None:
                 continue
+            found = self._as_sent(found) if answer else found
             required = parameter.default is parameter.empty
             if not required:
                 try:
                     found.check(parameter.default)
                 except (TypeError, ValueError) as error:
                     self._refuse(function, "default", f"the default of {parameter.name}: {error}", "use a value of its type")
+            else:
+                self._warn_of_tables(function, f"parameter {parameter.name}", found)
             wire.append(Parameter(parameter.name, found, required))
         if len(wire) > PARAMETERS_MAX:
             self._refuse(function, "signature", f"more than {PARAMETERS_MAX} parameters", "use a Record")
@@ -475,7 +487,11 @@ class _ClassReader:
     def _result_of(self, function: Callable[..., Any]) -> StateType | None:
         """What an export shows other documents, which keep it."""
         found = self._type(function, self._hints(function), "return", "exported result")
-        return SentTableType(found.row) if isinstance(found, TableType) and self.declaration.semantics >= 3 else found
+        return None if found is None else self._as_sent(found)
+
+    def _as_sent(self, kind: StateType) -> StateType:
+        """The type with which the result of another document is read."""
+        return SentTableType(kind.row) if isinstance(kind, TableType) and self.declaration.semantics >= 3 else kind
 
     def _viewer(self, function: Callable[..., Any]) -> None:
         names = list(inspect.signature(function).parameters)[1:]
@@ -501,8 +517,11 @@ class _ClassReader:
             self._refuse(function, "signature", f"{what} {name}: only write handlers have a Command", "let one set a field")
             return None
         try:
-            return state_type(annotation, owner=self._cls, sent=what == "result")
+            found = state_type(annotation, owner=self._cls, sent=what == "result")
         except (TypeError, ValueError) as error:
             reason, instead = told_of(error)
             self._refuse(function, "annotation", f"{what} {name}: {reason}", instead)
             return None
+        if name == "return":
+            self._warn_of_tables(function, what, self._as_sent(found))
+        return found

@@ -49,7 +49,7 @@ from cluster.documents.state.scalars import (
     UuidType,
 )
 from cluster.documents.state.sets import OrderedSetType
-from cluster.documents.state.table import TableType
+from cluster.documents.state.table import TableType, unsendable
 from cluster.documents.state.tuples import FixedTupleType, TupleType
 from cluster.documents.state.types import MembersType, OptionalType
 
@@ -266,10 +266,10 @@ def _parameters_refused(old: Channel, new: Channel) -> list[Change]:
     before = {parameter.name: parameter for parameter in old.parameters}
     changes = []
     for name, parameter in before.items():
-        successor = after.get(name)
+        successor, was_sent = after.get(name), not unsendable(parameter.type, by_default=False)
         if successor is None:
             changes.append(Change(where, "message", f"{where} takes no {name} any more", "keep it, or deploy with --force"))
-        elif why := unreadable(parameter.type, successor.type, wire=True):
+        elif was_sent and (why := unreadable(parameter.type, successor.type, wire=True)):
             changes.append(
                 Change(where, "message", f"{where}.{name}: {why}", "keep its type and values, or deploy with --force")
             )

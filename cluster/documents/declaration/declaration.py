@@ -101,6 +101,8 @@ class Declaration:
     """By the version that they start from."""
     record_upgrades: dict[tuple[int, type[Record]], Callable[..., Record]] = field(default_factory=dict)
     """Hooks for records, by the version that they start from and the class that they return."""
+    warnings: list[tuple[str, str]] = field(default_factory=list)
+    """What can never work, each with the name of its member. It is not refused, because the rest of the class works."""
 
     @property
     def handlers(self) -> frozenset[str]:

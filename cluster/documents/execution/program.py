@@ -226,6 +226,10 @@ class DocumentProgram:
         """File and line of a field or handler of the class. Without such a member: where the class begins."""
         return self.places(self.declaration.cls, member)
 
+    def warnings(self) -> list[str]:
+        """What in the class can never work, each with its file and line."""
+        return ["{}:{}: `{}`, {}".format(*self.place_of(member), member, what) for member, what in self.declaration.warnings]
+
     def upgrade_channel(self, function: Callable[..., None]) -> Channel:
         """A handler that runs the hooks of an upgrade."""
         return Channel(UPGRADE_CHANNEL, function, (), None, gated=False)

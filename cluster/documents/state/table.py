@@ -421,6 +421,11 @@ class Table(Keyed, Generic[R]):
         if self._indexes is not None:
             self._indexes.forget()
 
+    def _clone(self, depth: int = 0) -> Node:
+        if METER.semantics >= 3:
+            raise TypeError("a Table cannot be copied, so a record with one is no default and no result: give it a list")
+        return super()._clone(depth)
+
     def _moot_parts(self) -> Collection[tuple[Any, Node]]:
         return self._items.items()
 
@@ -565,3 +570,23 @@ class SentTableType(DictType):
                 raise expected(self.name, value, f"these rows have no names, so declare list[{self.value.name}]")
             value = {}
         return super().admit(value, depth)
+
+
+def unsendable(kind: StateType, *, by_default: bool = True) -> str:
+    """Why no value of a type can be sent, and what to write instead: each has a Table, which is neither read from JSON nor
+    copied. Empty if some can, as an empty `list[Box]`. by_default: a field counts also if it may be left out.
+    """
+    if isinstance(kind, TableType):
+        return f"{kind.name} cannot be sent; take a list[{kind.row.name}]"
+    records = [kind] if isinstance(kind, RecordType) else []
+    seen = set(records)
+    for record in records:
+        for name, part in record.fields.items():
+            if name in record.defaults and not by_default:
+                continue
+            if isinstance(part, TableType):
+                return f"{record.name}.{name} is a {part.name}, which cannot be sent; make it a list[{part.row.name}]"
+            if isinstance(part, RecordType) and part not in seen:
+                seen.add(part)
+                records.append(part)
+    return ""

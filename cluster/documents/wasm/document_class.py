@@ -507,7 +507,8 @@ class DocumentClasses:
             answers, answered = Response, RESPONSE
         else:
             answers = self._type(result)
-            answered = None if answers is None else state_type(answers, owner=Document, sent=do == "message")
+            sent = do == "message" or self._semantics >= 3
+            answered = None if answers is None else state_type(answers, owner=Document, sent=sent)
         made = (ProgramFunction if is_program else GuestFunction)(self.declared, do, name, reads, parameters, answered)
         if isinstance(entry, declared.Route):
             typed = self._type(entry.body) if entry.body not in ("", FORM) else None

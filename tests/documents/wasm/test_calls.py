@@ -66,6 +66,12 @@ def test_a_patch_changes_the_state_and_views(auction: Auction) -> None:
     assert auction.instance.printed == []
 
 
+def test_a_view_returns_a_table() -> None:
+    auction = Auction(views={"shown": {"result": "Table[Bid]", "reads": ["answer"]}})
+    auction.write("replace", "/answer", json.dumps({"ok": {"ann@acme": BID}}))
+    assert auction.view()["shown"] == {"ann@acme": BID}
+
+
 @pytest.mark.parametrize(
     ("answer", "told"),
     [
