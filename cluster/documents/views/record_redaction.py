@@ -29,7 +29,7 @@ from cluster.documents.state.record import Record, RecordType
 from cluster.documents.state.sets import OrderedSetType
 from cluster.documents.state.table import TableType
 from cluster.documents.state.tuples import FixedTupleType, TupleType
-from cluster.documents.state.types import MembersType, OptionalType, StateType, expected
+from cluster.documents.state.types import KeyType, MembersType, OptionalType, StateType, expected
 
 Policy = Callable[..., bool]
 PolicyCheck = Callable[[Policy, Record], bool]
@@ -106,7 +106,7 @@ def _redactor(kind: StateType, made: dict[RecordType, _RecordRedactor]) -> Redac
     if isinstance(kind, ListType):
         return _ListRedactor(redactor)
     if isinstance(kind, DictType):
-        return _DictRedactor(kind, redactor)
+        return _DictRedactor(kind.key, redactor)
     assert isinstance(kind, OptionalType), kind
     return _OptionalRedactor(redactor)
 
@@ -148,7 +148,10 @@ def _record_redactor(kind: RecordType, made: dict[RecordType, _RecordRedactor]) 
         visibility = kind.options[name].visibility
         if visibility != "private":
             policy = visibility if callable(visibility) else None
-            redactor.fields.append((name, field_type, policy, _redactor(field_type, made)))
+            inner = _redactor(field_type, made)
+            if inner is not None and isinstance(field_type, TableType):  # that is the redactor of its rows
+                inner = _DictRedactor(field_type.name_type, inner)
+            redactor.fields.append((name, field_type, policy, inner))
     return redactor
 
 
@@ -198,8 +201,8 @@ class _ListRedactor:
 class _DictRedactor:
     __slots__ = ("_key", "_redactor", "per_viewer")
 
-    def __init__(self, kind: DictType, redactor: Redactor) -> None:
-        self._key = kind.key
+    def __init__(self, key: KeyType, redactor: Redactor) -> None:
+        self._key = key
         self._redactor = redactor
         self.per_viewer = redactor.per_viewer
 

@@ -73,3 +73,19 @@ def test_a_list_of_rows_is_told_which_type_it_has(stage: Callable[..., Any]) -> 
 
 def test_code_of_format_2_still_deploys() -> None:
     assert loaded(SOURCE.format(key="", shown="self.jobs"), format=2).declaration.views
+
+
+def test_a_table_in_a_stored_record_is_shown_without_hidden_fields(stage: Callable[..., Any]) -> None:
+    source = SOURCE.format(key="", shown="self.jobs").replace(
+        "class Jobs", "class Box(Record):\n    jobs: Table[Job]\n\nclass Jobs"
+    )
+    jobs = stage(f"""{source}
+    boxes: list[Box] = field.public()
+
+    @on.message
+    def pack(self, ctx: Command) -> str:
+        self.boxes.append(Box([]))
+        return self.boxes[0].jobs.name_of(self.boxes[0].jobs.put(Job(7)))
+""")
+    name = jobs.answer("pack")
+    assert jobs.view()["boxes"] == [{"jobs": {name: {"number": 7}}}]
