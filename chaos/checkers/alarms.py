@@ -24,6 +24,7 @@ from cluster.ids import DocumentId
 from cluster.session.operations import Kind, Operation, Reply
 from cluster.shard.model.document import waiting_of
 from cluster.shard.replica import ShardReplica
+from cluster.storage.records import NOT_WAITING, Waiting
 
 if TYPE_CHECKING:
     from chaos.sim.world import World
@@ -74,8 +75,8 @@ class Alarms(WorkloadChecker):
     def behind(self) -> list[str]:
         """Answers in flight, and alarms that have not rung."""
         found = [f"{self._open} answers are on their way"] if self._open else []
-        waiting = self._waiting()
-        return found + [f"{'/'.join(name)} waits for {due_ms}, it is {now_ms}" for name, (due_ms, now_ms) in waiting.items()]
+        late = self._waiting()
+        return found + [f"{'/'.join(name)} waits for {due_ms}, it is {now_ms}" for name, (due_ms, now_ms) in late.items()]
 
     def _waiting(self) -> dict[Name, tuple[int, int]]:
         """Documents with something due, now or later, by their leader's time: (due, now)."""
@@ -84,7 +85,7 @@ class Alarms(WorkloadChecker):
             for shard, replica in node.pump.replicas.items():
                 now_ms = replica.time_at(node.clock_ms, node.pump.clocks.stamp(replica, node.wall_ms))
                 for name in self.world.documents_of(shard) if replica.serves else ():
-                    due = due_ms(replica, name) if name[0] == SPACE else None
+                    due = waiting(replica, name).due_ms if name[0] == SPACE else None
                     if due is not None:
                         found[name] = (due, now_ms)
         return found
@@ -125,13 +126,13 @@ class Alarms(WorkloadChecker):
         self.world.marks["asks_timed_out"] += view["answers"].count("")
 
 
-def due_ms(replica: ShardReplica, name: Name) -> int | None:
-    """When a document's next alarm or timeout is due. Does not load the document into memory for that."""
+def waiting(replica: ShardReplica, name: Name) -> Waiting:
+    """What a document waits for. Does not load the document into memory for that."""
     live = replica.cache.peek(*name)
     if live is not None:
-        return live.due_ms
+        return live.waiting
     try:
         body = replica.cache.stored(DocumentId(*name))
     except StorageDamaged:
-        return None  # rot that has not been read before
-    return None if body is None else waiting_of(body).due_ms
+        return NOT_WAITING  # rot that has not been read before
+    return NOT_WAITING if body is None else waiting_of(body)

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from chaos.checkers.alarms import due_ms
+from chaos.checkers.alarms import waiting
 from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.history import Call, Name
 from chaos.checkers.violation import Violation
@@ -98,7 +98,8 @@ class Flows(WorkloadChecker):
         """Flows that wait for something that will come."""
         found = ["the second version of errands is not deployed yet"] if self._deploying else []
         for replica, name in self._documents():
-            if due_ms(replica, name) is not None:
+            waits = waiting(replica, name)
+            if waits.due_ms is not None or waits.sends:
                 found.append(f"{'/'.join(name)} has flows that wait")
         return found
 

@@ -8,13 +8,10 @@ from __future__ import annotations
 
 from typing import Any
 
+from chaos.checkers.alarms import waiting
 from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.history import Name
 from chaos.checkers.violation import Violation
-from cluster.errors import StorageDamaged
-from cluster.ids import DocumentId
-from cluster.shard.model.document import waiting_of
-from cluster.shard.replica import ShardReplica
 
 SPACE = "kiosk"
 
@@ -29,7 +26,7 @@ class Kiosks(WorkloadChecker):
             for node in self.world.running()
             for shard, replica in node.pump.replicas.items()
             for name in (self.world.documents_of(shard) if replica.serves else ())
-            if name[0] == SPACE and _asks(replica, name)
+            if name[0] == SPACE and waiting(replica, name).asked
         ]
 
     def finished(self) -> None:
@@ -50,15 +47,3 @@ class Kiosks(WorkloadChecker):
                 raise Violation("kiosks", f"{place}: {ask} has a ticket, and {what}")
             if not bought and ask in provider.paid - provider.refunded - provider.lost:
                 raise Violation("kiosks", f"{place}: {ask} ended with {ended!r}, and its money is gone")
-
-
-def _asks(replica: ShardReplica, name: Name) -> bool:
-    """Whether a document has open questions. Does not load it into memory for that."""
-    live = replica.cache.peek(*name)
-    if live is not None:
-        return bool(live.waiting.asked)
-    try:
-        body = replica.cache.stored(DocumentId(*name))
-    except StorageDamaged:
-        return False  # rot that has not been read before
-    return body is not None and bool(waiting_of(body).asked)

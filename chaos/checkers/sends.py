@@ -7,7 +7,7 @@ its way, and there are as many coins as purses were created with. So no item is 
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -16,13 +16,13 @@ from chaos.checkers.history import Name
 from chaos.checkers.violation import Violation
 from cluster.documents.handlers.outbox import decode_conclusion, decode_delivery
 from cluster.documents.runtime import ItemId
-from cluster.errors import StorageDamaged
 from cluster.shard.apply.forks import order_of
 from cluster.shard.model.entries import Command, CommandKind, is_document, sender_in
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode
     from chaos.sim.world import World
+    from cluster.shard.model.document import LiveDocument
 
 SPACE = "purse"
 COINS = 1_000
@@ -85,6 +85,10 @@ class Sends(WorkloadChecker):
 
     def behind(self) -> list[str]:
         """Documents with something on its way."""
+        return [f"{'/'.join(name)} has something on its way" for name, live in self._purses().items() if live.sends]
+
+    def _purses(self) -> dict[Name, LiveDocument]:
+        """All that there are or were."""
         leaders = [
             (shard, replica)
             for node in (self.world.running() if self._used else ())
@@ -92,18 +96,12 @@ class Sends(WorkloadChecker):
             if replica.serves
         ]
         names = [(replica, name) for shard, replica in leaders for name in self.world.documents_of(shard) if name[0] == SPACE]
-        return [f"{'/'.join(name)} has something on its way" for replica, name in names if _sends(replica, name)]
+        return {name: self.world.final_document(replica, name) for replica, name in names}
 
     def finished(self) -> None:
         """The run is over and the cluster has converged."""
-        views = {name: view for name, view in self.world.final_views().items() if name[0] == SPACE}
+        living = [name for name, live in self._purses().items() if live.instance is not None]
+        views = {name: self.world.final_view(name, self.world.clients[0].name) for name in living}
         coins, made = sum(view["coins"] for view in views.values()), sum(self._made.values())
         if coins != made:
             raise Violation("sends", f"purses were made with {made} coins, and hold {coins}: {views}")
-
-
-def _sends(replica: Any, name: Name) -> bool:
-    try:
-        return bool(replica.cache.get(*name).sends)
-    except StorageDamaged:
-        return False  # rot that has not been read before

@@ -46,12 +46,12 @@ class Tallies(WorkloadChecker):
 
     def finished(self) -> None:
         """The run is over and the cluster has converged."""
-        views = self.world.final_views()
         for name in dict.fromkeys(call.name for call in self.world.history.calls if call.name[0] == SPACE):
             calls = [call for call in self.world.history.calls if call.name == name and call.channel == TALLY]
             least = sum(_amount(call) for call in calls if call.ok)
             most = least + sum(_amount(call) for call in calls if not call.ok and not _undone(call))
-            found = views[name][TALLY] if name in views else 0
+            view = self.world.final_view(name, self.world.clients[0].name)
+            found = 0 if view is None else view[TALLY]
             if not least <= found <= most:
                 raise Violation("tallies", f"{'/'.join(name)} has {found} {TALLY}; {least} are acknowledged, {most} were added")
 

@@ -17,7 +17,7 @@ import msgspec
 from chaos.checkers.violation import Violation
 from chaos.sim.clients import UnaryCall
 from chaos.sim.workload import Work
-from cluster.errors import CodeMissing, StorageDamaged
+from cluster.errors import CodeMissing, StorageError
 from cluster.ids import Principal
 from cluster.session.operations import Kind, Operation, Reply
 from cluster.shard.apply.thaws import ThawOrder
@@ -82,7 +82,7 @@ class Thaws:
                 continue
             try:
                 live = replica.cache.get(space, key)
-            except (CodeMissing, StorageDamaged):
+            except (CodeMissing, StorageError):
                 continue
             if live.alive:
                 found[str(node.name)] = live.epoch, live.record()

@@ -20,7 +20,7 @@ from chaos.sim.clients import UnaryCall
 from chaos.sim.faults import SAFETY_MS
 from chaos.sim.observer import Observer
 from cluster.documents.state.blob import BLOB_BYTES_MAX
-from cluster.errors import FileGone, StorageDamaged, UploadLost
+from cluster.errors import FileGone, StorageError, UploadLost
 from cluster.ids import DocumentId, Principal
 from cluster.session.operations import Kind, Operation, Reply
 from cluster.shard.apply.forks import ForkOrder
@@ -169,7 +169,7 @@ class Uploading(Observer):
         for node in self.world.running():
             replica = node.pump.replicas.get(node.pump.router.shard_of(SPACE, key))
             if replica is not None and replica.serves:
-                with suppress(StorageDamaged):  # the next leader can read it
+                with suppress(StorageError):  # the next leader can read it
                     body = replica.cache.record(DocumentId(SPACE, key))
                     return None if body is None else decode_record(body)
         return None

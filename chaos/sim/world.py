@@ -10,6 +10,7 @@ from __future__ import annotations
 import heapq
 from collections import Counter, deque
 from collections.abc import Callable
+from contextlib import suppress
 from functools import cache
 from hashlib import blake2b
 from pathlib import Path
@@ -101,7 +102,7 @@ from cluster import examples
 from cluster.documents.deploy.bundle import from_path
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import Program, Settings
-from cluster.errors import StorageDamaged
+from cluster.errors import CodeMissing, StorageDamaged
 from cluster.ids import NodeId, Principal, ShardId, Term
 from cluster.node import admin
 from cluster.pump import frames
@@ -109,7 +110,9 @@ from cluster.pump.clients.balances import ACCOUNTS
 from cluster.pump.lanes import Lane
 from cluster.session.operations import Delta, Failure, Kind, Operation, Reply
 from cluster.shard.messages.turn import RaftItem
+from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import Command
+from cluster.shard.replica import ShardReplica
 from cluster.simulate.document import NOON
 from cluster.storage.engine import Batch
 
@@ -599,18 +602,34 @@ class World:
                             places[name] = (live.epoch, live.index)
         return places
 
+    def final_document(self, leader: ShardReplica, name: Name) -> LiveDocument:
+        """A document as its leader has it. Rot stays unnoticed until somebody reads the record: then it is taken from a replica
+        that is as far. Raises CodeMissing, or StorageDamaged if there is none.
+        """
+        try:
+            return leader.cache.get(*name)
+        except StorageDamaged:
+            for node in self.running():
+                replica = node.pump.replicas.get(leader.id)
+                if replica is not None and replica.applied == leader.applied:
+                    with suppress(CodeMissing, StorageDamaged):
+                        return replica.cache.get(*name)
+            raise
+
     def final_view(self, name: Name, client: str) -> Any:
         """What a client sees of a document, at the leader of its shard. None if the document does not exist."""
         for node in self.running():
             replica = node.pump.replicas.get(node.pump.router.shard_of(*name))
             if replica is not None and replica.serves:
-                live = replica.cache.get(*name)
+                live = self.final_document(replica, name)
                 if live.instance is not None:
                     return msgspec.json.decode(live.instance.view(Principal.parse(self.principals[client])))
         return None
 
     def final_views(self) -> dict[Name, Any]:
-        """What one client sees of all existing documents, at the leaders of their shards."""
+        """What one client sees of all existing documents, at the leaders of their shards. Those that have rotted there are
+        left out: who takes a missing one for a fault needs `final_view`.
+        """
         views: dict[Name, Any] = {}
         who = Principal.parse(self.clients[0].principal)
         for node in self.running():

@@ -1,0 +1,104 @@
+"""Checkers and actors hold nothing against a cluster that is right, whatever else the seed has drawn."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from chaos.checkers.history import Name
+from chaos.checkers.violation import Violation
+from chaos.sim.faults import ReadsFail
+from chaos.sim.guard import sealed
+from chaos.sim.node import SimulatedNode
+from chaos.sim.run import _converge, _warm_up
+from chaos.sim.scenario import Scenario, draw
+from chaos.sim.workload import Work
+from chaos.sim.world import World
+from cluster.ids import DocumentId, ShardId
+from cluster.session.operations import Kind
+from cluster.storage import keys
+from cluster.storage.engine import Family
+
+SEED = 12228
+"""Three nodes and one shard."""
+SHARD = ShardId(1)
+
+
+@contextmanager
+def cluster(*work: Work, **more: Any) -> Iterator[World]:
+    """A cluster without faults that keeps no document in memory. Its clients are about to do this work."""
+    limits = replace(draw(SEED).limits, cache_bytes_max=1, checkpoints=True, entry_cost_ms=0.0)
+    with sealed():
+        world = World(Scenario(SEED, limits, 2, (), work, sites=False, **more))
+        _warm_up(world)
+        for each in work:
+            world.after(each.at_ms, "work", each)
+        yield world
+
+
+def leader_without(world: World, name: Name) -> SimulatedNode:
+    """The leader, when the work is done and a document has left its memory."""
+    world.run_until(world.now_ms + 3_000.0)
+    leader = next(node for node in world.running() if node.pump.replicas[SHARD].serves)
+    assert leader.pump.replicas[SHARD].cache.peek(*name) is None
+    return leader
+
+
+def rot_at_leader(world: World, name: Name) -> None:
+    """Let a record rot that nobody reads any more."""
+    leader = leader_without(world, name)
+    key = keys.record(keys.records_prefix(SHARD, leader.pump.replicas[SHARD].cache.generation), DocumentId(*name))
+    value = leader.disk.peek(Family.RECORDS, key)
+    assert value is not None
+    leader.disk.corrupt(Family.RECORDS, key, value[:-1] + bytes([value[-1] ^ 1]))
+    _converge(world)
+
+
+def test_a_tally_is_counted_although_its_record_has_rotted_at_the_leader() -> None:
+    with cluster(Work(0.0, 0, Kind.SEND, "article", "a", "views", b'{"by":3}')) as world:
+        rot_at_leader(world, ("article", "a"))
+        world.tallies.finished()
+        world.history.calls[0].payload = b'{"by":4}'
+        with pytest.raises(Violation, match="has 3 views; 4 are acknowledged"):
+            world.tallies.finished()
+
+
+def test_coins_are_counted_although_their_purse_has_rotted_at_the_leader() -> None:
+    with cluster(Work(0.0, 0, Kind.CREATE, "purse", "p", "", b"{}")) as world:
+        rot_at_leader(world, ("purse", "p"))
+        world.sends.finished()
+        world.sends._made[SHARD, 0, 0] = 1
+        with pytest.raises(Violation, match="made with 1001 coins, and hold 1000"):
+            world.sends.finished()
+
+
+def test_the_copy_of_an_album_waits_for_a_leader_whose_reads_fail() -> None:
+    name = ("album", "wall")
+    with cluster(Work(0.0, 0, Kind.SEND, *name, "take_down", b'{"name":"none"}'), uploads=True) as world:
+        leader = leader_without(world, name)
+        assert world.uploading._record("wall") is not None
+        world.injector.begin(ReadsFail(0.0, 1.0, leader.name, Family.RECORDS))
+        assert world.uploading._record("wall") is None
+
+
+def test_a_thaw_does_without_a_node_whose_reads_fail() -> None:
+    name = ("counter", "c")
+    with cluster(Work(0.0, 0, Kind.CREATE, *name, "", b"{}")) as world:
+        leader = leader_without(world, name)
+        world.injector.begin(ReadsFail(0.0, 1.0, leader.name, Family.RECORDS))
+        assert world.thaws._ask(*name).keys() == set(world.names) - {leader.name}
+
+
+def test_a_run_waits_for_a_flow_whose_message_is_on_its_way() -> None:
+    """No alarm is set meanwhile, and after failures a leader pauses for seconds before it sends again."""
+    order = b'{"number":1,"pause_ms":20,"failing":0,"mended_ms":1}'
+    work = Work(0.0, 0, Kind.CREATE, "errand", "f", "", b"{}"), Work(60.0, 0, Kind.SEND, "errand", "f", "go", order)
+    with cluster(*work) as world:
+        assert world.run_until(world.now_ms + 1_000.0, lambda: bool(world.flows.behind()), 0.1)
+        assert world.run_until(world.now_ms + 5_000.0, lambda: not world.flows.behind(), 0.1)
+        world.flows.finished()
+        assert world.marks["flows_ended"] == 1
