@@ -12,6 +12,7 @@ from chaos.mutants.reach import (
     CROWDS,
     GATEWAY_PARTITION,
     GATHERINGS,
+    NEW_GATEWAYS,
     PATIENT_CLIENTS,
     RIVALS,
     SMALL_CROWDS,
@@ -25,6 +26,7 @@ from cluster.pump.clients.unreachable_leaders import UnreachableLeaders
 from cluster.pump.clients.watch_failover import WatchFailover
 from cluster.pump.clients.watches import Watch
 from cluster.pump.inbox import Inbox
+from cluster.pump.liveness import NodeLiveness
 from cluster.raft import core, reads
 from cluster.raft.state import State
 from cluster.session import spreading
@@ -223,6 +225,11 @@ def watch_not_moved_to_the_next_leader(patch: Patch) -> None:
 @mutant("a gateway that cannot reach a leader lets its clients wait instead of redirecting them", GATEWAY_PARTITION)
 def clients_never_sent_on(patch: Patch) -> None:
     patch.set(UnreachableLeaders, "failure", lambda unreachable, shard: None)
+
+
+@mutant("a peer that is connected and was never heard does not fall silent", NEW_GATEWAYS)
+def unheard_peer_never_silent(patch: Patch) -> None:
+    patch.set(NodeLiveness, "connected", lambda liveness, node, now_ms: liveness.disconnected(node))
 
 
 @mutant("a gateway at which all clients have gathered keeps them", GATHERINGS)

@@ -12,6 +12,7 @@ from chaos.checkers.history import Call
 from chaos.checkers.violation import Violation
 from chaos.sim.faults import SAFETY_MS
 from chaos.sim.faulty_leader import FOR_EVER_MS
+from chaos.sim.randomness import Streams
 from chaos.sim.workload import Work
 from cluster.session.operations import Kind
 
@@ -21,6 +22,8 @@ if TYPE_CHECKING:
 
 GATEWAY_PARTITION = 0.3
 """Share of seeds in which this happens after everything else is healed."""
+UNHEARD = 0.2
+"""Share of those in which the gateway has just started. It is connected to the leader, and has not heard it yet."""
 SERVED_MS = 20_000.0
 LOOK_MS = 50.0
 ARRIVES_MS = 250.0
@@ -28,6 +31,11 @@ ARRIVES_MS = 250.0
 PARTED_NUMBERS = 2_000_000
 """Numbers from here on are appended to the ledger meanwhile."""
 NAME = ("ledger", "a")
+
+
+def is_unheard(seed: int) -> bool:
+    """See UNHEARD."""
+    return Streams(seed).named("parting/unheard").random() < UNHEARD
 
 
 def partition_gateway(world: World) -> None:
@@ -39,6 +47,10 @@ def partition_gateway(world: World) -> None:
     if pair is None or world.operator.unfinished():
         return
     leader, gateway = pair
+    if is_unheard(world.scenario.seed):
+        gateway.kill(1.0)
+        gateway.restart()
+        world.run_until(world.now_ms + SERVED_MS, lambda: world.network.links[gateway.name, leader.name].up, 0.0)
     world.note("fault", gateway.name, f"is parted from {leader.name}")
     world.marks["gateways_parted"] += 1
     links = ((leader.name, gateway.name), (gateway.name, leader.name))

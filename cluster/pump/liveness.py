@@ -14,6 +14,7 @@ on the list with that term by then (compare CockroachDB's store liveness; traps 
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Collection
 from dataclasses import dataclass, field
@@ -141,6 +142,7 @@ class _Peer:
     The peer's heartbeats, and this node's answers:
 
     heard: whether a heartbeat came within the last election timeout. heard_ms: when the last one came.
+    awaited_ms: when the peer was connected without being heard. It counts only until the first heartbeat.
     led, digest: the peer's list, while it is valid.
     listed: the newest list that came, even if a newer one is on its way and this one is no longer valid.
     denied: the exceptions in this node's answers. denied_at: the digest and the version of terms that they were computed from.
@@ -158,6 +160,7 @@ class _Peer:
     __slots__ = (
         "acked",
         "acking",
+        "awaited_ms",
         "denied",
         "denied_at",
         "digest",
@@ -178,6 +181,7 @@ class _Peer:
         self.generation = 0
         self.heard = False
         self.heard_ms = NEVER
+        self.awaited_ms = math.inf
         self.acking = False
         self.listed: dict[ShardId, Term] = {}
         self.digest = b""
@@ -191,6 +195,11 @@ class _Peer:
         self.promised: dict[ShardId, tuple[Term, float]] = {}
         self.round = 0
         self.repeated_ms = NEVER
+
+    @property
+    def contact_ms(self) -> float:
+        """From when its silence counts. Infinite if it is silent already, or no heartbeat is expected."""
+        return self.heard_ms if self.heard else self.awaited_ms
 
     def forget_list(self, *, promised: bool) -> None:
         """Make the list invalid, also if a late heartbeat has its digest again. Promises for its groups stay valid."""
@@ -238,7 +247,7 @@ class NodeLiveness:
         self._terms_version = 0
         """Grows whenever the exceptions in this node's answers may change."""
         self.silent: set[NodeId] = set()
-        """Peers that were heard earlier, but not within the last election timeout."""
+        """Peers that were heard or connected earlier, and not heard within the last election timeout."""
         self.silence_due_ms = float("inf")
         """When `find_silent` will find a peer if nothing more is heard from it. Updated once a round."""
         self._news = News()
@@ -430,6 +439,13 @@ class NodeLiveness:
         peer.promise_ms = min(reply.promise_ms, self.promise_ms)
         return sent_ms
 
+    def connected(self, node: NodeId, now_ms: float) -> None:
+        """There is a new connection. A peer that sends no heartbeat from now on falls silent, also if it has never sent one."""
+        self.disconnected(node)
+        peer = self._peer(node)
+        if not peer.heard and node not in self.silent:
+            peer.awaited_ms = min(peer.awaited_ms, now_ms)
+
     def disconnected(self, node: NodeId) -> None:
         """The connection broke, so the peer may have missed the list: send it again."""
         self._peer(node).sent_list = b""
@@ -443,6 +459,7 @@ class NodeLiveness:
         peer.forget_list(promised=self.promise_ms > 0)
         peer.heard = False
         peer.heard_ms = NEVER
+        peer.awaited_ms = math.inf
         peer.denied_at = (b"", -1)
         peer.listed = {}
         self._news.nodes.add(node)
@@ -453,8 +470,9 @@ class NodeLiveness:
         """
         silent = []
         for node, peer in self._peers.items():
-            if peer.heard and now_ms - self._count_from_ms(peer.heard_ms) >= timeout_ms:
+            if now_ms - self._count_from_ms(peer.contact_ms) >= timeout_ms:
                 peer.heard = False
+                peer.awaited_ms = math.inf
                 self.silent.add(node)
                 self._news.nodes.add(node)
                 silent.append(node)
@@ -468,8 +486,7 @@ class NodeLiveness:
         """Compute when the next peer will have been silent for `timeout_ms`."""
         due_ms = float("inf")
         for peer in self._peers.values():
-            if peer.heard:
-                due_ms = min(due_ms, self._count_from_ms(peer.heard_ms) + timeout_ms)
+            due_ms = min(due_ms, self._count_from_ms(peer.contact_ms) + timeout_ms)
             if peer.acking:
                 due_ms = min(due_ms, self._answers_due_from_ms(peer, peer.acked[1]) + timeout_ms)
         self.silence_due_ms = due_ms

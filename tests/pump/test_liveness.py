@@ -251,6 +251,25 @@ def test_time_in_which_a_node_stood_still_is_no_silence_of_its_peers() -> None:
     assert not pair.a.acknowledges(B), "it was silent for a second in which this node listened"
 
 
+@pytest.mark.parametrize("restarted", [False, True])
+def test_a_peer_that_is_connected_and_never_heard_falls_silent(restarted: bool) -> None:
+    pair = Pair()
+    if restarted:
+        pair.round(10, {})
+        pair.b.gone(A)
+    assert pair.b.find_silent(5_000, 1_000) == [], "nothing is expected without a connection"
+    pair.b.connected(A, 5_000)
+    pair.b.connected(A, 5_600)
+    assert pair.b.find_silent(5_999, 1_000) == []
+    assert pair.b.silence_due_ms == 6_000
+    assert pair.b.find_silent(6_000, 1_000) == [A]
+    pair.b.connected(A, 6_100)
+    assert pair.b.find_silent(9_000, 1_000) == [], "it is reported once"
+    assert pair.b.silent == {A}
+    pair.round(9_000, {})
+    assert not pair.b.silent
+
+
 def test_no_group_takes_a_peer_for_silent_before_its_node_does() -> None:
     """It fell asleep without a leader, and the peer's next heartbeat was no news that would have woken it."""
     pair = Pair()
