@@ -76,7 +76,9 @@ class Verdict(enum.Enum):
 
 
 class Answer(Struct, frozen=True, array_like=True, gc=False):
-    """A stored reply. code, body: its outcome. epoch, index: the document's position then."""
+    """A stored reply. code, body: its outcome. epoch, index: the document's position then. digest: of the command; empty if
+    other code than the document's has spelt its payload.
+    """
 
     sequence: int
     digest: bytes

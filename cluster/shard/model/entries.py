@@ -33,7 +33,8 @@ class Rules(NamedTuple):
     keeps_keys: documents keep forgotten idempotency keys (`cluster.session.forgotten_keys`). limits_answers: the bytes of
     remembered answers are limited. many_sessions: documents remember more sessions. shelves, erases: leaders may log that.
     stays_deleted: a creation on first use is refused behind a deletion. ends_chain: an erasure or a thaw leaves nothing of its
-    own entry's earlier epochs in the new chain.
+    own entry's earlier epochs in the new chain. marks_spelling: an answer is kept without a digest if its command was checked
+    against other code than the document has.
     """
 
     keeps_keys: bool = True
@@ -43,6 +44,7 @@ class Rules(NamedTuple):
     erases: bool = True
     stays_deleted: bool = True
     ends_chain: bool = True
+    marks_spelling: bool = True
 
 
 RULES = {
@@ -54,8 +56,9 @@ RULES = {
         erases=False,
         stays_deleted=False,
         ends_chain=False,
+        marks_spelling=False,
     ),
-    2: Rules(many_sessions=False, stays_deleted=False, ends_chain=False),
+    2: Rules(many_sessions=False, stays_deleted=False, ends_chain=False, marks_spelling=False),
     3: Rules(),
 }
 """By version. A rule that holds in all that are left can go, with the branches that ask for it."""

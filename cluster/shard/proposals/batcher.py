@@ -406,11 +406,15 @@ class Batcher:
         """Whether an operation was checked against the code that gave a stored answer."""
         if stored.epoch != live.epoch or stored.index <= live.upgraded_index:
             return False
-        if live.alive and operation.kind != Kind.CREATE:
-            return live.id not in self.upgrades.in_flight
         if not live.epoch:
             return operation.kind != Kind.CREATE  # nothing says which code has refused the first one
-        return live.code_hash == self.directory.code_for(operation.space, operation.key)
+        if not stored.digest:
+            return False
+        if operation.kind == Kind.CREATE:
+            return live.code_hash == self.code_for(operation)
+        if live.alive:
+            return live.id not in self.upgrades.in_flight
+        return live.code_hash == (self._creating.get(live.id) or self.directory.code_for(*live.id))
 
     def _remembered(self, operation: Operation) -> tuple[LiveDocument, Verdict, Answer | None, int] | None:
         """The document, and what its session table says of this operation. None if the operation did not run before."""
