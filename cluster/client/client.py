@@ -46,6 +46,7 @@ from cluster.client.watch import Watch
 from cluster.documents.state.blob import BLOB_BYTES_MAX, Blob, BlobReference, as_sent, downloaded, is_blob_hash
 from cluster.errors import (
     Applied,
+    ClusterError,
     HandlerRefused,
     InvalidRequest,
     LeaderOutOfReach,
@@ -57,6 +58,7 @@ from cluster.errors import (
 from cluster.http2.status import RpcError
 from cluster.ids import DocumentId, Position, Principal, check_channel, check_key, check_space
 from cluster.session.client_events import UPLOAD_CHANNEL, Intent, Settings
+from cluster.session.client_writes import is_outcome
 from cluster.session.failures import failure_of
 from cluster.session.operations import Consistency, Counted, FeedChange, Found, Kind, Reply
 from cluster.session.trace_context import HEADER
@@ -514,9 +516,6 @@ class Client:
                 response = await self.call(DOCUMENTS_SERVICE, method, request, response_type)
             except HandlerRefused as refused:
                 raise error_of(failure_of(refused), self._refusals) from None
-            except Unauthenticated as error:  # the document was not asked
-                error.applied = Applied.UNKNOWN if in_doubt else error.applied
-                raise
             except (RetryableError, OutcomeUnknown) as error:
                 in_doubt = in_doubt or error.applied is Applied.UNKNOWN
                 wait_s = max(CALL_RETRY_MS, error.retry_after_ms) / 1000
@@ -524,6 +523,10 @@ class Client:
                     error.applied = Applied.UNKNOWN if in_doubt else error.applied
                     raise
                 await asyncio.sleep(wait_s)
+            except ClusterError as error:
+                if in_doubt and not is_outcome(failure_of(error)):  # it speaks only for the last attempt
+                    error.applied = Applied.UNKNOWN
+                raise
             else:
                 return Answer(Reply(0, response.position.epoch, response.position.index, response.payload))
 

@@ -19,6 +19,7 @@ from cluster.errors import ClusterError, LeaderOutOfReach, NotLeader, OutcomeUnk
 from cluster.gateway.backend import Backend
 from cluster.gateway.grpc_errors import DEADLINE
 from cluster.gateway.limits import Limits
+from cluster.session.client_writes import is_outcome
 from cluster.session.failures import failure_of
 from cluster.session.forgotten_keys import repeatable_ms
 from cluster.session.identity import made_by_gateway
@@ -133,7 +134,7 @@ class UnaryCalls:
                 if unknown_attempts == UNKNOWN_ATTEMPTS_MAX or self._closed or "key" in failure.details:
                     return failure
             elif not failure.retryable:
-                return failure
+                return _with_applied(failure, maybe_applied=maybe_applied and not is_outcome(failure))
             if failure.reason == LeaderOutOfReach.reason:
                 return _with_applied(failure, maybe_applied=maybe_applied)
             repeatable_until = min(deadline, protected_until) if maybe_applied else deadline

@@ -11,8 +11,8 @@ Invariants
 - A write that failed temporarily is sent again with the same number, and all later writes after it, in order.
 - The positions that the application sees of a document never go back.
 
-Known limit: an attempt of a write may get lost, and the next attempt may be refused. The write is then reported as refused,
-although the lost attempt may still arrive and run. An application that must be certain reads the document.
+Known limit: an attempt of a write may get lost, and the next attempt may be refused. The refusal then has `applied:
+unknown`: the lost attempt may still arrive and run, even after later writes. An application that must know reads the document.
 """
 
 from __future__ import annotations
@@ -52,6 +52,7 @@ from cluster.session.client_writes import (
     DocumentWrites,
     Pending,
     Verdict,
+    after_lost_attempt,
     excess,
     out_of_time,
     read_operation,
@@ -346,7 +347,7 @@ class ClientSession:
                 sent.popleft()
             else:
                 sent.remove(pending)
-            self._conclude(pending, reply)
+            self._conclude(pending, after_lost_attempt(reply) if pending.ambiguous else reply)
         else:
             self._block(document, reply.failure, verdict)
         self._ready[document] = None
@@ -591,6 +592,7 @@ class ClientSession:
         document = pending.document
         operation = write_operation(pending, acked_through)
         document.in_flight += 1
+        pending.floor = document.consumed_through
         self._send(pending, operation, document.session)
 
     def _send(self, pending: Pending, operation: Operation, session: bytes) -> None:

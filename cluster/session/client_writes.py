@@ -15,6 +15,8 @@ import enum
 from collections import deque
 from collections.abc import Callable
 
+from msgspec.structs import replace
+
 from cluster.errors import (
     BudgetExceeded,
     ClusterError,
@@ -33,7 +35,7 @@ from cluster.errors import (
 )
 from cluster.session.client_events import Intent
 from cluster.session.failures import failure_of
-from cluster.session.operations import Failure, Kind, Operation
+from cluster.session.operations import Failure, Kind, Operation, Reply
 
 _CONSUMING = frozenset(error.reason for error in (HandlerRefused, HandlerFailed, BudgetExceeded, Poisoned))
 _BOUNDS = frozenset(error.reason for error in (Overloaded, StorageFull))
@@ -43,6 +45,7 @@ class Pending:
     """An intent without a known result.
 
     wire_id: the id of the attempt in flight, 0 between attempts. ambiguous: a lost attempt may have run.
+    floor: the last number that was known to be used when the attempt was sent. Its reply can be older than later news.
     patience: how many times the usual time a reply may take. It grows when time runs out, because the network may be slow.
     settled: the application has its reply. After a timeout the write may still be sent, to keep the order of later ones.
     """
@@ -52,6 +55,7 @@ class Pending:
         "attempts",
         "deadline_ms",
         "document",
+        "floor",
         "intent",
         "patience",
         "renumbered",
@@ -66,6 +70,7 @@ class Pending:
         self.document = document
         self.deadline_ms = deadline_ms
         self.sequence = 0
+        self.floor = 0
         self.attempts = 0
         self.wire_id = 0
         self.sent_ms = 0.0
@@ -165,20 +170,17 @@ class DocumentWrites:
         """What the reply to an attempt means, and which numbers are used."""
         if failure is None or failure.reason != SequenceGap.reason:  # a gap only follows from an earlier refusal
             self.refusal = failure if failure is not None and failure.reason in _BOUNDS else None
-        if failure is None or failure.reason in _CONSUMING:
+        if failure is None or is_outcome(failure):
             self._consumed(pending.sequence)
             return Verdict.FINAL
         reason = failure.reason
-        if reason == PermissionDenied.reason and failure.details.get("consumed") == "yes":
-            self._consumed(pending.sequence)
-            return Verdict.FINAL
         expected = _number(failure.details.get("expected"))
         if reason == SequenceGap.reason:
-            return self._resend_from(expected)
+            return self._resend_from(expected, pending)
         if reason == KeyReused.reason and pending.renumbered and expected is not None:
             # A late copy of another write has used the number. This write has not run.
             self.reused = True
-            return self._resend_from(expected)
+            return self._resend_from(expected, pending)
         if reason == OutcomeUnknown.reason and expected is not None:
             if expected > 0:
                 self._consumed(pending.sequence)  # the document knows the session, but not this reply any more
@@ -195,10 +197,10 @@ class DocumentWrites:
     def _consumed(self, sequence: int) -> None:
         self.consumed_through = max(self.consumed_through, sequence)
 
-    def _resend_from(self, expected: int | None) -> Verdict:
+    def _resend_from(self, expected: int | None, pending: Pending) -> Verdict:
         if expected is None:
             return Verdict.RESEND_LATER
-        if expected <= self.consumed_through:
+        if expected <= pending.floor:
             self.forgotten = True  # the document has forgotten the session
         self.expected = expected
         return self._again()
@@ -247,6 +249,19 @@ class DocumentWrites:
             pending.sequence = sequence
             sequence += 1
         self.next_sequence = sequence
+
+
+def is_outcome(failure: Failure) -> bool:
+    """Whether the document has taken the write and keeps this answer, so that no copy of it can run any more."""
+    reason = failure.reason
+    return reason in _CONSUMING or (reason == PermissionDenied.reason and failure.details.get("consumed") == "yes")
+
+
+def after_lost_attempt(reply: Reply) -> Reply:
+    """The last reply to a write that has a lost copy, for the application. A refusal speaks only for its own attempt."""
+    if reply.failure is None or is_outcome(reply.failure):
+        return reply
+    return replace(reply, failure=replace(reply.failure, applied="unknown"))
 
 
 def _number(text: str | None) -> int | None:

@@ -115,7 +115,8 @@ def failing(monkeypatch: pytest.MonkeyPatch, *errors: ClusterError) -> list[Mess
         (LOST, Unauthenticated(cause="expired"), Applied.UNKNOWN),
         (LeaderOutOfReach(applied=Applied.UNKNOWN), Unavailable(), Applied.UNKNOWN),
         (LeaderOutOfReach(), Unauthenticated(cause="expired"), Applied.NO),
-        (LOST, DocumentExists(), Applied.NO),
+        (LOST, DocumentExists(), Applied.UNKNOWN),  # the lost one may still come, behind a deletion
+        (LOST, HandlerFailed(), Applied.NO),
     ],
 )
 async def test_a_write_that_may_have_run_says_so_unless_its_document_has_answered(

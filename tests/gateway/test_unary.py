@@ -418,9 +418,12 @@ async def test_a_caller_that_does_better_at_another_gateway_is_told_so_at_once(c
     assert (info.metadata["retryable"], info.metadata["applied"]) == ("true", "no")
 
 
-async def test_a_refusal_after_an_attempt_that_may_have_run_does_not_say_that_nothing_was_applied(caller: Caller) -> None:
+@pytest.mark.parametrize("refusal", [AWAY, Failure("DOCUMENT_NOT_FOUND", "there is none", False, "no")], ids=["away", "final"])
+async def test_a_refusal_after_an_attempt_that_may_have_run_does_not_say_that_nothing_was_applied(
+    caller: Caller, refusal: Failure
+) -> None:
     await create(caller)
-    caller.backend.failures.extend([Failure("UNAVAILABLE", "lost on the way", True, "unknown"), AWAY])
+    caller.backend.failures.extend([Failure("UNAVAILABLE", "lost on the way", True, "unknown"), refusal])
     error = await caller.refusal("Send", send(), timeout=5)
     assert info_of(error).metadata["applied"] == "unknown"
 

@@ -31,6 +31,7 @@ const CONSUMING = new Set(["HANDLER_REFUSED", "HANDLER_FAILED", "BUDGET_EXCEEDED
 const MISROUTED = new Set(["NOT_LEADER", "STALE_ROUTE"]);
 const START_OVER = new Set(["POSITION_REWOUND", "HISTORY_TRIMMED"]);
 
+const isOutcome = (error) => !error || CONSUMING.has(error.reason) || error.details?.consumed === "yes";
 const failure = (reason, message, applied) => ({ reason, message, applied });
 const IN_DOUBT = { error: failure("OUTCOME_UNKNOWN", "it may have run", "unknown") };
 /** The size of a value on its way. Files are ASCII, which is not copied to be measured. */
@@ -79,14 +80,14 @@ class Writes {
     const expected = told && Number(told);
     const reason = error?.reason;
     const isUnknown = reason === "OUTCOME_UNKNOWN"; // with a number the document knows the session, but not this answer any more
-    if (!error || CONSUMING.has(reason) || error.details?.consumed === "yes" || (isUnknown && expected > 0)) {
+    if (isOutcome(error) || (isUnknown && expected > 0)) {
       this.consumed = Math.max(this.consumed, pending.sequence);
       return FINAL;
     }
-    if (reason === "SEQUENCE_GAP") return this.resendFrom(expected);
+    if (reason === "SEQUENCE_GAP") return this.resendFrom(expected, pending);
     if (reason === "KEY_REUSED" && pending.renumbered && expected !== undefined) {
       this.reused = true; // a late copy of another write has used the number, and this one has not run
-      return this.resendFrom(expected);
+      return this.resendFrom(expected, pending);
     }
     if (isUnknown && expected !== undefined) {
       this.forgotten = true;
@@ -98,9 +99,9 @@ class Writes {
     return FINAL;
   }
 
-  resendFrom(expected) {
+  resendFrom(expected, pending) {
     if (expected === undefined) return RESEND_LATER;
-    if (expected <= this.consumed) this.forgotten = true;
+    if (expected <= pending.floor) this.forgotten = true;
     this.expected = expected;
     return this.again();
   }
@@ -493,7 +494,8 @@ export class Session {
     if (verdict === FINAL) {
       document.failures = 0;
       document.sent.splice(document.sent.indexOf(pending), 1);
-      this.conclude(pending, reply);
+      const isOpen = pending.ambiguous && !isOutcome(reply.error); // a refusal speaks only for its own attempt
+      this.conclude(pending, isOpen ? { ...reply, error: { ...reply.error, applied: "unknown" } } : reply);
     } else {
       this.block(document, reply.error, verdict);
     }
@@ -681,6 +683,7 @@ export class Session {
   sendWrite(pending) {
     const { document } = pending;
     document.inFlight++;
+    pending.floor = document.consumed; // the answer can be older than later news
     const through = document.sent[0].sequence - 1;
     this.send(pending, { sequence: pending.sequence, acked_through: through, ...pending.intent.write }, document.session);
   }
