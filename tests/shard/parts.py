@@ -52,13 +52,19 @@ class Parts:
     """One shard's documents. engine: that of earlier parts, to test a restart."""
 
     def __init__(
-        self, engine: MemoryEngine | None = None, *, bytes_max: int = 1 << 24, checkpoints: bool = True, with_code: bool = True
+        self,
+        engine: MemoryEngine | None = None,
+        *,
+        bytes_max: int = 1 << 24,
+        checkpoints: bool = True,
+        with_code: bool = True,
+        loader: TallyLoader | None = None,
     ) -> None:
         self.engine = engine or MemoryEngine()
         self.bundles = BundleStore(self.engine)
         if with_code and self.bundles.get(TALLY) is None:
             self.store_code(BUNDLE)
-        loader = TallyLoader()
+        loader = loader or TallyLoader()
         self.directory = Directory(self.bundles, loader, {SYSTEM_CODE: SystemProgram(loader, self.bundles)}, Files(self.engine))
         self.directory.absorb(Decisions(1, None, (Space("tally", TALLY, 1, "operator@moot", 0),)))
         self.records = RecordStore(self.engine, SHARD)
