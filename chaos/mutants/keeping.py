@@ -19,7 +19,7 @@ def move_leaves_history_behind(patch: Patch) -> None:
 
 @mutant("the old half of a split deletes histories, and does not hand them to the new shard", SPLITS_WITH_WHOLE_HISTORY)
 def split_leaves_history_behind(patch: Patch) -> None:
-    patch.set(SplitLeftovers, "_inherits", lambda leftovers, document, interval: False)
+    patch.set(SplitLeftovers, "_give", lambda leftovers, generation, document, heir, batch: False)
 
 
 @mutant("new nodes fetch only the code of the timelines, although documents have older code", RENEWALS)

@@ -98,7 +98,7 @@ def apply_split(replica: ShardReplica, index: LogIndex, term: Term, payload: byt
     if heir is not None:
         staging = replica.split_staging
         ready = staging is not None and staging.split == split and staging.copied
-        if staging is None or not ready or replica.stored.leaving is not None:
+        if staging is None or not ready or replica.stored.clears:
             why = f"documents of shard {split.child} are being copied"
             replica.health = replica.health.after(HealthEvent.COPIES_MISSING, why)
             prepare(replica, split)
@@ -146,5 +146,5 @@ def narrow(replica: ShardReplica, interval: Interval, heir: ShardId, turn: Turn)
     """The shard owns less than before, because of a split, or of a snapshot from after one."""
     replica.split_staging = None
     replica.interval_changed = True
-    replica.stored.narrow(interval, heir, turn.batch)
+    replica.stored.narrow(interval, heir, replica.applied, turn.batch)
     replica.shard = replace(replica.shard, start=interval[0], end=interval[1], epoch=replica.shard.epoch + 1)

@@ -24,6 +24,7 @@ _SINCE_3: Mapping[str, str] = {
     "Partial.interval_end": "0.3.0: likewise",
     "SnapshotChunk.doubted": "0.3.0: older releases do not look at it, and go by the doubt of the last sender",
     "Partial.doubted": "0.3.0: likewise",
+    "Heir.whole_through": "0.3.0: older releases do not look at it, and delete the history that the new shard does not inherit",
     "SHARD_CUT": "0.3.0: older releases do not look at it, and go by their settings",
     "LogShortItem.entry_term": "0.3.0: older releases only compare the lengths of logs",
     "HistoryChunk.later": "0.3.0: older releases do not say it, and take it for a refusal",

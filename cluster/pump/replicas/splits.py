@@ -15,13 +15,16 @@ Invariant: each slice is small, and there is a pause before the next one, so nei
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
+
+from msgspec.structs import replace
 
 from cluster.errors import StorageDamaged
-from cluster.ids import NodeId, ShardId
+from cluster.ids import DocumentId, NodeId, ShardId
 from cluster.pump.context import PumpContext
 from cluster.pump.divergence.detector import DivergenceDetector
 from cluster.pump.replicas.held import HeldReplicas
-from cluster.shard.persistence.split_data import NO_HEIR, Heir, forget_staged
+from cluster.shard.persistence.split_data import NO_HEIR, Heir, SplitLeftovers, forget_staged
 from cluster.shard.replica import ShardReplica
 from cluster.shard.split import obstacle, prepare, propose
 from cluster.shardmap.map import ShardMap, Split
@@ -53,6 +56,7 @@ class SplitExecutor:
         report: Callable[[Split, ShardReplica, float], None],
         divergences: DivergenceDetector,
     ) -> None:
+        self._node = context.node
         self._replicas = context.replicas
         self._router = context.router
         self._directory = context.directory
@@ -67,8 +71,10 @@ class SplitExecutor:
         """Splits that happened, and that the system shard has lost in a recovery."""
         self._copying: dict[ShardId, None] = {}
         """Shards that copy the documents of a new shard."""
-        self._erasing = {shard: None for shard, replica in context.replicas.items() if replica.stored.leaving is not None}
+        self._erasing = {shard: left for shard, each in context.replicas.items() if (left := each.stored.leaving) is not None}
         """Shards that erase documents which left them."""
+        self._given: dict[ShardId, dict[ShardId, ShardReplica]] = {}
+        """For each of them, the replicas that got history from it because nobody else gave it."""
         self._due_ms = 0.0
         self._report_due_ms = 0.0
         self.decided()
@@ -112,9 +118,9 @@ class SplitExecutor:
         if replica.split_staging is not None:
             self._copying[replica.id] = None
         leaving = replica.stored.leaving
-        if leaving is None or replica.id in self._erasing:
+        if leaving is None or self._erasing.get(replica.id) is leaving:
             return
-        self._erasing[replica.id] = None
+        self._erasing[replica.id] = leaving
         self._divergences.reset(replica)
         self._divergences.reports.divided(replica, leaving.heir.shard)
         if leaving.heir.shard == NO_HEIR:  # a snapshot brought the state after the split: the copies are not needed
@@ -144,7 +150,7 @@ class SplitExecutor:
                     self._report_done(split, child, now_ms)
         for split in self._plans:
             replica = self._replicas.get(split.shard)
-            if replica is None or replica.split_staging is not None or replica.stored.leaving is not None:
+            if replica is None or replica.split_staging is not None or replica.stored.clears:
                 continue  # an earlier split of this replica may still need what is copied
             if split.at < replica.cache.interval[1]:
                 prepare(replica, split)
@@ -179,7 +185,7 @@ class SplitExecutor:
         except StorageDamaged as error:
             replica.found_unreadable(error.message, self._turn)
             return
-        if staging.copied and replica.stored.leaving is None and replica.retry_apply():
+        if staging.copied and not replica.stored.clears and replica.retry_apply():
             self._replica_changed(replica, now_ms)
         if replica.raft.leader is None:
             self._locate(replica.id)
@@ -192,29 +198,62 @@ class SplitExecutor:
         leaving = replica.stored.leaving if replica is not None else None
         if replica is None or leaving is None:
             del self._erasing[shard]
+            self._given.pop(shard, None)
             return
         if replica.health.damaged:
             return
         leaving.heir = self._as_now(leaving.heir)
         child = self._replicas.get(leaving.heir.shard)
         try:
-            replica.stored.clear_away(self._turn.batch)
+            replica.stored.clear_away(self._turn.batch, partial(self._heir_of, replica))
         except StorageDamaged as error:
             replica.found_unreadable(error.message, self._turn)
             return
+        done = replica.stored.leaving is None
+        for other in self._given.pop(shard, {}).values() if done and not leaving.damaged else ():
+            if other is self._replicas.get(other.id) and other.stored.lacking is not None:
+                other.stored.lack_only(leaving.heir.whole_through, other.stored.lacking.last, self._turn)
         if child is not None:
-            child.stored.inherits_until_ms = now_ms + INHERITS_MS
-        lacking = child.stored.lacking if child is not None else None
-        if child is None or lacking is None or (lacking.first, lacking.last) != (0, child.shard.configured):
+            if not leaving.waits:
+                child.stored.inherits_until_ms = now_ms + INHERITS_MS
+            self._inherited(child, leaving, done=done)
+
+    def _inherited(self, child: ShardReplica, leaving: SplitLeftovers, *, done: bool) -> None:
+        """Note what the new shard still lacks. If a snapshot has come between, it gets all from its other replicas."""
+        lacking = child.stored.lacking
+        if lacking is None or lacking.first:
             return
-        if leaving.damaged and len(child.raft.configuration.places) > 1:
-            child.stored.lack_next(self._turn)
-        elif replica.stored.leaving is None:
-            child.stored.history_complete(self._turn)
+        if lacking.last == child.shard.configured:
+            if leaving.damaged and len(child.raft.configuration.places) > 1:
+                child.stored.lack_next(self._turn)
+            elif done:
+                child.stored.history_complete(self._turn)
+        elif lacking.last == child.shard.configured + 1 and done and leaving.gaps_through and not leaving.damaged:
+            child.stored.gap = (leaving.heir.whole_through, leaving.gaps_through)
+
+    def _heir_of(self, replica: ShardReplica, document: DocumentId) -> ShardId | None:
+        """Who gets a history that the new shard does not inherit (`HeirOf`). It may be the only copy. So it stays until the
+        replica of the document's shard on this node has it from the others, or has asked them in vain.
+        """
+        known = self._router.map
+        owner = known.shard(known.shard_of(document.space, document.key))
+        here = self._replicas.get(owner.shard)
+        if here is None:
+            return NO_HEIR if owner.replica_on(self._node) is None else None
+        if not here.applied or not here.cache.owns(document.space, document.key):
+            return None  # its snapshot is still to come, or the map lacks a split
+        if here.stored.lacking is None or here.stored.lacking.first:
+            return NO_HEIR
+        if not here.stored.asked_in_vain:
+            return None
+        if replica.stored.old_history is not None:
+            here.stored.note_cut(self._turn.batch)
+        self._given.setdefault(replica.id, {})[here.id] = here
+        return here.id
 
     def _as_now(self, heir: Heir) -> Heir:
         """The new shard, as far as this node still holds it. It may have been split or removed here, and nobody would ever
         erase history that it gets and does not own.
         """
         record = self._held.records.get(heir.shard) if heir.shard != NO_HEIR else None
-        return heir if record is None else Heir(heir.shard, min(heir.end, record.shard.end if record.replica else 0))
+        return heir if record is None else replace(heir, end=min(heir.end, record.shard.end if record.replica else 0))

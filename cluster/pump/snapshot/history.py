@@ -169,6 +169,8 @@ class HistoryPuller:
         self._plan(search, now_ms + search.pause_ms)
         search.pause_ms = min(search.pause_ms * 2, PAUSE_MAX_MS)
         stored.asked_in_vain = search.pause_ms >= min(self._patience_ms * IN_VAIN_PATIENCES, PAUSE_MAX_MS)
+        if stored.asked_in_vain and stored.gap is not None:  # nobody has all, so the replicas have to complete each other
+            stored.lack_only(*stored.gap, turn)
 
     def _pull(self, search: _Search, now_ms: float, turn: Turn) -> None:
         replica = search.replica

@@ -27,7 +27,7 @@ from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.erased_history import erased_through, erases
 from cluster.shard.persistence.last_rows import as_first
 from cluster.shard.persistence.old_history import OldHistory
-from cluster.shard.persistence.split_data import NO_HEIR, Heir, SplitLeftovers, SplitStaging
+from cluster.shard.persistence.split_data import NO_HEIR, Heir, HeirOf, SplitLeftovers, SplitStaging
 from cluster.shardmap.hashing import Interval, key_hash
 from cluster.shardmap.map import Split
 from cluster.storage import keys
@@ -84,7 +84,8 @@ class StoredShard:
     old_history: keeps what histories without a beginning need; None if all are whole.
 
     asked_in_vain: whether the other replicas have not given the lacking history for a while. inherits_until_ms: the old shard
-    on this node counts as handing it over until then, by this node's clock.
+    on this node counts as handing it over until then, by this node's clock. gap: (first, last) of what the old shard
+    lacked itself, once it has handed over the rest; else None.
     """
 
     __slots__ = (
@@ -95,6 +96,7 @@ class StoredShard:
         "_records",
         "asked_in_vain",
         "damaged",
+        "gap",
         "inherits_until_ms",
         "lacking",
         "leaving",
@@ -112,6 +114,7 @@ class StoredShard:
         cache.awaits_history = self.lacking is not None
         self.asked_in_vain = False
         self.inherits_until_ms = 0.0
+        self.gap: tuple[LogIndex, LogIndex] | None = None
         self.damaged = self._load_damage()
         self.leaving = self._load_leaving()
         self._cut = self._load_cut()
@@ -126,6 +129,11 @@ class StoredShard:
     def expects_history(self) -> bool:
         """Whether history is lacking that is likely to come."""
         return self.lacking is not None and not self.asked_in_vain
+
+    @property
+    def clears(self) -> bool:
+        """Whether the next split has to wait for the leftovers. If these wait for another shard, it takes them over."""
+        return self.leaving is not None and not self.leaving.waits
 
     @property
     def newest_entry(self) -> LogIndex:
@@ -188,9 +196,12 @@ class StoredShard:
         self._cache.on_change = staging.note
         return staging
 
-    def narrow(self, interval: Interval, heir: ShardId, batch: Batch) -> None:
+    def narrow(self, interval: Interval, heir: ShardId, applied: LogIndex, batch: Batch) -> None:
         """Own less than before, and begin to clear the rest. `heir` gets its history, unless it is NO_HEIR."""
-        left = Heir(heir, self._cache.interval[1])
+        whole_through = applied if self.lacking is None else min(applied, self.lacking.first)
+        if self.leaving is not None:
+            whole_through = min(whole_through, self.leaving.heir.whole_through)
+        left = Heir(heir, self._cache.interval[1], whole_through)
         self._cache.on_change = None
         for live in self._cache.unsaved.values():  # their stored records may lack what the index has already
             if live.stored_waiting.files and not interval[0] <= key_hash(*live.id) < interval[1]:
@@ -202,11 +213,13 @@ class StoredShard:
         if self._cut and heir != NO_HEIR:
             self._records.beside(heir).put_transfer_note(batch, keys.SHARD_CUT, _YES)
         self.leaving = SplitLeftovers(left, self._records, self._history)
+        if self.lacking is not None:
+            self.leaving.gaps_through = self.lacking.last
 
-    def clear_away(self, batch: Batch) -> None:
+    def clear_away(self, batch: Batch, heir_of: HeirOf) -> None:
         """Clear the next slice of what left with a split. Raises StorageDamaged."""
         assert self.leaving is not None, "something is left"
-        if self.leaving.step(self._cache.generation, self._cache.interval, batch):
+        if self.leaving.step(self._cache.generation, self._cache.interval, batch, heir_of):
             self.leaving = None
             self._records.interval = None
 
@@ -368,6 +381,13 @@ class StoredShard:
         assert self.lacking is not None, "some is lacking"
         self._lack(self.lacking.first, LogIndex(self.lacking.last + 1), self.lacking.until_ms, turn.batch)
 
+    def lack_only(self, first: LogIndex, last: LogIndex, turn: Turn) -> None:
+        """The history of all entries but first < index <= last was handed over. Replicas that lack it can get it here now."""
+        assert self.lacking is not None, "some is lacking"
+        self.gap = None
+        first, last = max(first, self.lacking.first), min(last, self.lacking.last)
+        self._note_lacking(msgspec.structs.replace(self.lacking, first=first, last=last) if first < last else None, turn.batch)
+
     def history_complete(self, turn: Turn) -> None:
         """All history that other replicas have is here."""
         self._note_lacking(None, turn.batch)
@@ -378,7 +398,7 @@ class StoredShard:
 
     def _lack(self, first: LogIndex, last: LogIndex, until_ms: int, batch: Batch) -> None:
         """Note lacking history. It is merged with what was lacking before, so rows that arrived already are fetched again."""
-        before = self.lacking
+        before, self.gap = self.lacking, None
         if before is not None:
             first, last = min(first, before.first), max(last, before.last)
         if first < last:

@@ -119,7 +119,7 @@ def test_so_can_one_that_has_moved_to_a_new_shard_and_is_used_there_before_its_h
     parts.records.interval = (0, 1)
     leaving, is_done = SplitLeftovers(Heir(HEIR, HASH_SPACE), parts.records, parts.history), False
     while not is_done:
-        is_done = leaving.step(parts.cache.generation, (0, 1), batch := Batch())
+        is_done = leaving.step(parts.cache.generation, (0, 1), batch := Batch(), lambda document: None)
         theirs.put(batch, theirs.generation, A, parts.live("a").record())
         parts.engine.write(batch)
     first = history.first(A)
