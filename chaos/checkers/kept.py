@@ -4,7 +4,8 @@ and the code that records and histories name.
 Both reach a new replica after it may vote, so for a while there may be only one copy. That is why this is not asked:
 
 - where a fault takes data from a disk. A machine that died or left amid faults counts with what its disk has.
-- for history, if a leader that waited for some did not hear a member, or asked in vain. A move goes on then.
+- for history, if a leader that waited for some did not hear a member, or asked in vain. A move goes on then. A split is no
+  excuse: what a node had when it passed one is asked for all the same, unless a move took the old or the new shard from there.
 - for history that is deleted when it is old, or left to the archive: see `old_history.py`. It ends at an erasure or a thaw.
 
 Only disks and memory are looked at. Nothing is loaded, because that would have code fetched.
@@ -21,7 +22,7 @@ from chaos.checkers.history import Name
 from chaos.checkers.violation import Violation
 from chaos.sim.disk import Disk
 from chaos.sim.fault_plan import COSTLY
-from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId
+from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ReplicaId, ShardId
 from cluster.shard.model.document import NO_CHAIN, decode_record
 from cluster.shard.model.entries import CHAIN_MARK_BYTES, CommandKind, HistoryRow, decode_row
 from cluster.storage import keys
@@ -47,9 +48,20 @@ class Kept(Checker):
         shelves = scenario.archive is not None and scenario.archive.config.cold_after_ms > 0
         self._whole = scenario.history_ms == math.inf and not shelves
         """Whether all history has to be there."""
+        self._splits_whole = self._whole
+        """Whether splits have to keep all history. It holds on when `_whole` has ended."""
+        self._passed: dict[tuple[NodeId, ShardId, ReplicaId, int], set[bytes]] = {}
+        """The rows that replicas had when a split made their shard end at a hash, by the marks behind them."""
         self._calm_ms = scenario.lasts_ms + CALM_AFTER_MS if scenario.faults else 0.0
         self._deleted: set[NodeId] = set()
         """Nodes that left while all was well. Their directories are deleted."""
+
+    def applied(self, node: SimulatedNode) -> None:
+        """Nothing of what a split leaves behind is deleted yet when it is first seen here."""
+        for each in node.pump.replicas.values() if self._splits_whole else ():
+            if each.stored.leaving and (at := (node.name, each.id, each.replica, each.shard.end)) not in self._passed:
+                own = [key for key in node.disk.keys(Family.HISTORY) if key.startswith(keys.history_shard(each.id))]
+                self._passed[at] = set(_decoded(node.disk.durable(Family.HISTORY, key) for key in own))
 
     def turned(self, node: SimulatedNode) -> None:
         world = self.world
@@ -104,10 +116,19 @@ class Kept(Checker):
         while mark != _BEGINNING and mark in rows:
             found.append(row := rows[mark])
             mark = _BEGINNING if any(command.kind in _ENDS for command in row.commands) else row.before
-        if mark != _BEGINNING and self._whole:
+        if mark != _BEGINNING and (self._whole or self._left_by_split(name, mark)):
             before = f" before entry {found[-1].log_index}" if found else ""
             raise Violation("kept", f"no node has the last command of {'/'.join(name)}{before}")
         return found
+
+    def _left_by_split(self, name: Name, mark: bytes) -> bool:
+        """Whether a node had a row when its document left a shard, and has stayed in both shards. They have the same ids."""
+        owner = self.world.splits.shard_map.shard_of(*name)
+        held = {(node.name, each.id, each.replica) for node in self.world.running() for each in node.pump.replicas.values()}
+        return any(
+            mark in marks and shard != owner and {(node, shard, replica), (node, owner, replica)} <= held
+            for (node, shard, replica, _), marks in self._passed.items()
+        )
 
 
 def _rows(disks: list[Disk]) -> dict[bytes, HistoryRow]:
@@ -116,5 +137,9 @@ def _rows(disks: list[Disk]) -> dict[bytes, HistoryRow]:
     values = (
         disk.peek(Family.HISTORY, key) for disk in disks for key in disk.keys(Family.HISTORY) if not key.startswith(system)
     )
+    return _decoded(values)
+
+
+def _decoded(values: Iterator[bytes | None]) -> dict[bytes, HistoryRow]:
     rows = (decode_row(value[keys.CHECKSUM_BYTES + keys.HISTORY_COUNT_BYTES :]) for value in dict.fromkeys(values) if value)
     return {row.after: row for row in rows}

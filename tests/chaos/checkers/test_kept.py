@@ -1,0 +1,56 @@
+"""The checker of kept history excuses a leader that has asked in vain, and no split that deletes what it has asked for."""
+
+from __future__ import annotations
+
+import math
+from types import SimpleNamespace
+
+import pytest
+
+from chaos.checkers.kept import Kept
+from chaos.checkers.violation import Violation
+from cluster.pump.replicas.splits import SplitExecutor
+from cluster.shard.persistence.split_data import NO_HEIR
+from tests.pump.replicas.test_splits import AT, CHILD, KEYS, PARENT
+from tests.pump.replicas.test_splits_with_one_history import back_after_splits
+from tests.pump.world import SimulatedNode
+
+
+def disk_of(node: SimulatedNode) -> SimpleNamespace:
+    def keys(family):  # type: ignore[no-untyped-def]
+        return [key for key, _ in node.engine.scan(family, b"", b"\xff")]
+
+    return SimpleNamespace(keys=keys, peek=node.engine.get, durable=node.engine.get)
+
+
+@pytest.mark.parametrize("deletes", [False, True])
+def test_history_that_a_split_deletes_is_missed(deletes: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    if deletes:
+        monkeypatch.setattr(SplitExecutor, "_heir_of", lambda *_: NO_HEIR)
+    world, only = back_after_splits(AT)
+    nodes = {name: SimpleNamespace(name=name, pump=node.pump, disk=disk_of(node)) for name, node in world.nodes.items()}
+    shard_map = world.others(only)[0].pump.router.map
+    seen = SimpleNamespace(nodes=nodes, running=nodes.values, story=SimpleNamespace(leaving=()))
+    seen.scenario = SimpleNamespace(faults=(), archive=None, history_ms=math.inf)
+    seen.splits = SimpleNamespace(shard_map=shard_map)
+    seen.documents_of = lambda shard: [("tally", key) for key in KEYS if shard_map.shard_of("tally", key) == shard]
+    checker = Kept(seen)  # type: ignore[arg-type]
+
+    def apply(now_ms: float, apply=only.pump.apply):  # type: ignore[no-untyped-def]
+        output = apply(now_ms)
+        checker.applied(nodes[only.name])  # type: ignore[arg-type]
+        return output
+
+    monkeypatch.setattr(only.pump, "apply", apply)
+
+    def cleared() -> bool:
+        for node in nodes.values():
+            checker.turned(node)  # type: ignore[arg-type]
+        return CHILD in only.pump.replicas and only.pump.replicas[PARENT].stored.leaving is None
+
+    world.run_until(lambda: cleared() and not checker._whole, 120_000)
+    if deletes:
+        with pytest.raises(Violation, match="no node has the last command"):
+            checker.finished()
+    else:
+        checker.finished()
