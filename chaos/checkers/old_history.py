@@ -117,6 +117,6 @@ class OldHistory(Checker):
         erased = first.commands[0].kind == CommandKind.ERASE
         if erased or any(isinstance(fault, ClocksAhead) for fault in self.world.scenario.faults):
             return
-        newest_ms = max(each.wall_ms for each in self.world.nodes.values())
+        newest_ms = max(self.world.injector.jumped_from_ms, *(each.wall_ms for each in self.world.nodes.values()))
         if first.now_ms > newest_ms - self.world.scenario.history_ms:
             raise Violation("old history", f"{node.name} deleted commands of {name} too early: it begins with {first}")

@@ -51,6 +51,8 @@ class Injector:
         self._slewed: dict[int, SimulatedNode] = {}
         self._stopped: dict[int, SimulatedNode] = {}
         self.counts: Counter[str] = Counter()
+        self.jumped_from_ms = 0
+        """The latest time that a wall clock showed before it jumped. All clocks may be behind that now."""
         for fault in world.scenario.faults:
             if isinstance(fault, faults.WrongClock) and not fault.start_ms:
                 world.nodes[fault.node].wall_jump_ms += fault.by_ms
@@ -230,6 +232,7 @@ class Injector:
             world.note("rot", node.name, key.hex() if key else "nothing there")
         else:
             assert isinstance(fault, faults.ClockJump)
+            self.jumped_from_ms = max(self.jumped_from_ms, node.wall_ms)
             node.wall_jump_ms += fault.by_ms
 
     def _keep_down(self, node: SimulatedNode, fault: Fault) -> None:

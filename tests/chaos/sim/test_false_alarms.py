@@ -10,11 +10,12 @@ from typing import Any
 import pytest
 
 from chaos.checkers.history import Name
+from chaos.checkers.old_history import OldHistory
 from chaos.checkers.violation import Violation
-from chaos.sim.faults import ReadsFail
+from chaos.sim.faults import ClockJump, ReadsFail
 from chaos.sim.guard import sealed
 from chaos.sim.node import SimulatedNode
-from chaos.sim.run import _converge, _warm_up
+from chaos.sim.run import _converge, _counted_in_pieces, _warm_up
 from chaos.sim.scenario import Scenario, draw
 from chaos.sim.workload import Work
 from chaos.sim.world import World
@@ -32,8 +33,9 @@ SHARD = ShardId(1)
 def cluster(*work: Work, **more: Any) -> Iterator[World]:
     """A cluster without faults that keeps no document in memory. Its clients are about to do this work."""
     limits = replace(draw(SEED).limits, cache_bytes_max=1, checkpoints=True, entry_cost_ms=0.0)
-    with sealed():
-        world = World(Scenario(SEED, limits, 2, (), work, sites=False, **more))
+    scenario = Scenario(SEED, limits, 2, (), work, sites=False, **more)
+    with sealed(), _counted_in_pieces(scenario):
+        world = World(scenario)
         _warm_up(world)
         for each in work:
             world.after(each.at_ms, "work", each)
@@ -102,3 +104,15 @@ def test_a_run_waits_for_a_flow_whose_message_is_on_its_way() -> None:
         assert world.run_until(world.now_ms + 5_000.0, lambda: not world.flows.behind(), 0.1)
         world.flows.finished()
         assert world.marks["flows_ended"] == 1
+
+
+def test_history_was_not_deleted_too_early_because_clocks_are_set_back_later() -> None:
+    work = [Work(20.0 * n, 0, Kind.SEND, "ledger", "a", "append", b'{"number":%d}' % n) for n in range(1, 30)]
+    with cluster(Work(0.0, 0, Kind.CREATE, "ledger", "a", "", b'{"first":0}'), *work, history_ms=100.0) as world:
+        world.run_until(world.now_ms + 3_000.0)
+        for name in world.names:
+            world.injector.begin(ClockJump(0.0, 0.0, name, -60_000.0))
+        OldHistory(world).finished()
+        world.injector.jumped_from_ms = 0
+        with pytest.raises(Violation, match="too early"):
+            OldHistory(world).finished()
