@@ -17,7 +17,7 @@ from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.history import Call, Name
 from chaos.checkers.violation import Violation
 from cluster.documents.runtime import Total
-from cluster.errors import CodeMissing, StorageDamaged
+from cluster.errors import CodeMissing, StorageError
 from cluster.ids import DocumentId, ShardId
 from cluster.session.operations import Counted, Kind
 from cluster.shard.model.entries import Command
@@ -88,7 +88,7 @@ class Aggregates(WorkloadChecker):
             elif replica.cache.owns(*name):
                 try:
                     live = replica.cache.peek(*name) or replica.cache._load(DocumentId(*name))
-                except (CodeMissing, StorageDamaged):
+                except (CodeMissing, StorageError):
                     return None
                 exports = None if live.instance is None else live.instance.exports
                 total.replace(name[1], None, live.shown if exports is None else exports.shown())

@@ -35,6 +35,7 @@ class FullDisks(Checker):
 
     def booted(self, node: SimulatedNode) -> None:
         self._leave(node)
+        self._sent = {at: sent for at, sent in self._sent.items() if at[0] != node.name}  # a wiped node numbers streams anew
 
     def turned(self, node: SimulatedNode) -> None:
         if node.no_room:

@@ -31,6 +31,10 @@ class OwnWrites(Checker):
         self._sent: dict[tuple[NodeId, int, int], Name] = {}
         """By node, stream and id: the documents of messages that are not answered yet."""
 
+    def booted(self, node: SimulatedNode) -> None:
+        """A wiped node numbers its streams anew."""
+        self._sent = {at: name for at, name in self._sent.items() if at[0] != node.name}
+
     def submitted(self, node: SimulatedNode, stream: int, operations: list[Operation]) -> None:
         """A gateway passes on what a client sent."""
         if self.world.scenario.limits.watch_credit_bytes < CREDIT_BYTES_MIN:

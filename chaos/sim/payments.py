@@ -39,15 +39,22 @@ class Payments(Observer):
         super().__init__(world)
         self._source = world.streams.named("payments")
         self.needed = any(work.space == SPACE for work in world.scenario.work)
+        self._answers: list[Reply] = []
+        self._begun = 0
 
     def booted(self, node: SimulatedNode) -> None:
         """A process has started. Its leases are small, so that they end often."""
         node.pump.directory.usage.lease_steps = LEASE_STEPS
 
     def begin(self) -> None:
+        self._begun = PAYMENTS
         for _ in range(PAYMENTS):
             messages = self._source.choice(PAID_FOR)
-            self.world.after(self._source.uniform(0.0, SAFETY_MS), "call", self._pay, messages, lambda reply: None)
+            self.world.after(self._source.uniform(0.0, SAFETY_MS), "call", self._pay, messages, self._answers.append)
+
+    def unfinished(self) -> list[str]:
+        """A payment that arrives while the balance is used up would look like messages that nobody has paid for."""
+        return ["a payment is on its way"] if len(self._answers) < self._begun else []
 
     def _pay(self, messages: int, paid: object) -> None:
         request = msgspec.json.encode({"space": SPACE, "steps": messages * cost_of("ring")})
