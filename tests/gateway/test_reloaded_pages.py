@@ -20,8 +20,8 @@ from hypothesis.stateful import initialize, precondition, rule, run_state_machin
 from cluster.gateway.frames import encode_events
 from cluster.session.client_events import Connected, Disconnected, Event, Received, Submitted
 from cluster.session.operations import Failure, Kind, Operation, Reply
+from tests.gateway.session_model import WINDOW, ClientAgainstServer
 from tests.gateway.test_client_js import NODE, STATIC
-from tests.session.test_client_property import WINDOW, ClientAgainstServer, Server
 
 LIMITS = {"operations_max": 3, "open_operations_max": 64 + 6}
 SETTINGS = {"window": WINDOW, "lostMs": 1_000, "backoffMinMs": 10, "backoffMaxMs": 100}
@@ -46,16 +46,10 @@ def _ends_with_the_tests() -> Iterator[None]:
 class ReloadedPages(ClientAgainstServer):
     """The client is a page in Node.js, with a disk that takes its time."""
 
-    forgets = True
     forgets_numbers = False
 
     @initialize()
     def begin(self) -> None:
-        self.made = 0
-        self.now_ms = 0.0
-        self.server = Server()
-        self.submitted = []
-        self.answers = {}
         self.disk: dict[str, Any] = {}
         self.lost: set[bytes] = set()
         """What had left, but had not reached the disk when its page was closed. Nobody waits for it any more."""
