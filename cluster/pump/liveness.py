@@ -152,6 +152,7 @@ class _Peer:
     This node's heartbeats, and the peer's answers:
 
     sent_list: the digest of the list that was last sent to the peer.
+    asked_ms: when the first heartbeat left since its last answer, however late that was. Set while it is heard and not deaf.
     acking: whether the peer acknowledged a round within the last election timeout.
     acked: the newest acknowledged round, and when that was sent. promise_ms: the promise in that answer.
     exceptions: the exceptions in that answer.
@@ -160,6 +161,7 @@ class _Peer:
     __slots__ = (
         "acked",
         "acking",
+        "asked_ms",
         "awaited_ms",
         "denied",
         "denied_at",
@@ -182,6 +184,7 @@ class _Peer:
         self.heard = False
         self.heard_ms = NEVER
         self.awaited_ms = math.inf
+        self.asked_ms = math.inf
         self.acking = False
         self.listed: dict[ShardId, Term] = {}
         self.digest = b""
@@ -248,8 +251,10 @@ class NodeLiveness:
         """Grows whenever the exceptions in this node's answers may change."""
         self.silent: set[NodeId] = set()
         """Peers that were heard or connected earlier, and not heard within the last election timeout."""
+        self.deaf: set[NodeId] = set()
+        """Peers that were heard, and have answered no heartbeat for an election timeout. Nothing may arrive there."""
         self.silence_due_ms = float("inf")
-        """When `find_silent` will find a peer if nothing more is heard from it. Updated once a round."""
+        """When `find_silent` or `find_deaf` will find a peer if nothing more is heard from it. Updated once a round."""
         self._news = News()
         self.round = generation << ROUND_BITS
         """The newest round of heartbeats."""
@@ -336,6 +341,8 @@ class NodeLiveness:
             peer = self._peer(node)
             led = None if peer.sent_list == self._digest else self._list
             peer.sent_list = self._digest
+            if peer.heard and node not in self.deaf:
+                peer.asked_ms = min(peer.asked_ms, now_ms)
             beat = Heartbeat(
                 self.generation, self.store_id, self.round, self._digest, led, urgent, self.decided, self.lacks_code
             )
@@ -422,6 +429,8 @@ class NodeLiveness:
         peer = self._peer(node)
         if reply.generation < peer.generation:
             return None
+        peer.asked_ms = math.inf
+        self.deaf.discard(node)
         if reply.list_needed:
             peer.sent_list = b""
         if reply.round <= peer.acked[0]:
@@ -443,6 +452,7 @@ class NodeLiveness:
         """There is a new connection. A peer that sends no heartbeat from now on falls silent, also if it has never sent one."""
         self.disconnected(node)
         peer = self._peer(node)
+        peer.asked_ms = math.inf
         if not peer.heard and node not in self.silent:
             peer.awaited_ms = min(peer.awaited_ms, now_ms)
 
@@ -464,6 +474,16 @@ class NodeLiveness:
         peer.listed = {}
         self._news.nodes.add(node)
 
+    def find_deaf(self, now_ms: float, timeout_ms: float) -> list[NodeId]:
+        """The peers that have answered no heartbeat for `timeout_ms`. Each is reported once. Call `find_silent` next."""
+        deaf = []
+        for node, peer in self._peers.items():
+            if now_ms >= self._answers_due_from_ms(peer, peer.asked_ms) + timeout_ms:
+                peer.asked_ms = math.inf
+                deaf.append(node)
+        self.deaf.update(deaf)
+        return deaf
+
     def find_silent(self, now_ms: float, timeout_ms: float) -> list[NodeId]:
         """Report peers as news that were not heard, or have not acknowledged a round, for `timeout_ms`. Each is reported once.
         Returns those that were not heard.
@@ -472,7 +492,7 @@ class NodeLiveness:
         for node, peer in self._peers.items():
             if now_ms - self._count_from_ms(peer.contact_ms) >= timeout_ms:
                 peer.heard = False
-                peer.awaited_ms = math.inf
+                peer.awaited_ms = peer.asked_ms = math.inf
                 self.silent.add(node)
                 self._news.nodes.add(node)
                 silent.append(node)
@@ -487,9 +507,14 @@ class NodeLiveness:
         due_ms = float("inf")
         for peer in self._peers.values():
             due_ms = min(due_ms, self._count_from_ms(peer.contact_ms) + timeout_ms)
+            due_ms = min(due_ms, self._answers_due_from_ms(peer, peer.asked_ms) + timeout_ms)
             if peer.acking:
                 due_ms = min(due_ms, self._answers_due_from_ms(peer, peer.acked[1]) + timeout_ms)
         self.silence_due_ms = due_ms
+
+    def reachable(self, connected: set[NodeId]) -> set[NodeId]:
+        """Those of the connected peers that are neither silent nor deaf."""
+        return connected - self.silent - self.deaf if self.silent or self.deaf else connected
 
     def acknowledges(self, node: NodeId) -> bool:
         """Whether a peer acknowledged a round within the last election timeout."""

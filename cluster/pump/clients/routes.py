@@ -54,12 +54,11 @@ class Routes:
 
     @property
     def _reachable(self) -> set[NodeId]:
-        """The peers that can be sent to and are heard."""
-        silent = self._liveness.silent
-        return self._connected - silent if silent else self._connected
+        """The peers that can be sent to, are heard, and answer."""
+        return self._liveness.reachable(self._connected)
 
     def reaches(self, node: NodeId) -> bool:
-        """Whether a peer can be sent to and is heard."""
+        """Whether a peer can be sent to, is heard, and answers."""
         return node in self._reachable
 
     def reached(self, shard: ShardId) -> NodeId | None:

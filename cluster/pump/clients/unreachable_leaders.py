@@ -162,7 +162,7 @@ class UnreachableLeaders:
         term, leader = max((term, leader) for term, leader, _, _ in said.values())
         if leader == self._node:
             return  # who says so has not heard yet that it is over
-        if leader in self._connected and leader not in self._liveness.silent:
+        if leader in self._liveness.reachable(self._connected):
             self._router.hint(shard, leader)  # this node only had not heard of it
             missed.failures = []
             return

@@ -63,7 +63,7 @@ class PeerFailures:
         self._tell((node, LeaderLost()), now_ms)
 
     def tick(self, now_ms: float) -> None:
-        """Notice peers that fell silent, and go on with what groups are to be told.
+        """Notice peers that fell silent or deaf, and go on with what groups are to be told.
 
         This happens when the silence is due, not at the next heartbeat: nodes that heard the same last heartbeat then notice
         together, and their replicas campaign in the order of their ranks.
@@ -72,6 +72,8 @@ class PeerFailures:
             self._tell_next(now_ms)
         if now_ms < self._liveness.silence_due_ms:
             return
+        for node in self._liveness.find_deaf(now_ms, self._silence_ms):
+            self._streams.node_lost(node, now_ms)
         for node in self._liveness.find_silent(now_ms, self._silence_ms):
             self._streams.node_lost(node, now_ms)
             self._schedule.node_silent(self._replicas, node, self._turn)

@@ -178,3 +178,35 @@ def test_who_does_not_reach_the_system_shard_serves_documents_as_well_as_before(
     elsewhere.want(SYSTEM_SHARD)
     world.run_until(lambda: elsewhere.failure(SYSTEM_SHARD) is not None)
     assert not elsewhere.sends_away
+
+
+@pytest.mark.parametrize("restarted", [False, True], ids=["has answered before", "has never answered"])
+@pytest.mark.parametrize("nodes", [3, 4], ids=["with a replica", "without one"])
+def test_a_leader_that_is_heard_and_hears_nothing_of_the_gateway_is_out_of_reach(nodes: int, restarted: bool) -> None:
+    """Operations went there as long as the connection stood, and each waited ten seconds."""
+    world, _ = tallies("a", nodes=nodes, shards=1)
+    leader = world.leader("a")
+    gateway = (world.others(*world.holders(world.shard_of("a"))) or world.others(leader))[0]
+    world.cut.add((gateway.name, leader.name))
+    if restarted:
+        gateway.crash()
+        gateway.boot()
+    world.run(ELECTION_MS / 2)
+    caller = world.client(gateway.name)
+    waiting = [caller.submit(Kind.SEND, "a", "add", {"amount": 1}), caller.submit(Kind.WATCH, "a")]
+    world.run_until(lambda: all(number in caller.replies for number in waiting), 3 * ELECTION_MS)
+    assert refused(caller).reason == LeaderOutOfReach.reason
+    assert world.leader("a") is leader
+    world.reconnect()
+    world.run(ELECTION_MS)
+    assert caller.call(Kind.SEND, "a", "add", {"amount": 1}).failure is None
+
+
+def test_a_leader_whose_answers_come_late_is_reached() -> None:
+    """They are too old to confirm anything, but they come."""
+    world, _ = tallies("a", nodes=4, shards=1)
+    (gateway,) = world.others(*world.holders(world.shard_of("a")))
+    link = (gateway.name, world.leader("a").name)
+    world.delay_ms = lambda sender, receiver, lane: 1.5 * ELECTION_MS if (sender, receiver) == link else 0.0
+    world.run(3 * ELECTION_MS)
+    assert world.client(gateway.name).call(Kind.SEND, "a", "add", {"amount": 1}).failure is None
