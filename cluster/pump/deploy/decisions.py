@@ -44,6 +44,7 @@ class DecisionSync:
     ) -> None:
         self._node = context.node
         self._peers = context.peers
+        self._connected = context.connected
         self._replicas = context.replicas
         self._router = context.router
         self._directory = context.directory
@@ -110,7 +111,8 @@ class DecisionSync:
                 self._behind_ms = now_ms
             if now_ms - self._behind_ms < OWN_LOG_MS:
                 return
-        if now_ms - self._asked_ms >= ASK_AGAIN_MS:
+        # Heartbeats come in the same order each round. So a peer that gets no question would be the only one that is asked.
+        if now_ms - self._asked_ms >= ASK_AGAIN_MS and node in self._liveness.reachable(self._connected):
             self._asked_ms = now_ms
             self._turn.send_bulk(node, DecisionsRequest(self._directory.decisions.version))
 

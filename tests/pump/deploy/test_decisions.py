@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from cluster.errors import InvalidRequest
-from cluster.ids import SYSTEM_SHARD
+from cluster.ids import SYSTEM_SHARD, NodeId
 from cluster.pump.deploy.decisions import OWN_LOG_MS, read_decisions
 from cluster.pump.snapshot import receiver
 from cluster.shard.health import HealthEvent
@@ -33,3 +33,29 @@ def test_decisions_with_text_that_is_not_utf_8_are_refused() -> None:
     assert read_decisions(encoded).spaces[0].name == "tally"
     with pytest.raises(InvalidRequest, match="utf-8"):
         read_decisions(encoded.replace(b"tally", b"tall\xff"))
+
+
+@pytest.mark.parametrize("connected", [True, False])
+def test_a_peer_that_is_heard_and_cannot_be_asked_keeps_no_decisions_from_a_node(connected: bool) -> None:
+    """Its heartbeat came first in each round, so nobody else was ever asked."""
+    world, client = tallies(registry=True)
+    node = world.join("n4", client)
+    world.run(1_000)
+    first = world.others(node)[0]
+    world.cut.add((node.name, first.name))
+    if not connected:
+        node.crash()
+        node.boot()
+        node.pump.on_disconnected(first.name, False, world.now_ms)
+    heard = node.pump.decision_sync.heard
+    late: list[tuple[NodeId, int]] = []
+
+    def in_order(peer: NodeId, version: int, now_ms: float) -> None:
+        late.append((peer, version))
+        while peer == first.name and late:
+            heard(*late.pop(), now_ms)
+
+    node.pump.decision_sync.heard = in_order  # type: ignore[method-assign, assignment]
+    world.tell_system("access", {"do": "invite", "secret": "ab" * 32, "expires_ms": world.wall_ms + 60_000})
+    assert SYSTEM_SHARD not in node.pump.replicas
+    world.run_until(lambda: node.directory.decisions.access.invitations, within_ms=3_000)
