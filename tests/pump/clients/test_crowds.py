@@ -127,3 +127,22 @@ def test_a_leader_gets_its_credit_back_also_when_everybody_has_left() -> None:
     writer.insist(Kind.SEND, "a", "add", {"amount": 1})
     world.run(100)
     assert (crowds._crowds, crowds._late, crowds.passed_on) == ({}, {}, [])
+
+
+def test_a_viewer_who_takes_no_more_while_the_watch_is_opened_again_goes_on_when_it_does() -> None:
+    """The earlier subscription brought it into a crowd. It left that, and its credit waited for an answer that had come."""
+    world, _ = tallies("a", shards=1, crowds=LIMITS)
+    leader = world.leader("a")
+    gateway = world.others(leader)[0]
+    slow, other, writer = world.client(gateway.name), world.client(gateway.name), world.client(leader.name)
+    watch = slow.call(Kind.WATCH, "a").id
+    other.call(Kind.WATCH, "a")
+    world.delay_ms = lambda sender, receiver, lane: 200.0 if sender == gateway.name else 0.0
+    again = slow.operation(Kind.WATCH, "a", epoch=slow.deltas[-1].epoch, index=slow.deltas[-1].index, credit=1)
+    again.id = watch
+    slow.submit_all(again)
+    for _ in range(3):
+        change(world, [other], writer)
+    world.run_until(lambda: len(slow.replies[watch]) == 2, 2_000)
+    gateway.pump.streams.grant(slow.number, watch, 10_000)
+    change(world, [slow], writer)
