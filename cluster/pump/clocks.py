@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import math
 from collections import ChainMap
+from collections.abc import Callable
 from statistics import median, median_low
 
 from cluster.ids import NodeId, ReplicaId, ShardId
@@ -181,9 +182,9 @@ class Clocks:
         slewed_ms = replica.intake.clock.reaches_ms(time_ms) + self._exact_ms
         return min(time_ms - ahead_ms, math.floor(slewed_ms) + 1)
 
-    def resign(self, replica: ShardReplica, now_ms: float, turn: Turn) -> None:
+    def resign(self, replica: ShardReplica, answers: Callable[[NodeId], bool], now_ms: float, turn: Turn) -> None:
         """Hand over a shard if this node's clock is too far from the median. The new leader's clock is close to it, so that
-        leadership does not move again for this reason.
+        leadership does not move again for this reason. answers: whether a peer does; the clock of a silent one is still known.
         """
         if not self.off or not replica.serves:
             return
@@ -193,7 +194,8 @@ class Clocks:
         if ahead_ms is None or abs(ahead_ms) <= RESIGN_OFF_MS:
             return
         progress = replica.raft.progress
-        distances = {peer: abs(ahead - ahead_ms) for peer, ahead in self._voters(replica).items() if peer in progress}
+        there = {peer for peer, node in replica.raft.configuration.places if peer in progress and answers(node)}
+        distances = {peer: abs(ahead - ahead_ms) for peer, ahead in self._voters(replica).items() if peer in there}
         fit = [peer for peer, off_ms in distances.items() if peer != replica.replica and off_ms <= CLOCK_OFF_MS_MAX]
         if fit:
             self._resigned_ms[replica.id] = now_ms

@@ -202,3 +202,15 @@ def test_alarms_go_on_under_a_new_leader_after_all_clocks_were_ahead() -> None:
     world.run(9_000)
     assert view(world.client(other.name), "a")["rung"] == ["x"], "the time since the last entry counts"
     leader.boot()
+
+
+@pytest.mark.parametrize("away", [0, 1])
+def test_a_leader_with_a_wrong_clock_hands_over_to_a_voter_that_answers(away: int) -> None:
+    """It tried the same silent one for as long as nobody wrote."""
+    world, _ = tallies("a", nodes=5, shards=1, replication_factor=5)
+    world.run(1_000)
+    leader = world.leader("a")
+    world.cut_off(world.others(leader)[away].name)
+    world.run(2_000)
+    leader.clock_ahead_ms = 60_000
+    world.run_until(lambda: not leader.pump.replicas[world.shard_of("a")].leads, 2_000)
