@@ -33,7 +33,7 @@ PAUSE_MS = 10.0
 """Time between two slices."""
 
 REPORT_AGAIN_MS = 250.0
-"""Time between two reports to the system shard that a split is done."""
+"""Time between two reports to the system shard that a split is done, and between two looks at leftovers that wait."""
 
 INHERITS_MS = 2_000.0
 """After this time without a slice, the new shard stops counting on the old one for its history."""
@@ -73,6 +73,8 @@ class SplitExecutor:
         """Shards that copy the documents of a new shard."""
         self._erasing = {shard: left for shard, each in context.replicas.items() if (left := each.stored.leaving) is not None}
         """Shards that erase documents which left them."""
+        self._waiting: set[ShardId] = set()
+        """Those of them that could not go on. That may last long, so they are looked at only with the reports."""
         self._given: dict[ShardId, dict[ShardId, ShardReplica]] = {}
         """For each of them, the replicas that got history from it because nobody else gave it."""
         self._due_ms = 0.0
@@ -82,7 +84,9 @@ class SplitExecutor:
     @property
     def deadline_ms(self) -> float:
         """When `tick` has something to do."""
-        return self._due_ms if self._plans or self._forgotten or self._copying or self._erasing else _NEVER
+        if self._plans or self._copying or len(self._erasing) > len(self._waiting):
+            return self._due_ms
+        return self._report_due_ms if self._forgotten or self._waiting else _NEVER
 
     def decided(self) -> None:
         """Take the planned splits of the newest shard map. Copies for a plan that is gone are erased, unless this node's
@@ -121,6 +125,7 @@ class SplitExecutor:
         if leaving is None or self._erasing.get(replica.id) is leaving:
             return
         self._erasing[replica.id] = leaving
+        self._waiting.discard(replica.id)
         self._divergences.reset(replica)
         self._divergences.reports.divided(replica, leaving.heir.shard)
         if leaving.heir.shard == NO_HEIR:  # a snapshot brought the state after the split: the copies are not needed
@@ -144,6 +149,7 @@ class SplitExecutor:
         reports = now_ms >= self._report_due_ms
         if reports:
             self._report_due_ms = now_ms + REPORT_AGAIN_MS
+            self._waiting.clear()
             for split in (*self._plans, *self._forgotten):
                 child = self._replicas.get(split.child)
                 if child is not None:
@@ -157,7 +163,7 @@ class SplitExecutor:
                 self._copying[split.shard] = None
         for shard in list(self._copying):
             self._copy(shard, now_ms)
-        for shard in list(self._erasing):
+        for shard in [each for each in self._erasing if each not in self._waiting]:
             self._erase(shard, now_ms)
 
     def _report_done(self, split: Split, child: ShardReplica, now_ms: float) -> None:
@@ -201,6 +207,7 @@ class SplitExecutor:
             self._given.pop(shard, None)
             return
         if replica.health.damaged:
+            self._waiting.add(shard)
             return
         leaving.heir = self._as_now(leaving.heir)
         child = self._replicas.get(leaving.heir.shard)
@@ -209,6 +216,8 @@ class SplitExecutor:
         except StorageDamaged as error:
             replica.found_unreadable(error.message, self._turn)
             return
+        if leaving.waits:
+            self._waiting.add(shard)
         done = replica.stored.leaving is None
         for other in self._given.pop(shard, {}).values() if done and not leaving.damaged else ():
             if other is self._replicas.get(other.id) and other.stored.lacking is not None:

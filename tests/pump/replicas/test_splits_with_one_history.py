@@ -124,3 +124,15 @@ def test_a_replica_that_meets_the_next_split_before_it_has_handed_over(shard: Sh
     world.run_until(lambda: THIRD in only.pump.replicas)
     only.pump._splits._erase = erase
     check_histories(world)
+
+
+def test_history_that_waits_for_a_new_shard_is_seldom_looked_at() -> None:
+    world, only = back_after_splits(AT)
+    world.run_until(lambda: CHILD in only.pump.replicas and only.pump.replicas[CHILD].applied)
+    world.run(1_000)
+    turns: list[None] = []
+    turn = only.turn
+    only.turn = lambda: turns.append(turn())  # type: ignore[method-assign]
+    world.run(5_000)
+    assert only.pump.replicas[PARENT].stored.leaving.waits
+    assert len(turns) < 250, "heartbeats and the search for the history need fewer"
