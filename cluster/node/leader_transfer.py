@@ -43,7 +43,7 @@ def shards_led(pump: Pump) -> list[ShardId]:
 
 
 def best_successor(pump: Pump, status: ConfigurationStatus, avoided: frozenset[NodeId]) -> NodeId | None:
-    """The node of the other voter with the most entries that is connected and not avoided; None if there is none. One with a
+    """The node of the other voter with the most entries that is reached and not avoided; None if there is none. One with a
     wrong clock is the last choice.
     """
     wrong_clocks = pump.clocks.worse(pump.replicas[status.shard])
@@ -52,8 +52,7 @@ def best_successor(pump: Pump, status: ConfigurationStatus, avoided: frozenset[N
         for member in status.members
         if member.replica in status.voters
         and member.node != pump.node
-        and member.node in pump.connected
-        and member.node not in pump.liveness.silent
+        and pump.routes.reaches(member.node)
         and member.node not in avoided
     ]
     best = max(candidates, key=lambda each: (each.replica not in wrong_clocks, each.match, -each.replica), default=None)
