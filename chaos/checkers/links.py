@@ -10,6 +10,7 @@ Every link of these is waited for too, unless the very value that it lacks has a
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from chaos.checkers.checker import WorkloadChecker
@@ -149,13 +150,9 @@ class Links(WorkloadChecker):
         for name, live in living.items():
             if name[0] == SPACE and name not in watched:
                 self._watch(name)
-            received = _received(live)
-            for link, source in _sources(live).items():
-                other = living.get(source)
-                shows = _shown(other)
-                held = received.get(link)
-                if (b"" if held is None else held.value) != shows and not self._pauses(source, shows):
-                    late.append(f"{'/'.join(name)} has {held} of {link}, which shows {shows!r}")
+            for link, source, shows in _lacking(live, living):
+                if not self._pauses(source, shows):
+                    late.append(f"{'/'.join(name)} has {_received(live).get(link)} of {link}, which shows {shows!r}")
         return late
 
     def _pauses(self, source: Name, value: bytes | None) -> bool:
@@ -180,11 +177,23 @@ class Links(WorkloadChecker):
 
     def finished(self) -> None:
         views = {name: view for name, view in self.world.final_views().items() if name[0] in (SPACE, ECHO)}
+        living = self._living()
         for name, view in views.items():
             keys, shown = ([view["near"]], view["heard"]) if name[0] == ECHO else (view["keys"][:1], view["seen"])
+            if any(source[1] in keys and self._pauses(source, shows) for _, source, shows in _lacking(living[name], living)):
+                continue  # nobody has waited for that update
             first = views.get((SPACE, keys[0])) if keys else None
             if shown != (None if first is None else first["number"]):
                 raise Violation("links", f"{'/'.join(name)} sees {shown} in {keys}, which shows {first}")
+
+
+def _lacking(live: LiveDocument, living: dict[Name, LiveDocument]) -> Iterator[tuple[str, Name, bytes | None]]:
+    """The links of a document that do not have what their source exports now: with that source, and its value."""
+    received = _received(live)
+    for link, source in _sources(live).items():
+        held, shows = received.get(link), _shown(living.get(source))
+        if (b"" if held is None else held.value) != shows:
+            yield link, source, shows
 
 
 def _sources(live: LiveDocument) -> dict[str, Name]:

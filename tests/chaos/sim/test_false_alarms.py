@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 import pytest
 
+from chaos.checkers import flows
 from chaos.checkers.history import Name
 from chaos.checkers.old_history import OldHistory
 from chaos.checkers.violation import Violation
@@ -19,7 +21,8 @@ from chaos.sim.run import _converge, _counted_in_pieces, _warm_up
 from chaos.sim.scenario import Scenario, draw
 from chaos.sim.workload import Work
 from chaos.sim.world import World
-from cluster.ids import DocumentId, ShardId
+from cluster.documents.deploy.bundle import code_hash
+from cluster.ids import SYSTEM_SHARD, DocumentId, ShardId
 from cluster.session.operations import Kind
 from cluster.storage import keys
 from cluster.storage.engine import Family
@@ -30,9 +33,9 @@ SHARD = ShardId(1)
 
 
 @contextmanager
-def cluster(*work: Work, **more: Any) -> Iterator[World]:
+def cluster(*work: Work, shards: int = 1, **more: Any) -> Iterator[World]:
     """A cluster without faults that keeps no document in memory. Its clients are about to do this work."""
-    limits = replace(draw(SEED).limits, cache_bytes_max=1, checkpoints=True, entry_cost_ms=0.0)
+    limits = replace(draw(SEED).limits, shards=shards, cache_bytes_max=1, checkpoints=True, entry_cost_ms=0.0)
     scenario = Scenario(SEED, limits, 2, (), work, sites=False, **more)
     with sealed(), _counted_in_pieces(scenario):
         world = World(scenario)
@@ -116,3 +119,37 @@ def test_history_was_not_deleted_too_early_because_clocks_are_set_back_later() -
         world.injector.jumped_from_ms = 0
         with pytest.raises(Violation, match="too early"):
             OldHistory(world).finished()
+
+
+def test_a_link_to_a_ring_that_swings_may_still_wait_in_the_end() -> None:
+    work = [Work(0.0, 0, Kind.CREATE, "echo", "e", "", b"{}")]
+    for key, other in (("spin0", "spin1"), ("spin1", "spin0")):
+        work.append(Work(0.0, 0, Kind.CREATE, "mirror", key, "", b"{}"))
+        work.append(Work(0.0, 0, Kind.SEND, "mirror", key, "look", b'{"keys":["%s"],"spins":true}' % other.encode()))
+        work.append(Work(50.0, 0, Kind.WATCH, "mirror", key))
+    with cluster(*work, Work(9_000.0, 0, Kind.SEND, "echo", "e", "listen", b'{"near":"spin0"}')) as world:
+        world.run_until(world.now_ms + 9_100.0)
+        _converge(world)
+        world.links.finished()
+        world.links._latest.clear()
+        with pytest.raises(Violation, match="echo/e sees None"):
+            world.links.finished()
+
+
+def test_a_fork_waits_for_a_leader_that_has_not_heard_of_its_code() -> None:
+    """The source has new code in one shard. The leader of the other one does not reach that of the system shard."""
+    name, second = ("errand", "f0"), code_hash(flows.second_version(flows.BUNDLE))
+    with cluster(Work(0.0, 0, Kind.CREATE, *name, "", b"{}"), shards=2) as world:
+        shard_of = world.splits.shard_map.shard_of
+        world.run_until(world.now_ms + 500.0)
+        leaders = {shard: node for node in world.running() for shard, each in node.pump.replicas.items() if each.serves}
+        deciding, forking = leaders[SYSTEM_SHARD].name, leaders[shard_of(*flows.FORK)].name
+        leaders[shard_of(*name)].ask(lambda pump, now_ms: pump.changes.transfer(shard_of(*name), deciding, now_ms))
+        world.run_until(world.now_ms + 500.0)
+        for link in (deciding, forking), (forking, deciding):
+            world.network.cut(link, 60_000.0)
+        world.flows._deploy()
+        world.after(0.0, "work", Work(0.0, world.names.index(deciding), Kind.WATCH, *name))
+        fork = partial(world.operator_edits._fork_if, *name, lambda live: live.code_hash == second, flows.FORK[1])
+        assert world.run_until(world.now_ms + 10_000.0, fork)
+        assert world.run_until(world.now_ms + 10_000.0, lambda: flows.FORK in world.replicas.newest)
