@@ -162,6 +162,7 @@ class Watchers(Observer):
             key = self._source.choice([name[1] for name in self.world.aggregates.names] or ["s0"])
             self._do(Kind.CREATE, key, "", b'{"name":"%s"}' % key.encode())
             self._do(Kind.SEND, key, "put", b'{"number":1000000}')
+        self.world.run_until(self.world.now_ms)  # the run waits only for calls that have begun
 
     def _do(self, kind: Kind, key: str, channel: str = "", payload: bytes = b"") -> None:
         self.world.after(0.0, "work", Work(SAFETY_MS, 0, kind, aggregates.SPACE, key, channel, payload))
