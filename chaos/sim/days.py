@@ -492,6 +492,7 @@ class StoryRunner(Observer):
             except ClusterError as refusal:
                 self._begin_step(f"{name} is refused: {refusal.message}")
                 for each in world.nodes.values():
+                    world.injector.jumped_from_ms = max(world.injector.jumped_from_ms, each.wall_ms)
                     each.wall_jump_ms = 0.0
                 await asyncio.sleep(ASK_AGAIN_S)
         node.lost = ""

@@ -169,7 +169,12 @@ def _survivor(world: World) -> LoneNode | None:
             record = msgspec.json.encode(plan.record("alice@acme", "the others burnt down"))
             operation = Operation(1, Kind.SEND, SYSTEM_SPACE, SYSTEM_KEY, str(OPERATOR), "recover", record)
             node.driver.submit(node.driver.open_stream(lambda events: None), [operation], [])
-    node.run_until("the archive lacks something", lambda: all(map(node.has_shipped, pump.replicas)))
+
+    def shipped() -> bool:
+        """A replica that was only invited has nothing, so its shard stays dead."""
+        return all(node.has_shipped(shard) for shard, each in pump.replicas.items() if each.raft.configuration.voters)
+
+    node.run_until("the archive lacks something", shipped)
     world.marks["archive_lines_begun"] += 1
     return node
 

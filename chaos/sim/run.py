@@ -394,6 +394,12 @@ def _unfinished(world: World) -> list[str]:
         f"{node.name} was wiped and is not fenced" for node in world.nodes.values() if node.wiped and _takes_part(world, node)
     ]
     found += [f"unanswered: {call}" for call in world.history.open]
+    # Frames keep their order, so a slow one holds up its lane. Later phases allow only the time of a healthy network.
+    found += [
+        f"a slow frame is on its way from {link}"
+        for link in world.network.links.values()
+        if max(link.arrives_ms) > world.now_ms + 2 * link.delay_ms
+    ]
     found += world.operator.unfinished()
     for observer in world.observers[Observer.unfinished]:
         found += observer.unfinished()

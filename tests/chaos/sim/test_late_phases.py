@@ -1,0 +1,82 @@
+"""The phases after healing begin in whatever state the faults have left, and hold nothing against a cluster that is right."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from typing import Any
+
+from chaos.sim.days import Story, draw_story
+from chaos.sim.faults import SAFETY_MS, ClockJump
+from chaos.sim.guard import sealed
+from chaos.sim.operator import Errand
+from chaos.sim.randomness import Streams
+from chaos.sim.run import _converge, _counted_in_pieces, _warm_up, run
+from chaos.sim.scenario import Scenario, draw
+from chaos.sim.store import ArchivePlan
+from chaos.sim.workload import Work
+from chaos.sim.world import World
+from cluster.pump.archiving.config import ArchiveConfig
+from cluster.pump.lanes import Lane
+from cluster.session.operations import Kind
+
+SEED = 12228
+LEDGER = Work(0.0, 0, Kind.CREATE, "ledger", "a", "", b'{"first":0}')
+
+
+def scenario(*work: Work, nodes: int = 3, shards: int = 1, **more: Any) -> Scenario:
+    """One without faults, whose clocks are right."""
+    limits = replace(draw(SEED).limits, nodes=nodes, shards=shards, drift=(1.0,) * nodes, skew_ms=(0.0,) * nodes)
+    return replace(Scenario(SEED, replace(limits, leader_fault=None, restarted=False), 2, (), work, sites=False), **more)
+
+
+@contextmanager
+def cluster(given: Scenario) -> Iterator[World]:
+    """A cluster that has done its work."""
+    with sealed(), _counted_in_pieces(given):
+        world = World(given)
+        _warm_up(world)
+        for each in given.work:
+            world.after(each.at_ms, "work", each)
+        world.run_until(world.now_ms + 1_000.0)
+        yield world
+
+
+def test_settings_are_not_expected_to_pass_a_frame_that_a_slow_link_still_holds() -> None:
+    """Frames keep their order, so one that drew a long delay before healing holds up its lane. Idle replicas are equal."""
+    with cluster(scenario(LEDGER)) as world:
+        system, other = (next(node for node in world.running() if node.pump.replicas[shard].serves) for shard in (0, 1))
+        assert system is not other
+        world.network.links[system.name, other.name].arrives_ms[Lane.RAFT] = world.now_ms + 3_000.0
+        _converge(world)
+        world.space_settings.count()
+
+
+def test_a_survivor_need_not_ship_a_shard_to_which_it_was_only_invited() -> None:
+    archive = ArchivePlan(ArchiveConfig(every_ms=30.0), 1.0, 0.0, (), restored=True, outlived=True, late=True)
+    move = Errand(SAFETY_MS - 5.0, 2, 0, 0, handover=False)
+    outcome = run(scenario(LEDGER, nodes=4, shards=2, errands=(move,), archive=archive))
+    assert not outcome.violation
+    assert outcome.marks["archive_lines_begun"] == 1
+
+
+def test_history_was_not_deleted_too_early_because_clocks_are_set_for_a_node_that_joins() -> None:
+    story = draw_story(Streams(SEED), Story.REPLACE)
+    assert story is not None
+    work = [Work(500.0 + 20.0 * n, 0, Kind.SEND, "ledger", "a", "append", b'{"number":%d}' % n) for n in range(1, 30)]
+    faults = tuple(ClockJump(0.0, 0.0, name, 60_000.0) for name in ("n1", "n2", "n3"))
+    outcome = run(scenario(LEDGER, *work, faults=faults, story=replace(story, begins_ms=3_000.0), history_ms=100.0))
+    assert not outcome.violation
+    assert outcome.marks["histories_cut"]
+
+
+def test_the_write_after_a_long_rest_is_waited_for() -> None:
+    work = Work(0.0, 0, Kind.CREATE, "score", "s0", "", b'{"name":"s0"}')
+    with cluster(scenario(work)) as world:
+        world.watchers.begin()
+        world.following.begin()
+        world.run_until(world.now_ms + SAFETY_MS)
+        world.watchers.rest_and_write()
+        _converge(world)
+        assert [view["number"] for view in world.live_pages.documents().values()] == [1_000_000]
