@@ -19,7 +19,7 @@ from chaos.sim.days import Story
 from chaos.sim.fault_plan import COSTLY
 from chaos.sim.faults import Fault
 from chaos.sim.faulty_leader import LeaderFault
-from chaos.sim.gateway_partition import is_unheard
+from chaos.sim.gateway_partition import Parting, parting_of
 from chaos.sim.scenario import PATIENT_MS, Scenario, deafens
 from cluster.session.operations import Kind
 from cluster.shard.reads.viewers import USUAL_CROWDS
@@ -42,6 +42,10 @@ def _faulty(name: str, *kinds: type[Fault]) -> Reach:
 
 def _leased(name: str, fits: Callable[[Fault], bool]) -> Reach:
     return Reach(f"leases, {name}", lambda scenario: scenario.limits.lease_reads and any(map(fits, scenario.faults)))
+
+
+def _parted(name: str, parting: Parting) -> Reach:
+    return Reach(name, lambda scenario: scenario.gateway_partition and parting_of(scenario.seed) is parting)
 
 
 def _damages(scenario: Scenario, family: Family) -> bool:
@@ -71,7 +75,8 @@ LEASES_AND_DELAYS = _leased("slow leaders", lambda fault: isinstance(fault, faul
 TRANSFERS = Reach("leadership transfers", lambda scenario: any(errand.handover for errand in scenario.errands))
 MOVES = Reach("moves", lambda scenario: any(not errand.handover for errand in scenario.errands))
 GATEWAY_PARTITION = Reach("partitioned gateways", lambda scenario: scenario.gateway_partition)
-NEW_GATEWAYS = Reach("new gateways, partitioned", lambda scenario: scenario.gateway_partition and is_unheard(scenario.seed))
+NEW_GATEWAYS = _parted("new gateways, partitioned", Parting.UNHEARD)
+MUTE_GATEWAYS = _parted("gateways that a leader does not hear", Parting.ONE_WAY)
 GATHERINGS = Reach("gathered clients", lambda scenario: scenario.gathering)
 OVERLOADS = Reach("overloaded leaders", lambda scenario: scenario.overload)
 LONE_NODES = Reach("nodes without peers", lambda scenario: scenario.power_cut)

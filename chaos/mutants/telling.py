@@ -12,6 +12,7 @@ from chaos.mutants.reach import (
     CROWDS,
     GATEWAY_PARTITION,
     GATHERINGS,
+    MUTE_GATEWAYS,
     NEW_GATEWAYS,
     PATIENT_CLIENTS,
     RIVALS,
@@ -230,6 +231,11 @@ def clients_never_sent_on(patch: Patch) -> None:
 @mutant("a peer that is connected and was never heard does not fall silent", NEW_GATEWAYS)
 def unheard_peer_never_silent(patch: Patch) -> None:
     patch.set(NodeLiveness, "connected", lambda liveness, node, now_ms: liveness.disconnected(node))
+
+
+@mutant("a leader that is heard and answers nothing counts as reached", MUTE_GATEWAYS)
+def deaf_peer_reached(patch: Patch) -> None:
+    patch.set(NodeLiveness, "reachable", lambda liveness, connected: connected - liveness.silent)
 
 
 @mutant("a gateway at which all clients have gathered keeps them", GATHERINGS)

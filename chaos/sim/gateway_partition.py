@@ -6,6 +6,7 @@ within SERVED_MS. `faulty_leader.py` tests the other case: a leader that is itse
 
 from __future__ import annotations
 
+from enum import Enum
 from typing import TYPE_CHECKING
 
 from chaos.checkers.history import Call
@@ -22,8 +23,6 @@ if TYPE_CHECKING:
 
 GATEWAY_PARTITION = 0.3
 """Share of seeds in which this happens after everything else is healed."""
-UNHEARD = 0.2
-"""Share of those in which the gateway has just started. It is connected to the leader, and has not heard it yet."""
 SERVED_MS = 20_000.0
 LOOK_MS = 50.0
 ARRIVES_MS = 250.0
@@ -33,9 +32,17 @@ PARTED_NUMBERS = 2_000_000
 NAME = ("ledger", "a")
 
 
-def is_unheard(seed: int) -> bool:
-    """See UNHEARD."""
-    return Streams(seed).named("parting/unheard").random() < UNHEARD
+class Parting(Enum):
+    """How the two are parted."""
+
+    UNHEARD = "the gateway has just started: it is connected to the leader, and has not heard it yet"
+    ONE_WAY = "the gateway still hears the leader"
+    BOTH_WAYS = "neither hears the other any more"
+
+
+def parting_of(seed: int) -> Parting:
+    """How they are parted in a seed."""
+    return Streams(seed).named("parting/unheard").choices(list(Parting), (1, 1, 3))[0]
 
 
 def partition_gateway(world: World) -> None:
@@ -47,13 +54,15 @@ def partition_gateway(world: World) -> None:
     if pair is None or world.operator.unfinished():
         return
     leader, gateway = pair
-    if is_unheard(world.scenario.seed):
+    parting = parting_of(world.scenario.seed)
+    if parting is Parting.UNHEARD:
         gateway.kill(1.0)
         gateway.restart()
         world.run_until(world.now_ms + SERVED_MS, lambda: world.network.links[gateway.name, leader.name].up, 0.0)
-    world.note("fault", gateway.name, f"is parted from {leader.name}")
+    world.note("fault", gateway.name, f"is parted from {leader.name}: {parting.value}")
     world.marks["gateways_parted"] += 1
-    links = ((leader.name, gateway.name), (gateway.name, leader.name))
+    links = [] if parting is Parting.ONE_WAY else [(leader.name, gateway.name)]
+    links.append((gateway.name, leader.name))
     for link in links:
         world.network.cut(link, FOR_EVER_MS)
     for client in world.clients:
