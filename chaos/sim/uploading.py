@@ -20,7 +20,7 @@ from chaos.sim.clients import UnaryCall
 from chaos.sim.faults import SAFETY_MS
 from chaos.sim.observer import Observer
 from cluster.documents.state.blob import BLOB_BYTES_MAX
-from cluster.errors import FileGone, StorageError, UploadLost
+from cluster.errors import FileGone, OutcomeUnknown, StorageError, UploadLost
 from cluster.ids import DocumentId, Principal
 from cluster.session.operations import Kind, Operation, Reply
 from cluster.shard.apply.forks import ForkOrder
@@ -46,6 +46,8 @@ HASTY: Final = 0.5
 LATE: Final = frozenset(("UNKNOWN_DOCUMENT", "UNKNOWN_SPACE", "UNKNOWN_BLOB"))
 """What a leader says that is cut off and does not know the document yet."""
 AGAIN_MS: Final = 20.0
+PATIENCE_MS: Final = 5_000.0
+"""How long one call for a copy is repeated."""
 _WHO: Final = str(Principal("painter", "sim"))
 
 
@@ -152,17 +154,24 @@ class Uploading(Observer):
         operation = self._operation(Kind.FORK, copy, "", msgspec.json.encode(order))
         operation.principal = "operator@moot"
 
-        def answered(reply: Reply) -> None:
-            if reply.failure is not None and reply.failure.reason == FileGone.reason:
-                # Another picture was taken down meanwhile. If one is lost that the album still has, this never ends.
-                self.world.after(AGAIN_MS, "call", self._copy, key, name, data)
-                return
-            if reply.failure is not None and reply.failure.reason != "DOCUMENT_EXISTS":
-                raise Violation("files", f"{key} was not copied: {reply.failure.reason} {reply.failure.message}")
-            self.world.marks["files_copied"] += 1
-            self._look(copy, name, data, 1, partial(self._end, key, name))
+        def ask() -> None:
+            UnaryCall(self.world, self._source, operation, answered, patience_ms=PATIENCE_MS).start()
 
-        UnaryCall(self.world, self._source, operation, answered).start()
+        def answered(reply: Reply) -> None:
+            reason = "" if reply.failure is None else reply.failure.reason
+            if reason == OutcomeUnknown.reason and not any(node.gone for node in self.world.nodes.values()):
+                ask()
+            elif reason in (FileGone.reason, OutcomeUnknown.reason):
+                # Another picture was taken down meanwhile. Nobody can say that its file is gone while a node is missing that
+                # may have it. If one is lost that the album still has, this never ends.
+                self.world.after(AGAIN_MS, "call", self._copy, key, name, data)
+            elif reply.failure is not None and reason != "DOCUMENT_EXISTS":
+                raise Violation("files", f"{key} was not copied: {reason} {reply.failure.message}")
+            else:
+                self.world.marks["files_copied"] += 1
+                self._look(copy, name, data, 1, partial(self._end, key, name))
+
+        ask()
 
     def _record(self, key: str) -> Record | None:
         """The album as its leader has it."""
