@@ -138,7 +138,8 @@ def _found(replica: ShardReplica, heir: ReplicaId, entry: SplitEntry, index: Log
     # first entry of the new shard is lacking too, and only its other replicas can give everything up to there.
     last = index if replica.stored.lacking is None else LogIndex(index + 1)
     found_stored(split.child, GENERATION, HardState(term, ReplicaId(0)), meta, replica.time_ms, last, turn.batch)
-    shard = Shard(split.child, split.at, entry.end, 1, voters, index)
+    end = min(entry.end, replica.cache.interval[1])  # this node may hold a shard already that is split off the new one later
+    shard = Shard(split.child, split.at, end, 1, voters, index)
     return Child(split, shard, heir, configuration, term, replica.leads, replica.cache.copied_through)
 
 

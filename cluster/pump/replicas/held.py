@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from msgspec.structs import replace
+
 from cluster.ids import ShardId
 from cluster.pump import node_metadata
 from cluster.pump.clients.document_streams import DocumentStreams
@@ -17,6 +19,7 @@ from cluster.pump.snapshot.transfers import Transfers
 from cluster.shard.persistence.snapshot import erase_stored
 from cluster.shard.persistence.split_data import forget_staged
 from cluster.shard.replica import ShardReplica
+from cluster.shardmap.hashing import Interval
 from cluster.shardmap.map import Shard
 
 
@@ -72,13 +75,23 @@ class HeldReplicas:
         node_metadata.remember_held(self._turn.batch, record)
 
     def split_will_create(self, shard: Shard) -> bool:
-        """Whether a replica of another shard here still owns part of this one. That shard's log then has the entry that splits
-        it, and applying the entry creates the replica.
+        """Whether a replica of another shard here still owns the beginning of this one. That shard's log then has the entry
+        that splits it, and applying the entry creates the replica.
         """
-        here = [replica.cache.interval for each, replica in self._replicas.items() if each != shard.shard]
-        stopped = [self.records[each].shard for each in self.reopening if each != shard.shard]
-        here += [(each.start, each.end) for each in stopped]
-        return any(start < shard.end and shard.start < end for start, end in here)
+        return any(start < shard.start < end for start, end in self._intervals_beside(shard.shard))
+
+    def without_split_off(self, shard: Shard) -> Shard:
+        """A shard as a peer knows it, without what has left it for shards that this node holds. A replica that begins so takes
+        those splits as passed, and does not create the new shards once more.
+        """
+        inside = [start for start, _ in self._intervals_beside(shard.shard) if shard.start < start < shard.end]
+        return replace(shard, end=min(inside, default=shard.end))
+
+    def _intervals_beside(self, shard: ShardId) -> list[Interval]:
+        """What the replicas of other shards here own."""
+        here = [replica.cache.interval for each, replica in self._replicas.items() if each != shard]
+        stopped = [self.records[each].shard for each in self.reopening if each != shard]
+        return here + [(each.start, each.end) for each in stopped]
 
     def stop(self, shard: ShardId) -> None:
         """End a replica. Its data stay on disk."""

@@ -140,12 +140,13 @@ class ReplicaLifecycle:
         if self._held.erased_at.get(shard) == self._outbox.written:
             return
         self._held.erased_at.pop(shard, None)
+        owned = self._held.without_split_off(item.shard)
         if record is None:
             forget_staged(shard, self._turn.batch)
-            record = Held(item.shard, item.replica, item.replica, NO_MEMBERS, item.term)
+            record = Held(owned, item.replica, item.replica, NO_MEMBERS, item.term)
         else:
             term = max(item.term, record.term)
-            record = Held(item.shard, item.replica, item.replica, NO_MEMBERS, term, record.lost, record.why)
+            record = Held(owned, item.replica, item.replica, NO_MEMBERS, term, record.lost, record.why)
         replica = self._held.open(record, now_ms)
         self._held.save(record)
         self._liveness.floor_term(shard, record.term)

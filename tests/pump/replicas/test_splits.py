@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import json
+from collections.abc import Callable
+from typing import Any
+
 import msgspec
 import pytest
 
@@ -11,6 +15,7 @@ from cluster.pump import node_metadata
 from cluster.pump.node_metadata import Held
 from cluster.raft.messages import Configuration
 from cluster.session.operations import Kind
+from cluster.shard.messages.turn import InviteItem, RaftItem
 from cluster.shardmap.hashing import key_hash
 from cluster.storage import keys
 from cluster.storage.engine import Batch, Family
@@ -344,3 +349,45 @@ def test_a_voter_that_skipped_the_split_by_snapshot_gets_its_replica_when_its_vo
     stands = next(node for node in (leader, other) if node.up)
     world.run_until(lambda: stands.pump.replicas[CHILD].serves, 60_000)
     assert late.pump.replicas[PARENT].raft.snapshot.index > stands.pump.replicas[CHILD].raft.snapshot.index
+
+
+def ignore(node: SimulatedNode, kind: type, which: Callable[[Any], bool]) -> None:
+    """Until it is started again, a node takes no notice of these items."""
+    row = node.pump._inbox.rows[kind]
+    node.pump._inbox.rows[kind] = row._replace(handle=lambda peer, item, now: which(item) or row.handle(peer, item, now))
+
+
+def test_a_voter_that_has_only_the_upper_half_of_a_shard_gets_the_lower_when_its_vote_is_needed() -> None:
+    """The other survivor does not know that the split is committed. It invites to the whole shard, and cannot go on alone."""
+    third, above = ShardId(3), sorted(key_hash("tally", key) for key in KEYS)[9]
+    world, _ = started(compaction=SHORT_LOGS)
+    leader = world.leader_of(PARENT)
+    late, other = world.others(leader)
+    client = world.go_on_without(late)
+    split(world)
+    for amount in range(60):
+        assert client.insist(Kind.SEND, STAYS, "add", {"amount": amount}).failure is None
+    late.boot()
+    ignore(late, InviteItem, lambda item: item.shard.shard == CHILD)
+    world.run_until(lambda: late.pump.replicas[PARENT].cache.interval[1] == AT)
+    divides = leader.pump.replicas[CHILD]
+    assert divides.leads
+    ignore(other, RaftItem, lambda item: item.shard == CHILD and divides.cache.interval[1] == above)
+    for key in KEYS:
+        assert client.insist(Kind.SEND, key, "add", {"amount": 7}).failure is None
+    before = {key: client.result(Kind.READ, key) for key in KEYS}
+    world.tell_system("split", {"shard": CHILD, "at": above})
+    world.run_until(lambda: third in late.pump.replicas)
+    leader.crash()
+    assert third not in other.pump.replicas
+    for node in (late, other):
+        node.crash(lose_unsynced=False)
+        node.boot()
+    world.mend()
+    world.run_until(lambda: all(node.pump.routes.reached(shard) for node in (late, other) for shard in (CHILD, third)), 60_000)
+    client = world.client(late.name)
+    for key in KEYS:
+        assert json.loads(client.insist(Kind.READ, key).payload) == before[key]
+        assert client.insist(Kind.SEND, key, "add", {"amount": 1}).failure is None
+    world.run_until(lambda: all(len(set(world.records(key))) == 1 for key in KEYS))
+    assert [late.pump.replicas[shard].cache.interval for shard in (CHILD, third)] == [(AT, above), (above, 1 << 32)]
