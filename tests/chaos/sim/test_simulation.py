@@ -69,7 +69,7 @@ PROCESSES = 1 if "PYTEST_XDIST_WORKER" in os.environ else 2
 """With several pytest workers, other tests use the other cores."""
 
 FOUND_BUGS = {
-    24003205: "a node that held only the upper half of a shard refused the invitation to the whole, and neither half had a leader",
+    24003205: "a node that held only the upper half of a shard refused the invitation to the whole: neither half had a leader",
     24002702: "the simulator's own: it asked for ever for the copy of a file that only a lost node could still have",
     23003227: "a peer that was connected and never heard did not count as silent, so clients were not sent elsewhere",
     20000004: "a leader that knew one other clock took the time half way between that and its own, which was a year ahead",
