@@ -151,11 +151,11 @@ class OperatorEdits(Observer):
             self.world.after(AGAIN_MS, "call", self._copy_sender, space)
 
     def _fork_if(self, space: str, key: str, fits: Callable[[LiveDocument], bool], fork: str) -> bool:
-        """Fork a document if a replica has it as wanted. Returns whether it is forked."""
+        """Fork a document if a replica has it as wanted. Returns whether one has."""
         for node in self.world.running():
             replica = node.pump.replicas.get(node.pump.router.shard_of(space, key))
             live = replica.cache.peek(space, key) if replica is not None else None
-            if live is not None and live.instance is not None and fits(live) and self._is_known(live.code_hash, space, fork):
+            if live is not None and live.instance is not None and fits(live):
                 order = {
                     "source": f"{space}/{key}",
                     "position": (live.epoch, live.index),
@@ -166,8 +166,3 @@ class OperatorEdits(Observer):
                 self._ask(Kind.FORK, fork, "", order, (1, live.index + 1), lambda reply: None, space=space)
                 return True
         return False
-
-    def _is_known(self, code: bytes, space: str, fork: str) -> bool:
-        """Whether all who may lead a fork have heard that this code is deployed. A leader that has not refuses the fork."""
-        shard = self.world.splits.shard_map.shard_of(space, fork)
-        return all(code in node.pump.directory.codes for node in self.world.running() if shard in node.pump.replicas)

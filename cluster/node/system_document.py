@@ -92,6 +92,15 @@ class SystemDocumentClient:
         await self.wait_for_version(answer["version"])
         return answer
 
+    async def catch_up(self) -> None:
+        """Wait until this node knows all that is decided by now. Raises ClusterError; nothing has changed then."""
+        operation = Operation(1, Kind.READ, SYSTEM_SPACE, SYSTEM_KEY, str(OPERATOR))
+        try:
+            reply = await send_until_answered(self._ask, operation, keyed=False)
+            await self.wait_for_version(msgspec.json.decode(reply.payload)["version"])
+        except (OutcomeUnknown, Unavailable) as error:
+            raise Unavailable(f"this node does not know the newest decisions: {error.message}", retry_after_ms=1000) from None
+
     async def wait_for_version(self, version: int) -> None:
         """Wait until this node knows the decisions of `version`, so that the caller can rely on them here. Raises
         Unavailable.

@@ -13,7 +13,7 @@ import pytest
 
 from cluster.documents.deploy.bundle import code_hash, decode
 from cluster.documents.state.blob import Blob
-from cluster.errors import DocumentExists, InvalidRequest, PermissionDenied, UnknownDocument
+from cluster.errors import CodeMissing, DocumentExists, InvalidRequest, PermissionDenied, UnknownDocument
 from cluster.examples.album import Album
 from cluster.examples.auction import Auction
 from cluster.examples.cards import Cards
@@ -145,7 +145,6 @@ def test_a_fork_has_nothing_armed_and_calls_nobody_a_second_time() -> None:
 def test_an_invalid_fork_order_creates_nothing(game: Simulation) -> None:
     history, copy = game.history(), DocumentId(game.space, "copy")
     wrong: list[tuple[dict[str, Any], str]] = [
-        (order(history, code="00" * 32), "never deployed"),
         (order(history, state=base64.b64encode(b"nothing").decode()), "no state"),
         (order(history, state=base64.b64encode(b"\x81\xa1x\x01").decode()), "cannot be loaded"),
         (order(history, position=[0, 0]), "the position"),
@@ -154,6 +153,8 @@ def test_an_invalid_fork_order_creates_nothing(game: Simulation) -> None:
     for told, why in wrong:
         with pytest.raises(InvalidRequest, match=why):
             game.node.operator(Kind.FORK, copy, "root@acme", told)
+    with pytest.raises(CodeMissing, match="has not heard"):  # a leader cannot know that it was never deployed
+        game.node.operator(Kind.FORK, copy, "root@acme", order(history, code="00" * 32))
     assert game.node.document(copy).epoch == 0
 
 

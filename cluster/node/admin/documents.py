@@ -34,7 +34,7 @@ from cluster.node.system_document import send_until_answered
 from cluster.restore.history import NOTHING_OLDER, OlderPage, read_older, read_packed
 from cluster.session.operations import Kind, Operation
 from cluster.shard.apply.erasures import EraseOrder
-from cluster.shard.apply.forks import ForkOrder
+from cluster.shard.apply.forks import ForkOrder, deployed_code
 from cluster.shard.apply.thaws import ThawOrder
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import CommandKind, HistoryRow, command_seed, decode_row, is_cut
@@ -251,6 +251,12 @@ async def fork_document(context: AdminContext, request: Row, principal: str) -> 
     position = request["position"] or {"epoch": 0, "index": 0}
     place = (position["epoch"], position["index"])
     order = ForkOrder(request["source"], place, request["seen_by"], request["code_hash"].hex(), request["state"])
+    directory = context.pump.directory
+    if deployed_code(order, document.space, directory) is None:
+        await context.system_document.catch_up()  # it may have been deployed just now, through another node
+        directory.space(document.space)
+        if deployed_code(order, document.space, directory) is None:
+            raise InvalidRequest(f"the code of {order.source} was never deployed to the space {document.space}")
     return await _send(context, Kind.FORK, document, principal, order)
 
 

@@ -1,0 +1,54 @@
+"""A node that is asked for a fork says "never deployed" only when the system shard says so."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+import msgspec
+import pytest
+
+from cluster.documents.deploy import bundle
+from cluster.errors import InvalidRequest, UnknownSpace
+from cluster.ids import DocumentId
+from cluster.node.admin.documents import fork_document
+from cluster.node.system_document import SystemDocumentClient
+from cluster.session.operations import Kind, Operation, Reply
+from cluster.shard.model.document import decode_record
+from tests.pump.files.album import ALBUM, SOURCE, opened
+from tests.pump.world import Client
+
+
+async def fork(client: Client, space: str, code: bytes, state: bytes = b"") -> Any:
+    async def ask(operation: Operation, timeout_ms: float) -> Reply:
+        client.world.reconnect()
+        client.world.run(2_000)
+        more = {"space": operation.space, "principal": operation.principal}
+        return client.insist(Kind(operation.kind), operation.key, "", operation.payload, **more)
+
+    pump = client.node.pump
+    context: Any = SimpleNamespace(pump=pump, ask=ask, system_document=SystemDocumentClient(pump, ask))
+    request = {"document": {"space": space, "key": "copy"}, "position": {"epoch": 1, "index": 1}, "seen_by": ""}
+    return await fork_document(context, request | {"source": "album/wall", "code_hash": code, "state": state}, "ann@moot")
+
+
+async def test_a_node_that_has_not_heard_of_a_deployment_asks_before_it_refuses() -> None:
+    world, client = opened()
+    client.result(Kind.SEND, "wall", "close", {}, **ALBUM)
+    replica = world.leader("wall", "album").pump.replicas[world.shard_of("wall", "album")]
+    record = decode_record(replica.cache.record(DocumentId("album", "wall")))
+    late = world.others(client.node)[0]
+    world.cut_off(late.name)
+    world.run(3_000)
+    code = bundle.from_source(SOURCE + "\n# another one\n").encode()
+    world.tell_system("deploy", {"space": "second", "bundle": msgspec.to_builtins(code)})
+    assert late.directory.find_space("second") is None
+    made = await fork(world.client(late.name), "second", bundle.code_hash(code), record.state)
+    assert made == {"position": {"epoch": 1, "index": 2}}
+
+
+@pytest.mark.parametrize(("space", "error"), [("album", InvalidRequest), ("other", UnknownSpace)])
+async def test_a_fork_with_code_that_was_never_deployed_is_refused_for_good(space: str, error: type[Exception]) -> None:
+    _, client = opened()
+    with pytest.raises(error, match="deployed"):
+        await fork(client, space, bytes(32))
