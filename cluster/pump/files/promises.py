@@ -28,6 +28,7 @@ class Promises:
     def __init__(self, context: PumpContext, receipts: Receipts) -> None:
         self._node = context.node
         self._connected = context.connected
+        self._liveness = context.liveness
         self._replicas = context.replicas
         self._router = context.router
         self._turn = context.turn
@@ -35,8 +36,8 @@ class Promises:
         self._receipts = receipts
         self._due_ms: dict[Upload, float] = {}
         """When to look again at each upload that was asked about."""
-        self._told: set[Upload] = set()
-        """Those of which all have said that they know nothing, or that they hold them."""
+        self._known_until_ms: dict[Upload, float] = {}
+        """Until when it is remembered that nodes know nothing of an upload."""
 
     @property
     def deadline_ms(self) -> float:
@@ -59,12 +60,11 @@ class Promises:
             if silent and replica is not None:
                 self._due_ms[upload] = now_ms + ASK_AGAIN_MS
                 self._ask(replica, upload, silent)
-            elif upload in self._files.unknown and upload not in self._told:
-                self._told.add(upload)
-                self._due_ms[upload] = now_ms + KNOWN_MS
+            elif upload in self._files.unknown and now_ms < self._known_until_ms.setdefault(upload, now_ms + KNOWN_MS):
+                self._due_ms[upload] = now_ms + ASK_AGAIN_MS  # a voter may come back, or its answer go with its connection
             else:
                 self._files.forget(upload)
-                self._told.discard(upload)
+                self._known_until_ms.pop(upload, None)
                 self._due_ms.pop(upload, None)
 
     def _silent(self, replica: ShardReplica, upload: Upload) -> list[NodeId]:
@@ -78,7 +78,8 @@ class Promises:
             return []
         nodes = {node for half in halves for node in half}
         answered = holders | self._files.unknown.get(upload, set())
-        return sorted(node for node in nodes if node in self._connected | {self._node} and node not in answered)
+        reached = self._liveness.reachable(self._connected) | {self._node}
+        return sorted(node for node in nodes if node in reached and node not in answered)
 
     def _ask(self, replica: ShardReplica, upload: Upload, nodes: list[NodeId]) -> None:
         hold = self._files.find(*upload)

@@ -58,6 +58,7 @@ class Receipts:
 
     def __init__(self, context: PumpContext, bytes_per_second: int, now_ms: float) -> None:
         self._connected = context.connected
+        self._liveness = context.liveness
         self._peers = context.peers
         self._turn = context.turn
         self._files = context.directory.files
@@ -138,11 +139,15 @@ class Receipts:
         self._turn.send_now(receipt.source, PartRequest(hash, receipt.number))
 
     def _next_source(self, hash: str, receipt: _Receipt) -> NodeId | None:
-        """Who may have it: first who wants this node to have it, then the others, each file in another order."""
-        leaders = [node for node, _ in self._promised.get(hash, ()) if node in self._connected and node not in receipt.refused]
+        """Who may have it: first who wants this node to have it, then the others, each file in another order. Those who
+        answer nothing at present come last.
+        """
+        left = self._connected - receipt.refused
+        left = self._liveness.reachable(left) or left
+        leaders = [node for node, _ in self._promised.get(hash, ()) if node in left]
         if leaders:
             return leaders[0]
-        others = sorted(self._connected - receipt.refused)
+        others = sorted(left)
         return others[int(hash[:8], 16) % len(others)] if others else None
 
     def _refuse(self, hash: str, receipt: _Receipt, now_ms: float) -> None:

@@ -446,3 +446,47 @@ def test_a_repeated_message_gets_its_first_answer_when_the_hour_of_its_upload_ha
     again, new = (client.insist(Kind.SEND, "wall", "hang", payload, session=session, sequence=n, **ALBUM) for n in (1, 2))
     assert (first.failure, again.failure, again.index) == (None, None, first.index)
     assert failure_of(new).reason == UploadLost.reason
+
+
+def test_a_leader_asks_for_an_upload_again_as_soon_as_its_voters_are_back() -> None:
+    """Their answers were gone with their connections, and the leader asked nobody for ten seconds."""
+    world, _, sent = with_upload()
+    leader = world.leader("wall", "album")
+    client, lost = world.client(leader.name), {**sent, "upload": "f" * 32}
+    assert failure_of(hang(client, "wall", "a", lost)).reason == UploadLost.reason
+    world.run(1_000)
+    for node in world.others(leader):
+        leader.pump.on_disconnected(node.name, False, world.now_ms)
+        leader.pump.on_connected(node.name, world.now_ms)
+    began_ms = world.now_ms
+    assert failure_of(hang(client, "wall", "a", lost)).reason == UploadLost.reason
+    assert world.now_ms - began_ms < 1_000
+
+
+def test_a_voter_that_hangs_holds_up_no_uploads(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The leader went on asking it about each lost upload, until there was no room for another question."""
+    monkeypatch.setattr(file_model, "SOUGHT_MAX", 1)
+    world, _, sent = with_upload()
+    leader = world.leader("wall", "album")
+    client = world.client(leader.name)
+    world.cut_off(world.others(leader)[0].name)
+    assert failure_of(hang(client, "wall", "a", {**sent, "upload": "f" * 32})).reason == UploadLost.reason
+    world.run(15_000)
+    uploaded(client, "wall", film(2))
+
+
+@pytest.mark.parametrize("hanging", [0, 1])
+def test_a_file_is_fetched_from_a_node_that_answers(hanging: int) -> None:
+    """One that hung cost two seconds for every other file."""
+    world, _ = opened()
+    leader = world.leader("wall", "album")
+    late = world.others(leader)[0]
+    late.crash()
+    sent = uploaded(world.client(leader.name), "wall", film(1))
+    late.boot()
+    world.cut_off(late.name, world.others(late)[hanging].name)
+    world.run(3_000)
+    assert not has(late, sent["hash"])
+    late.directory.files.need(sent["hash"], sent["size"])
+    late.turn()
+    world.run_until(lambda: has(late, sent["hash"]), within_ms=1_000)
