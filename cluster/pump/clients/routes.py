@@ -49,8 +49,18 @@ class Routes:
         """Who leads a shard, as far as a local replica tells, or else what its leader tells all peers."""
         replica = self._replicas.get(shard)
         if replica is not None:
-            return self._node if replica.leads else replica.leader_node
+            return self._node if replica.leads else self._followed(replica)
         return self._liveness.leader_of(shard, self._connected) or self._router.hinted(shard)
+
+    def _followed(self, replica: ShardReplica) -> NodeId | None:
+        """Who leads the shard of a local replica. Only voters have an election timeout: a learner keeps its leader until
+        another one writes to it. So heartbeats speak for a learner.
+        """
+        configuration = replica.raft.configuration
+        if replica.replica in configuration.voters or replica.replica in configuration.outgoing:
+            return replica.leader_node
+        vouched = self._liveness.vouched(replica.id, self._connected)
+        return vouched[1] if vouched is not None and vouched[0] >= replica.raft.term else None
 
     @property
     def _reachable(self) -> set[NodeId]:
@@ -74,7 +84,7 @@ class Routes:
         reachable = self._reachable
         if replica is not None:
             self._used(shard)
-            found = self._router.node_for(shard, replica.leader_node, reachable)
+            found = self._router.node_for(shard, self._followed(replica), reachable)
         else:
             found = self._liveness.leader_of(shard, reachable)
         if found is not None:

@@ -11,6 +11,7 @@ from cluster.pump.lanes import Lane
 from cluster.pump.pump import PumpConfig
 from cluster.session.operations import Consistency, Failure, Kind
 from cluster.shard.messages.turn import ReachRequest
+from tests.pump import moving
 from tests.pump.world import Client, SimulatedNode, World, tallies
 
 ELECTION_MS = PumpConfig().election_timeout_ms
@@ -210,3 +211,34 @@ def test_a_leader_whose_answers_come_late_is_reached() -> None:
     world.delay_ms = lambda sender, receiver, lane: 1.5 * ELECTION_MS if (sender, receiver) == link else 0.0
     world.run(3 * ELECTION_MS)
     assert world.client(gateway.name).call(Kind.SEND, "a", "add", {"amount": 1}).failure is None
+
+
+def learner_apart() -> tuple[World, SimulatedNode, SimulatedNode]:
+    """A learner, and a new leader of which it has not heard. It still reaches the old one."""
+    world = moving.started()
+    old, learner = moving.leader_of(world), world.nodes[NodeId("n4")]
+    new = world.nodes[NodeId(moving.followers(world)[0])]
+    moving.step_of(world, None, learner.name)
+    world.run(500)
+    assert moving.replica_at(world, learner.name).leader_node == old.name
+    world.cut_off(learner.name, new.name)
+    old.pump.changes.transfer(moving.SHARD, new.name, world.now_ms)
+    world.run_until(lambda: moving.replica_at(world, new.name).serves)
+    return world, learner, new
+
+
+def test_a_learner_does_not_hold_on_to_a_leader_that_has_stepped_down() -> None:
+    """It has no election timeout. Its clients were sent to the old leader for as long as the new one did not write to it."""
+    world, learner, new = learner_apart()
+    failure = refused(world.client(learner.name))
+    assert (failure.reason, failure.details["leader"]) == (LeaderOutOfReach.reason, new.name)
+
+
+def test_a_learner_that_has_missed_its_removal_finds_the_new_leader() -> None:
+    world, learner, new = learner_apart()
+    learner.pump._lifecycle.inquire = lambda connected: None  # type: ignore[method-assign]
+    moving.move(world, learner.name, None)
+    world.reconnect()
+    world.run(300)
+    assert moving.SHARD in learner.pump.replicas
+    assert learner.pump.routes.locate(moving.SHARD) == learner.pump.routes.leader(moving.SHARD) == new.name
