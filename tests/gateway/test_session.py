@@ -230,6 +230,16 @@ async def test_an_id_in_use_ends_the_stream(caller: Caller) -> None:
     assert info.reason == "INVALID_REQUEST"
 
 
+async def test_the_id_of_a_watch_is_in_use_until_its_end_is_answered(caller: Caller) -> None:
+    """So no node gets the end of a watch and another watch with its id in one turn."""
+    caller.backend.mute = True
+    call = await caller.session()
+    watch = operation(1, "a", watch=wire.Watch())
+    await call.write(wire.SessionRequest(operations=[watch, operation(1, "a", unwatch=wire.Unwatch()), watch]))
+    _, info = await ending_of(call)
+    assert info.reason == "INVALID_REQUEST"
+
+
 async def test_a_frame_with_too_many_operations_is_refused_operation_by_operation() -> None:
     async with serving(limits=Limits(operations_max=3)) as caller:
         call = await caller.session()
