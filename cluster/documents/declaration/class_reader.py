@@ -28,6 +28,7 @@ from cluster.documents.declaration.document import (
 )
 from cluster.documents.declaration.links import read_links
 from cluster.documents.declaration.presence import Unreadable, is_presence, read_presence
+from cluster.documents.declaration.sent_tables import table_warning
 from cluster.documents.declaration.stateless_gate import StatelessGate
 from cluster.documents.execution.blobs import BlobFields, hidden_store, holds_blobs
 from cluster.documents.handlers.alarms import hidden_fields
@@ -49,7 +50,7 @@ from cluster.documents.sandbox.author_types import TYPES_BY_GUARD
 from cluster.documents.state import Event, FieldOptions, FieldSpec, Record, Refused, StateType, field_spec, state_type
 from cluster.documents.state.annotations import told_of, unresolved
 from cluster.documents.state.fields import default_in
-from cluster.documents.state.table import SentTableType, TableType, unsendable
+from cluster.documents.state.table import SentTableType, TableType
 from cluster.documents.state.tally import ADDED
 from cluster.documents.views.projection import sources_of
 from cluster.errors import InvalidName
@@ -243,7 +244,7 @@ class _ClassReader:
         presence = self.declaration.presence = read_presence(
             name, annotation, value, functools.partial(self._refuse, self._cls)
         )
-        if presence is not None and (why := unsendable(presence.type, by_default=False)):
+        if presence is not None and (why := table_warning(presence.type, by_default=False)):
             self.declaration.warnings.append((name, why))
         setattr(owner, name, Unreadable(name))
 
@@ -396,8 +397,8 @@ class _ClassReader:
                 self._refuse(function, "blob", f"parameter {one.name}: {reason}", "keep the blob in a field, and pass its hash")
 
     def _warn_of_tables(self, function: Callable[..., Any], what: str, kind: StateType) -> None:
-        """Warn of a type with which no message or view ever succeeds."""
-        if why := unsendable(kind):
+        """Warn of a type with a table, with which messages and views fail."""
+        if why := table_warning(kind):
             self.declaration.warnings.append((function.__name__, f"{what}: {why}"))
 
     def _check_name(self, function: object, name: str) -> None:

@@ -93,11 +93,11 @@ def _holds(kind: StateType, seen: set[StateType]) -> bool:
     if kind in seen:
         return False
     seen.add(kind)
-    return any(_holds(part, seen) for part in _parts(kind))
+    return any(_holds(part, seen) for part in inner_types(kind))
 
 
-def _parts(kind: StateType) -> list[StateType]:
-    """The types of the values inside of a type that may be blobs. Keys never are."""
+def inner_types(kind: StateType) -> list[StateType]:
+    """The types of the values inside of a type. Keys are left out: they are neither blobs nor tables."""
     if isinstance(kind, MembersType):
         return list(kind.fields.values())
     if isinstance(kind, OptionalType):

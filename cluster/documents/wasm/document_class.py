@@ -22,6 +22,7 @@ from cluster.documents.declaration.aggregates import Aggregate
 from cluster.documents.declaration.document import RESERVED, Before, Document, DocumentType, anyone, on, read
 from cluster.documents.declaration.links import Link
 from cluster.documents.declaration.presence import Presence
+from cluster.documents.declaration.sent_tables import table_warning
 from cluster.documents.handlers.context import Command, Maybe
 from cluster.documents.http.requests import Request, Response
 from cluster.documents.state import Event, FieldOptions, Record, Refused, StateType, latest, state_type
@@ -81,6 +82,8 @@ class DocumentClasses:
         self.aggregates: dict[str, type[Aggregate]] = {}
         self.places: dict[str, Place] = {}
         """Where each attribute of the class is declared."""
+        self.warnings: list[tuple[str, str]] = []
+        """Those of `Declaration.warnings` that the class does not show."""
         self._manifest = manifest
         self._module = module
         self._semantics = semantics
@@ -512,7 +515,10 @@ class DocumentClasses:
         made = (ProgramFunction if is_program else GuestFunction)(self.declared, do, name, reads, parameters, answered)
         if isinstance(entry, declared.Route):
             typed = self._type(entry.body) if entry.body not in ("", FORM) else None
-            made.body_of = body_reader(entry.body, typed, None if typed is None else state_type(typed, owner=Document))
+            kind = None if typed is None else state_type(typed, owner=Document)
+            made.body_of = body_reader(entry.body, typed, kind)
+            if kind is not None and (why := table_warning(kind)):
+                self.warnings.append(("-".join(_place_of(do, name)), f"body: {why}"))
             taken.append(Taken("request", Taken.KEYWORD_ONLY, annotation=Request))
         return made, taken, answers
 

@@ -210,6 +210,7 @@ def _declaration(module: ManifestModule, manifest: Manifest, given: CompiledMani
         told = [(_place_of(where, found), why, how if code in advised else "") for where, code, why, how in error.findings]
         raise invalid([module.finding(*each) for each in told]) from None
     made.documents = (found.document,)
+    made.warnings += found.warnings
     made.engine = guest.engine
     return made
 

@@ -55,6 +55,13 @@ IN_BOX = "Box.jobs is a Table[Job], which cannot be sent; make it a list[Job]"
         ("@read.http('/box')\n    def box(self) -> Box: return Box([])", f"result: {IN_BOX}"),
         ("here: Presence[Box] = field.public()", f"`here`, {IN_BOX}"),
         (HEARS.replace("Table[Job]", "Box"), f"parameter value: {IN_BOX}"),
+        (HEARS.replace("Table[Job]", "list[Box]"), f"parameter value: {IN_BOX}"),
+        (HEARS.replace("Table[Job]", "Box | None"), f"parameter value: {IN_BOX}"),
+        (TAKES.format("list[Box]"), f"parameter given: {IN_BOX}"),
+        (TAKES.format("Box | None"), f"parameter given: {IN_BOX}"),
+        ("@on.message\n    def get(self, ctx: Command) -> list[Box]: return [Box([])]", f"result: {IN_BOX}"),
+        ("@read.view\n    def boxes(self) -> dict[str, list[Crate]]: return {}", f"result: {IN_BOX}"),
+        ("@read.view\n    def boxes(self) -> Table[Crate]: return []", f"result: {IN_BOX}"),
     ],
 )
 def test_the_author_is_warned_and_the_rest_of_the_class_works(stage: Callable[..., Any], member: str, told: str) -> None:
@@ -69,9 +76,7 @@ def test_the_author_is_warned_and_the_rest_of_the_class_works(stage: Callable[..
     ("member", "given"),
     [
         (GO.format(", jobs: Table[Job] = ()", "return len(jobs)"), {}),
-        (GO.format(", boxes: list[Box]", "return len(boxes)"), {"boxes": []}),
         (HEARS + GO.format("", "return 0"), {}),
-        (GO.format(", box: Box | None", "return 0"), {"box": None}),
         ("boxes: list[Box]" + GO.format("", "self.boxes.append(Box([])); return len(self.boxes[0].jobs)"), {}),
         ("here: Presence[Bag] = field.public()" + GO.format("", "return 0"), {}),
     ],
@@ -96,3 +101,15 @@ def test_no_client_is_broken_when_a_table_becomes_something_that_can_be_sent(old
 def test_a_default_with_a_table_is_a_finding(member: str) -> None:
     with pytest.raises(InvalidBundle, match="a Table cannot be copied"):
         loaded(SOURCE.format(member))
+
+
+def test_a_list_of_records_with_tables_is_a_result_only_while_it_is_empty(stage: Callable[..., Any]) -> None:
+    jobs = stage(SOURCE.format("@on.message\n    def get(self, ctx: Command, n: int) -> list[Box]: return [Box([])] * n"))
+    assert jobs.answer("get", n=0) == []
+    with pytest.raises(AssertionError):
+        jobs.answer("get", n=1)
+
+
+def test_a_parameter_that_clients_could_send_empty_keeps_its_type() -> None:
+    old, new = (loaded(SOURCE.format(TAKES.format(kind))).declaration for kind in ("list[Box]", "int"))
+    assert messages_refused(old, new)
