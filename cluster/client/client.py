@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import math
 import os
 import random
 import time
@@ -60,6 +61,7 @@ from cluster.ids import DocumentId, Position, Principal, check_channel, check_ke
 from cluster.session.client_events import UPLOAD_CHANNEL, Intent, Settings
 from cluster.session.client_writes import is_outcome
 from cluster.session.failures import failure_of
+from cluster.session.forgotten_keys import KEPT_MS, ON_ITS_WAY_MS
 from cluster.session.operations import Consistency, Counted, FeedChange, Found, Kind, Reply
 from cluster.session.trace_context import HEADER
 from cluster.v1 import admin_pb2
@@ -476,14 +478,22 @@ class Client:
         """Make a unary call at the gateway of the session. Waits for a connection, and repeats calls that did not happen, and
         those that only read.
         """
+        return await self._call(service, method, request, response_type, math.inf, only_reads=only_reads)
+
+    async def _call(
+        self, service: str, method: str, request: Message, response_type: type[ResponseT], latest: float, *, only_reads: bool
+    ) -> ResponseT:
+        """See `call`. latest: when it ends even if its time is not up, by the clock of the event loop."""
         loop = asyncio.get_running_loop()
-        deadline = loop.time() + self._call_timeout_ms / 1000
+        deadline = min(latest, loop.time() + self._call_timeout_ms / 1000)
         renewed = False
         while True:
             self._connection.channel()  # raises if this client has ended
             metadata: Metadata = ()
             try:
                 metadata = await self._connection.metadata()
+                if loop.time() >= latest:  # a token can take any time
+                    raise Unavailable("it is too late to repeat this call")
                 remaining_s = max(0.001, deadline - loop.time())
                 return await self._call_once(f"/{service}/{method}", request, response_type, metadata, remaining_s)
             except Unauthenticated as error:
@@ -507,17 +517,23 @@ class Client:
         request: Message,
         response_type: type[_Written],
     ) -> Answer:
-        """Make a call that has an idempotency key, again and again while its outcome is unknown: the document knows the key."""
+        """Make a call that has an idempotency key, again and again while its outcome is unknown and the key protects."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + self._call_timeout_ms / 1000
         in_doubt = False
+        protected_until = math.inf
         while True:
+            began = loop.time()
             try:
-                response = await self.call(DOCUMENTS_SERVICE, method, request, response_type)
+                response = await self._call(
+                    DOCUMENTS_SERVICE, method, request, response_type, protected_until, only_reads=False
+                )
             except HandlerRefused as refused:
                 raise error_of(failure_of(refused), self._refusals) from None
             except (RetryableError, OutcomeUnknown) as error:
-                in_doubt = in_doubt or error.applied is Applied.UNKNOWN
+                if not in_doubt and error.applied is Applied.UNKNOWN:
+                    in_doubt, protected_until = True, began + (KEPT_MS - ON_ITS_WAY_MS) / 1000
+                    deadline = min(deadline, protected_until)
                 wait_s = max(CALL_RETRY_MS, error.retry_after_ms) / 1000
                 if "key" in error.details or self._connection.is_over or loop.time() + wait_s >= deadline:
                     error.applied = Applied.UNKNOWN if in_doubt else error.applied

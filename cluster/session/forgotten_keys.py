@@ -24,6 +24,7 @@ from cluster.session.identity import made_by_gateway
 
 KEPT_MS: Final = 300_000
 GATEWAY_KEPT_MS: Final = 12_000
+ON_ITS_WAY_MS: Final = 2_000
 STEP_MS_MAX: Final = 1_000
 KEYS_MAX: Final = 262_144
 """Keys of either kind at one document: 870 a second that clients chose, 21,000 that gateways made."""
@@ -38,7 +39,7 @@ def repeatable_ms(key: bytes) -> int:
     """For how long after its first attempt a command may be repeated under this key. The rest of the time that the key is kept
     is for an attempt that is on its way.
     """
-    return (GATEWAY_KEPT_MS if made_by_gateway(key) else KEPT_MS) - 2_000
+    return (GATEWAY_KEPT_MS if made_by_gateway(key) else KEPT_MS) - ON_ITS_WAY_MS
 
 
 class KeyBlock(Struct, frozen=True, array_like=True):

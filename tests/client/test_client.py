@@ -7,6 +7,7 @@ import copy
 import gc
 import time
 import weakref
+from types import SimpleNamespace
 
 import pytest
 from google.protobuf.message import Message
@@ -33,6 +34,7 @@ from cluster.errors import (
     UnknownSpace,
 )
 from cluster.ids import Position
+from cluster.session.forgotten_keys import KEPT_MS
 from cluster.session.operations import Failure, Kind
 from cluster.v1 import admin_pb2
 from tests.client.cluster_of_gateways import Relay, gateways
@@ -128,6 +130,32 @@ async def test_a_write_that_may_have_run_says_so_unless_its_document_has_answere
         with pytest.raises(type(later)) as raised:
             await client.create("text", "a", idempotency_key="task-7")
         assert raised.value.applied is applied
+
+
+@pytest.mark.parametrize("later", [LOST, Unavailable("no gateway is connected")])
+async def test_a_write_in_doubt_is_not_repeated_when_its_key_may_be_forgotten(
+    monkeypatch: pytest.MonkeyPatch, later: ClusterError
+) -> None:
+    """However long the caller would wait: the repeat would run a second time."""
+    clock = SimpleNamespace(s=0.0)
+    ends_s: list[float] = []
+
+    async def call_once(client: Client, path: str, request: Message, kind: object, metadata: object, timeout_s: float) -> None:
+        ends_s.append(clock.s + timeout_s)
+        raise copy.copy(later if len(ends_s) > 1 else LOST)
+
+    async def sleep(seconds: float) -> None:
+        clock.s += 20
+
+    loop = SimpleNamespace(time=lambda: clock.s)
+    async with gateways() as cluster, connect(cluster.addresses[0], principal=ALICE, call_timeout_ms=3_600_000) as client:
+        with monkeypatch.context() as patch:
+            patch.setattr(Client, "_call_once", call_once)
+            patch.setattr("cluster.client.client.asyncio", SimpleNamespace(get_running_loop=lambda: loop, sleep=sleep))
+            with pytest.raises(Unavailable) as raised:
+                await client.create("text", "a", idempotency_key="task-7")
+    assert raised.value.applied is Applied.UNKNOWN
+    assert KEPT_MS - 10_000 < 1000 * max(ends_s[1:]) <= KEPT_MS + 1
 
 
 async def test_the_end_of_an_ask_is_repeated_under_one_key(monkeypatch: pytest.MonkeyPatch) -> None:
