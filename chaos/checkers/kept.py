@@ -122,13 +122,17 @@ class Kept(Checker):
         return found
 
     def _left_by_split(self, name: Name, mark: bytes) -> bool:
-        """Whether a node had a row when its document left a shard, and has stayed in both shards. They have the same ids."""
+        """Whether a node had a row when its document left a shard, and has stayed in that shard and in the present one. They
+        have the same ids. After several splits the last shard counts that had the row there: a move of it takes the row along.
+        """
         owner = self.world.splits.shard_map.shard_of(*name)
         held = {(node.name, each.id, each.replica) for node in self.world.running() for each in node.pump.replicas.values()}
-        return any(
-            mark in marks and shard != owner and {(node, shard, replica), (node, owner, replica)} <= held
+        last = {
+            (node, replica): shard
             for (node, shard, replica, _), marks in self._passed.items()
-        )
+            if mark in marks and shard != owner
+        }
+        return any({(node, shard, replica), (node, owner, replica)} <= held for (node, replica), shard in last.items())
 
 
 def _rows(disks: list[Disk]) -> dict[bytes, HistoryRow]:

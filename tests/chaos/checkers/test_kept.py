@@ -54,3 +54,28 @@ def test_history_that_a_split_deletes_is_missed(deletes: bool, monkeypatch: pyte
             checker.finished()
     else:
         checker.finished()
+
+
+@pytest.mark.parametrize(
+    ("passed", "held", "missed"),
+    [
+        ([1], [1, 3], True),
+        ([1, 2], [1, 2, 3], True),
+        ([1, 2], [2, 3], True),
+        ([1, 2], [1, 3], False),
+        ([1, 2], [1, 2], False),
+        ([1, 2, 3], [1, 2, 3], True),
+    ],
+    ids=["both at once", "no move", "first is moved", "second is moved", "third is moved", "stayed at one more split"],
+)
+def test_a_row_that_passes_two_splits_is_excused_by_a_move_of_where_it_was_last(
+    passed: list[int], held: list[int], missed: bool
+) -> None:
+    """Its document went from shard 1 to 2 to 3. passed: the shards that had the row at a split. held: those that stay."""
+    replicas = {shard: SimpleNamespace(id=shard, replica=1) for shard in held}
+    seen = SimpleNamespace(running=lambda: [SimpleNamespace(name="n1", pump=SimpleNamespace(replicas=replicas))])
+    seen.scenario = SimpleNamespace(faults=(), archive=None, history_ms=math.inf)
+    seen.splits = SimpleNamespace(shard_map=SimpleNamespace(shard_of=lambda space, key: 3))
+    checker = Kept(seen)  # type: ignore[arg-type]
+    checker._passed = {("n1", shard, 1, 0): {b"mark"} for shard in passed}  # type: ignore[misc]
+    assert checker._left_by_split(("tally", "k"), b"mark") is missed
