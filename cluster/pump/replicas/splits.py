@@ -238,7 +238,7 @@ class SplitExecutor:
             elif done:
                 child.stored.history_complete(self._turn)
         elif lacking.last == child.shard.configured + 1 and done and leaving.gaps_through and not leaving.damaged:
-            child.stored.gap = (leaving.heir.whole_through, leaving.gaps_through)
+            child.stored.lack_only(leaving.heir.whole_through, leaving.gaps_through, self._turn)
 
     def _heir_of(self, replica: ShardReplica, document: DocumentId) -> ShardId | None:
         """Who gets a history that the new shard does not inherit (`HeirOf`). It may be the only copy. So it stays until the

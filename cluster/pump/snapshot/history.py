@@ -5,8 +5,8 @@ replica asks one peer after the other, the leader first, until a peer that has a
 history is the same on every replica.
 
 Invariant: at most one request per shard and PULLS_MAX per node are open. If no peer can answer, the replica asks all of them
-again after a pause. The pause doubles each time, up to PAUSE_MAX_MS. The replica gives up only what is older than history is
-kept: then the others have deleted it.
+again after a pause. The pause doubles each time, up to PAUSE_MAX_MS, and begins anew when a peer connects. The replica gives up
+only what is older than history is kept: then the others have deleted it.
 """
 
 from __future__ import annotations
@@ -83,6 +83,14 @@ class HistoryPuller:
     def _plan(self, search: _Search, due_ms: float) -> None:
         search.due_ms = due_ms
         heapq.heappush(self._due, (due_ms, search.replica.id))
+
+    def node_connected(self, node: NodeId, now_ms: float) -> None:
+        """A node is back. It may have the only copy, so it is asked before a move may take its replica."""
+        for search in self._searches.values():
+            if search.replica.members.replica_on(node) is not None:
+                self._hope(search)
+                if now_ms < search.due_ms < _NEVER:
+                    self._plan(search, now_ms)
 
     def node_lost(self, node: NodeId, now_ms: float) -> None:
         """The connection to a node is lost: its replicas will not answer."""
@@ -169,8 +177,6 @@ class HistoryPuller:
         self._plan(search, now_ms + search.pause_ms)
         search.pause_ms = min(search.pause_ms * 2, PAUSE_MAX_MS)
         stored.asked_in_vain = search.pause_ms >= min(self._patience_ms * IN_VAIN_PATIENCES, PAUSE_MAX_MS)
-        if stored.asked_in_vain and stored.gap is not None:  # nobody has all, so the replicas have to complete each other
-            stored.lack_only(*stored.gap, turn)
 
     def _pull(self, search: _Search, now_ms: float, turn: Turn) -> None:
         replica = search.replica

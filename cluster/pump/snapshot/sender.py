@@ -291,9 +291,11 @@ class SnapshotSender:
             return
         head = (replica.id, replica.replica, pull.sender, pull.after)
         wanted = Lacking(pull.first, pull.last, pull.after)
+        # A leader that has its history may remove this replica, and with it what the new shard of a split has not got yet.
+        hands_over = replica.stored.clears and not replica.health.damaged
         try:
-            if not _has_history(replica, wanted):
-                later = now_ms < replica.stored.inherits_until_ms
+            if hands_over or not _has_history(replica, wanted):
+                later = hands_over or now_ms < replica.stored.inherits_until_ms
                 turn.send_bulk(node, HistoryChunk(*head, [], b"", False, True, pull.last, later=later))
                 return
             rows, through, read_bytes = replica.stored.read_history(wanted, self._chunk_bytes)

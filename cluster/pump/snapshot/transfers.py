@@ -127,6 +127,10 @@ class Transfers:
         else:
             self._history.on_chunk(replica, item, now_ms, turn)
 
+    def node_connected(self, node: NodeId, now_ms: float) -> None:
+        """That node can be asked again."""
+        self._history.node_connected(node, now_ms)
+
     def node_lost(self, node: NodeId, now_ms: float, turn: Turn) -> None:
         """Messages to and from that node may be lost."""
         self._sending.node_lost(node, now_ms, turn)

@@ -310,7 +310,7 @@ class HistoryChunk(Struct, frozen=True, array_like=True, tag=21):
     sender lacks this history too; the receiver must ask another replica. last: as in the request. end: where the interval of
     the sender's shard ends. 0.1.0 says neither of these two, so they are 0.
 
-    later: the sender will have something to give. With `refused`, it still gets the history from a shard that was split.
+    later: the sender will have something to give. With `refused`, it still gets or hands over the history of a split.
     Without, this is no answer yet: the request waits for the sender's rate limit.
     """
 

@@ -84,8 +84,7 @@ class StoredShard:
     old_history: keeps what histories without a beginning need; None if all are whole.
 
     asked_in_vain: whether the other replicas have not given the lacking history for a while. inherits_until_ms: the old shard
-    on this node counts as handing it over until then, by this node's clock. gap: (first, last) of what the old shard
-    lacked itself, once it has handed over the rest; else None.
+    on this node counts as handing it over until then, by this node's clock.
     """
 
     __slots__ = (
@@ -96,7 +95,6 @@ class StoredShard:
         "_records",
         "asked_in_vain",
         "damaged",
-        "gap",
         "inherits_until_ms",
         "lacking",
         "leaving",
@@ -114,7 +112,6 @@ class StoredShard:
         cache.awaits_history = self.lacking is not None
         self.asked_in_vain = False
         self.inherits_until_ms = 0.0
-        self.gap: tuple[LogIndex, LogIndex] | None = None
         self.damaged = self._load_damage()
         self.leaving = self._load_leaving()
         self._cut = self._load_cut()
@@ -384,7 +381,6 @@ class StoredShard:
     def lack_only(self, first: LogIndex, last: LogIndex, turn: Turn) -> None:
         """The history of all entries but first < index <= last was handed over. Replicas that lack it can get it here now."""
         assert self.lacking is not None, "some is lacking"
-        self.gap = None
         first, last = max(first, self.lacking.first), min(last, self.lacking.last)
         self._note_lacking(msgspec.structs.replace(self.lacking, first=first, last=last) if first < last else None, turn.batch)
 
@@ -398,7 +394,7 @@ class StoredShard:
 
     def _lack(self, first: LogIndex, last: LogIndex, until_ms: int, batch: Batch) -> None:
         """Note lacking history. It is merged with what was lacking before, so rows that arrived already are fetched again."""
-        before, self.gap = self.lacking, None
+        before = self.lacking
         if before is not None:
             first, last = min(first, before.first), max(last, before.last)
         if first < last:

@@ -136,3 +136,54 @@ def test_history_that_waits_for_a_new_shard_is_seldom_looked_at() -> None:
     world.run(5_000)
     assert only.pump.replicas[PARENT].stored.leaving.waits
     assert len(turns) < 250, "heartbeats and the search for the history need fewer"
+
+
+def move_away(world: World, shard: ShardId, node: SimulatedNode) -> None:
+    while shard in node.pump.replicas:
+        for each in world.holders(shard):
+            if each.pump.replicas[shard].leads:
+                each.pump.changes.move_step(shard, node.name, None, world.now_ms)
+        world.run(20)
+
+
+def beginnings(world: World) -> list[str]:
+    """The documents whose first command some replica of their shard has."""
+    stores = {key: [HistoryStore(node.engine, world.shard_of(key)) for node in world.nodes.values()] for key in KEYS}
+    return [key for key in KEYS if 1 in [store.earliest_index(DocumentId("tally", key), 1) for store in stores[key]]]
+
+
+def test_a_move_waits_for_the_history_of_a_node_that_is_back() -> None:
+    """The leader had asked in vain while it was away, and removed its replica before it asked again."""
+    world, only = with_one_history()
+    world.go_on_without(only)
+    world.run_until(lambda: world.leader_of(PARENT).pump.replicas[PARENT].stored.asked_in_vain, 120_000)
+    only.boot()
+    world.run(500)
+    move_away(world, PARENT, only)
+    assert beginnings(world) == KEYS
+
+
+def test_a_move_by_another_leader_waits_for_history_that_is_handed_over() -> None:
+    """That leader had got the history of the old half, and removed the replica that had the only one of the new half."""
+    world, only = with_one_history()
+    erase, only.pump._splits._erase = only.pump._splits._erase, lambda shard, now_ms: None  # it has much to hand over
+    split(world.client(only.name), PARENT, AT)
+    del only.pump._transfers._sending._send_history
+    other = world.others(only)[0]
+    only.pump.changes.transfer(PARENT, other.name, world.now_ms)
+    world.run_until(lambda: other.pump.replicas[PARENT].serves)
+    for _ in range(40):
+        other.pump.changes.move_step(PARENT, only.name, None, world.now_ms)
+        world.run(200)
+    only.pump._splits._erase = erase
+    move_away(world, PARENT, only)
+    assert beginnings(world) == KEYS
+
+
+def test_replicas_with_different_gaps_complete_each_other_after_a_restart() -> None:
+    """They forgot what they had been handed, and asked each other for everything."""
+    world, only = back_after_splits(AT)
+    for node in world.others(only):
+        world.run_until(lambda node=node: node.pump.replicas[PARENT].stored.leaving is None)
+    world.restart_all(lose_unsynced=False)
+    check_histories(world)
