@@ -33,7 +33,7 @@ PAUSE_MS = 10.0
 """Time between two slices."""
 
 REPORT_AGAIN_MS = 250.0
-"""Time between two reports to the system shard that a split is done, and between two looks at leftovers that wait."""
+"""Time between two reports to the system shard that a split is done, and between two looks at whatever waits."""
 
 INHERITS_MS = 2_000.0
 """After this time without a slice, the new shard stops counting on the old one for its history."""
@@ -71,6 +71,8 @@ class SplitExecutor:
         """Splits that happened, and that the system shard has lost in a recovery."""
         self._copying: dict[ShardId, None] = {}
         """Shards that copy the documents of a new shard."""
+        self._copies_due = False
+        """Whether one of them may have a slice or a step to do. Else they wait, as for a majority, and go with the reports."""
         self._erasing = {shard: left for shard, each in context.replicas.items() if (left := each.stored.leaving) is not None}
         """Shards that erase documents which left them."""
         self._waiting: set[ShardId] = set()
@@ -84,9 +86,9 @@ class SplitExecutor:
     @property
     def deadline_ms(self) -> float:
         """When `tick` has something to do."""
-        if self._plans or self._copying or len(self._erasing) > len(self._waiting):
+        if self._copies_due or len(self._erasing) > len(self._waiting):
             return self._due_ms
-        return self._report_due_ms if self._forgotten or self._waiting else _NEVER
+        return self._report_due_ms if self._plans or self._copying or self._forgotten or self._waiting else _NEVER
 
     def decided(self) -> None:
         """Take the planned splits of the newest shard map. Copies for a plan that is gone are erased, unless this node's
@@ -95,6 +97,7 @@ class SplitExecutor:
         shard_map = self._directory.decisions.shard_map
         before = self._plans
         self._plans = shard_map.splits if shard_map is not None else ()
+        self._copies_due |= self._plans != before
         for split in before:
             parent = self._replicas.get(split.shard)
             if split not in self._plans and (parent is None or parent.cache.interval[1] <= split.at):
@@ -121,6 +124,7 @@ class SplitExecutor:
         """Note that a replica copies documents for a split, or has documents to erase after one."""
         if replica.split_staging is not None:
             self._copying[replica.id] = None
+            self._copies_due = True
         leaving = replica.stored.leaving
         if leaving is None or self._erasing.get(replica.id) is leaving:
             return
@@ -146,6 +150,7 @@ class SplitExecutor:
         if now_ms < self.deadline_ms:
             return
         self._due_ms = now_ms + PAUSE_MS
+        self._copies_due = False
         reports = now_ms >= self._report_due_ms
         if reports:
             self._report_due_ms = now_ms + REPORT_AGAIN_MS
@@ -188,6 +193,7 @@ class SplitExecutor:
         try:
             if not staging.ready:
                 staging.step(self._turn.batch)
+                self._copies_due = True
         except StorageDamaged as error:
             replica.found_unreadable(error.message, self._turn)
             return

@@ -16,6 +16,8 @@ from cluster.pump.node_metadata import Held
 from cluster.raft.messages import Configuration
 from cluster.session.operations import Kind
 from cluster.shard.messages.turn import InviteItem, RaftItem
+from cluster.shard.persistence.split_data import NO_HEIR
+from cluster.shard.split import narrow
 from cluster.shardmap.hashing import key_hash
 from cluster.storage import keys
 from cluster.storage.engine import Batch, Family
@@ -391,3 +393,32 @@ def test_a_voter_that_has_only_the_upper_half_of_a_shard_gets_the_lower_when_its
         assert client.insist(Kind.SEND, key, "add", {"amount": 1}).failure is None
     world.run_until(lambda: all(len(set(world.records(key))) == 1 for key in KEYS))
     assert [late.pump.replicas[shard].cache.interval for shard in (CHILD, third)] == [(AT, above), (above, 1 << 32)]
+
+
+def test_a_replica_that_began_with_a_smaller_interval_founds_no_shard_beyond_it() -> None:
+    """As after an invitation to a shard whose top is here already: the entry gives the new shard more than this replica has."""
+    above = sorted(key_hash("tally", key) for key in KEYS)[9]
+    world, _ = started()
+    late = world.others(world.leader_of(PARENT))[0]
+    narrow(late.pump.replicas[PARENT], (0, above), NO_HEIR, late.pump._turn)
+    world.tell_system("split", {"shard": PARENT, "at": AT})
+    world.run_until(lambda: CHILD in late.pump.replicas)
+    assert [late.pump.replicas[shard].cache.interval for shard in (PARENT, CHILD)] == [(0, AT), (AT, above)]
+
+
+def test_a_split_that_waits_for_a_majority_is_seldom_looked_at() -> None:
+    world, _ = started()
+    alone = world.others(world.leader_of(PARENT))[0]
+    world.tell_system("split", {"shard": PARENT, "at": AT})
+    world.run_until(lambda: alone.directory.decisions.shard_map.splits)
+    for node in world.others(alone):
+        node.crash()
+    world.run(1_000)
+    turns: list[None] = []
+    turn = alone.turn
+    alone.turn = lambda: turns.append(turn())  # type: ignore[method-assign]
+    world.run(5_000)
+    assert alone.pump.replicas[PARENT].split_staging.ready
+    assert len(turns) < 250, "heartbeats and elections need fewer"
+    world.boot_all()
+    world.run_until(lambda: divided(world))
