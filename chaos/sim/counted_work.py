@@ -27,6 +27,7 @@ from cluster.ids import Principal
 from cluster.node.admin import documents
 from cluster.node.admin.context import AdminContext, EpochsRead
 from cluster.session.operations import Kind, Operation, Reply
+from cluster.shard.replica import ShardReplica
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode
@@ -79,6 +80,9 @@ class _Club:
         self._strange = 0
         """Messages of strangers that were decoded."""
         self._asked: Counter[tuple[Evaluator, Principal]] = Counter()
+        self._shard = world.splits.shard_map.shard_of(SPACE, KEY)
+        self._first = [(replica, replica.cache.generation) for _, replica in self._replicas()]
+        """The replicas from before the club, and the generations of their records."""
 
     def use(self) -> None:
         if (failure := self._ask(Kind.CREATE, OWNER, b"{}").failure) is not None:
@@ -137,8 +141,10 @@ class _Club:
 
     def _read_history(self) -> None:
         """Read all that is kept, page by page. Nodes may have deleted the oldest commands."""
-        self._world.run_until(self._world.now_ms + ANSWERED_MS, lambda: bool(self._leaders()), 1.0)
-        node = self._leaders()[0]
+        applied = max(replica.applied for _, replica in self._replicas())
+        if not self._world.run_until(self._world.now_ms + ANSWERED_MS, lambda: bool(self._witnesses(applied)), 1.0):
+            raise Violation("counted work", f"no replica has run all commands of {SPACE}/{KEY}")
+        node, _ = max(self._witnesses(applied), key=lambda witness: witness[1].serves)
         context = SimpleNamespace(
             pump=node.pump,
             engine=node.disk,
@@ -166,10 +172,19 @@ class _Club:
         if indexes != list(range(indexes[0], last + 1)) or sent != self._sent[len(self._sent) - len(sent) :]:
             raise Violation("counted work", f"the pages of a history that ends at {last} have the commands {indexes}")
 
-    def _leaders(self) -> list[SimulatedNode]:
-        shard = self._world.splits.shard_map.shard_of(SPACE, KEY)
-        held = [(node, node.pump.replicas.get(shard)) for node in self._world.running()]
-        return [node for node, replica in held if replica is not None and replica.serves]
+    def _witnesses(self, applied: int) -> list[tuple[SimulatedNode, ShardReplica]]:
+        """The replicas that have run the club's commands themselves, up to this entry. A new leader may not have: it may be
+        behind, or have come by a snapshot, whose history follows later.
+        """
+        return [
+            (node, replica)
+            for node, replica in self._replicas()
+            if (replica, replica.cache.generation) in self._first and replica.applied >= applied
+        ]
+
+    def _replicas(self) -> list[tuple[SimulatedNode, ShardReplica]]:
+        held = [(node, node.pump.replicas.get(self._shard)) for node in self._world.running()]
+        return [(node, replica) for node, replica in held if replica is not None]
 
     # -- asking ------------------------------------------------------------------------------------------------------
 

@@ -14,6 +14,7 @@ from chaos.checkers import flows
 from chaos.checkers.history import Name
 from chaos.checkers.old_history import OldHistory
 from chaos.checkers.violation import Violation
+from chaos.sim.counted_work import _Club, count_work
 from chaos.sim.faults import ClockJump, ReadsFail
 from chaos.sim.guard import sealed
 from chaos.sim.node import SimulatedNode
@@ -23,6 +24,7 @@ from chaos.sim.workload import Work
 from chaos.sim.world import World
 from cluster.documents.deploy.bundle import code_hash
 from cluster.ids import SYSTEM_SHARD, DocumentId, ShardId
+from cluster.pump.snapshot.history import HistoryPuller
 from cluster.session.operations import Kind
 from cluster.storage import keys
 from cluster.storage.engine import Family
@@ -153,3 +155,23 @@ def test_a_fork_waits_for_a_leader_that_has_not_heard_of_its_code() -> None:
         fork = partial(world.operator_edits._fork_if, *name, lambda live: live.code_hash == second, flows.FORK[1])
         assert world.run_until(world.now_ms + 10_000.0, fork)
         assert world.run_until(world.now_ms + 10_000.0, lambda: flows.FORK in world.replicas.newest)
+
+
+def test_pages_of_history_are_not_counted_at_a_new_leader_that_still_lacks_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(HistoryPuller, "look_after", lambda *given: None)
+    read_history = _Club._read_history
+
+    def after_a_snapshot_and_a_handover(club: _Club) -> None:
+        away.restart()
+        replica = away.pump.replicas[SHARD]
+        assert world.run_until(world.now_ms + 5_000.0, lambda: replica.stored.lacking is not None)
+        leader.ask(lambda pump, now_ms: pump.changes.transfer(SHARD, away.name, now_ms))
+        assert world.run_until(world.now_ms + 1_000.0, lambda: replica.serves)
+        read_history(club)
+
+    monkeypatch.setattr(_Club, "_read_history", after_a_snapshot_and_a_handover)
+    with cluster(work_counted=True) as world:
+        leader = next(node for node in world.running() if node.pump.replicas[SHARD].serves)
+        away = next(node for node in world.running() if node is not leader)
+        away.kill(1.0)
+        count_work(world)
