@@ -251,7 +251,7 @@ class Traces:
             if node in entry.lacking and entry.index <= through and entry.term == term:
                 entry.lacking.remove(node)
                 for place, parent in entry.traced:
-                    own = self._within(name, parent, shard, entry.index, place, node)
+                    own = self._within(name, parent, shard, term, entry.index, place, node)
                     self._note(name, parent, own, entry.at_ms, shard=shard, **about)
             if entry.lacking and entry.term >= term:  # others are of an earlier leadership
                 waiting.append(entry)
