@@ -77,6 +77,7 @@ class DecisionSync:
             return False
         encoded = self._directory.encode()
         node_metadata.remember_directory(self._turn.batch, encoded)
+        self._turn.sync_needed = True  # or a power cut brings back revoked tokens, until the system shard has a leader again
         self.tell()
         for node in sorted(set(peers).difference(self._peers)):
             self._turn.send_bulk(node, DecisionsReply(encoded))  # so that a removed node learns of its removal

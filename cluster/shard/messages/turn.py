@@ -349,6 +349,7 @@ class Turn(Struct):
         never comes after the answer at p. earlier: deltas that leave before `deltas`, in this order.
     round_needed: start a round of heartbeats at once, because a read waits for it.
     files_kept: uploads whose bytes are durable on this node with everything that was written so far.
+    sync_needed: make the batch durable, although nothing waits for it.
     """
 
     batch: Batch = field(default_factory=Batch)
@@ -361,6 +362,7 @@ class Turn(Struct):
     earlier: list[dict[StreamKey, list[Delta]]] = []
     round_needed: bool = False
     files_kept: list[str] = []
+    sync_needed: bool = False
 
     def take(self) -> Turn:
         """Take everything out of this turn. It is empty afterwards, and can be used again by all who hold it."""
@@ -375,6 +377,7 @@ class Turn(Struct):
         self.earlier = []
         self.round_needed = False
         self.files_kept = []
+        self.sync_needed = False
         return taken
 
     @property

@@ -27,6 +27,19 @@ def test_a_node_whose_system_replica_is_damaged_asks_its_peers_at_once(monkeypat
     assert replica.health.damaged
 
 
+def test_an_idle_node_keeps_its_decisions_through_a_power_cut() -> None:
+    """Until the system shard had a leader again, it did not know new spaces, and let in whose tokens were revoked."""
+    world, _ = tallies()
+    world.tell_system("access", {"do": "invite", "secret": "ab" * 32, "expires_ms": world.wall_ms + 60_000})
+    world.run_until(lambda: all(node.directory.decisions.access.invitations for node in world.nodes.values()))
+    world.run(100)
+    for node in world.nodes.values():
+        decisions = node.directory.decisions
+        node.crash(lose_unsynced=True)
+        node.boot()
+        assert node.directory.decisions == decisions
+
+
 def test_decisions_with_text_that_is_not_utf_8_are_refused() -> None:
     """They would end every node that asks for them."""
     encoded = msgspec.msgpack.encode(Decisions(1, None, (Space("tally", b"", 1, "operator@moot", 0),)))
