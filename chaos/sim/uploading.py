@@ -159,11 +159,11 @@ class Uploading(Observer):
 
         def answered(reply: Reply) -> None:
             reason = "" if reply.failure is None else reply.failure.reason
-            if reason == OutcomeUnknown.reason and not any(node.gone for node in self.world.nodes.values()):
+            if reason == OutcomeUnknown.reason and len(self.world.running()) == len(self.world.nodes):
                 ask()
             elif reason in (FileGone.reason, OutcomeUnknown.reason):
-                # Another picture was taken down meanwhile. Nobody can say that its file is gone while a node is missing that
-                # may have it. If one is lost that the album still has, this never ends.
+                # Another picture was taken down meanwhile. Nobody can say that its file is gone while a node that may have it
+                # is lost or stays faulty. If one is lost that the album still has, this never ends.
                 self.world.after(AGAIN_MS, "call", self._copy, key, name, data)
             elif reply.failure is not None and reason != "DOCUMENT_EXISTS":
                 raise Violation("files", f"{key} was not copied: {reason} {reply.failure.message}")
