@@ -69,6 +69,8 @@ PROCESSES = 1 if "PYTEST_XDIST_WORKER" in os.environ else 2
 """With several pytest workers, other tests use the other cores."""
 
 FOUND_BUGS = {
+    24009307: "a leader that had missed the decision about a diverged document ignored its followers' reminders, and froze it",
+    24009877: "the simulator's own: as 24002702, with a node that stayed deaf",
     24003205: "a node that held only the upper half of a shard refused the invitation to the whole: neither half had a leader",
     24002702: "the simulator's own: it asked for ever for the copy of a file that only a lost node could still have",
     23003227: "a peer that was connected and never heard did not count as silent, so clients were not sent elsewhere",

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from cluster.ids import NodeId
 from cluster.pump.divergence import detector
+from cluster.pump.divergence.follower import FollowerComparer
 from cluster.pump.lanes import Lane
 from cluster.session.operations import Kind, Reply
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.health import HealthEvent
-from cluster.shard.messages.divergence import Divergence, Remedy
+from cluster.shard.messages.divergence import Divergence, Remedy, Side
 from tests.pump.planting import (
     MARKER,
     claim,
@@ -368,3 +370,22 @@ def test_a_decision_stands_when_a_member_of_the_majority_is_away() -> None:
     assert set(report_on(third).right) == {leader.name, third.name}
     leader.boot()
     world.run_until(lambda: healed(world), within_ms=20_000)
+
+
+def test_a_leader_that_missed_the_decision_learns_it_from_a_follower(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It ignored the reminder, because it had a report of its own. The document went on, so the chains in that were useless."""
+    monkeypatch.setattr(FollowerComparer, "_take_over", lambda *given: None)
+    world, victim, _ = with_one_that_differs()
+    leader = leader_of(world)
+    third = next(node for node in followers_of(world) if node is not victim)
+    assert claim(world.client(leader.name), 1, MARKER).failure is None
+    world.run_until(lambda: bool(third.pump.divergences.reports.all()) and bool(report_on(third).right))
+    assert claim(world.client(leader.name), 2, "ann").failure is None
+    world.run(100)
+    monkeypatch.undo()
+    monkeypatch.setattr(leader.pump.divergences._follower, "ask", lambda *given: None)  # as if it needed a snapshot
+    stale = tuple(Side(bytes(len(side.chain)), side.nodes) for side in report_on(third).sides)
+    third.pump.divergences.reports.keep(replace(report_on(third), remedy=Remedy.WAITING, right=(), sides=stale))
+    lead(world, third)
+    world.run_until(lambda: state(victim)["board"][1]["owner"] == MARKER, within_ms=5_000)
+    assert set(report_on(third).right) >= {leader.name, third.name}
