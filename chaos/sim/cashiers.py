@@ -283,7 +283,8 @@ class _WorkStream(Stream):
         try:
             await worker.run()
         except ClusterError as error:
-            raise AssertionError(f"the gateway refuses a worker: {error}") from error
+            if self.open:  # else the stream may have ended before its first frame came
+                raise AssertionError(f"the gateway refuses a worker: {error}") from error
 
     def _take(self, frame: Any) -> None:
         self._requests.append(frame)
