@@ -20,6 +20,7 @@ shelving.py        leaving documents to the archive, and bringing them back
 files.py           keeping large files
 storage.py         damage, read errors, and what is written when
 documents.py       apply, replay, records, sessions and visibility
+healing.py         finding and healing replicas that differ
 snapshots.py       compaction, old history, snapshot transfer and installation
 keeping.py         history and code for the replicas and nodes that take over
 telling.py         reads, watches and routing
@@ -63,6 +64,7 @@ from chaos.mutants import (
     files,
     flows,
     following,
+    healing,
     keeping,
     leases,
     letting_in,
@@ -112,6 +114,7 @@ CATALOGUE: tuple[Mutant, ...] = (
     *files.MUTANTS,
     *storage.MUTANTS,
     *documents.MUTANTS,
+    *healing.MUTANTS,
     *snapshots.MUTANTS,
     *keeping.MUTANTS,
     *telling.MUTANTS,

@@ -57,6 +57,10 @@ def _diverges_everywhere(fault: Fault) -> bool:
     return isinstance(fault, faults.Divergence) and fault.everywhere
 
 
+def _diverges_alone(fault: Fault) -> bool:
+    return isinstance(fault, faults.Divergence) and not fault.everywhere
+
+
 def _is_patient(scenario: Scenario) -> bool:
     """Other clients ask again after a while, or give up. That hides an answer that never comes."""
     return scenario.limits.operation_timeout_ms == scenario.limits.reply_timeout_ms == PATIENT_MS
@@ -175,6 +179,7 @@ RESTORED_ERASURES = Reach(
     "erasures, restores",
     lambda scenario: scenario.erasures and scenario.archive is not None and scenario.archive.restored,
 )
+ONE_DIVERGES = Reach("one node diverges", lambda scenario: any(map(_diverges_alone, scenario.faults)))
 THAWS = Reach("thaws", lambda scenario: scenario.thaws and any(map(_diverges_everywhere, scenario.faults)))
 FAULTY_LEADERS = Reach("faulty leaders", lambda scenario: scenario.limits.leader_fault is not None)
 HUNG_LEADERS = Reach("hung leaders", lambda scenario: scenario.limits.leader_fault is LeaderFault.HUNG)

@@ -1,0 +1,26 @@
+"""Planted bugs in finding and healing replicas that differ."""
+
+from __future__ import annotations
+
+from chaos.mutants.mutant import Patch, collector
+from chaos.mutants.reach import ONE_DIVERGES
+from cluster.pump.divergence.comparison import ShardComparison
+from cluster.pump.divergence.follower import FollowerComparer
+from cluster.shard import divergence
+
+MUTANTS, mutant = collector()
+
+
+@mutant("a leader takes the sums of all followers for equal to its own", ONE_DIVERGES)
+def sums_not_compared(patch: Patch) -> None:
+    patch.set(ShardComparison, "differs_since", lambda state, item, digest: None)
+
+
+@mutant("a document freezes although two of three replicas agree", ONE_DIVERGES)
+def frozen_despite_a_majority(patch: Patch) -> None:
+    patch.set(divergence, "majority_chain", lambda chains, voters: None)
+
+
+@mutant("a wrong replica does not take over the record of the majority", ONE_DIVERGES)
+def verdict_ignored(patch: Patch) -> None:
+    patch.set(FollowerComparer, "_take_over", lambda follower, replica, verdict, turn: None)
