@@ -155,7 +155,7 @@ class Schedule:
     def node_silent(self, replicas: Mapping[ShardId, ShardReplica], node: NodeId, turn: Turn) -> None:
         """Nothing is heard of a gateway's node: nobody is left in error about who is there."""
         for shard in self.watched:
-            replicas[shard].fanout.node_silent(node, turn)
+            replicas[shard].intake.node_silent(node, turn)
             self._told_of_leaving(shard, replicas[shard])
 
     def _told_of_leaving(self, shard: ShardId, replica: ShardReplica) -> None:

@@ -10,6 +10,9 @@ from cluster.shard.messages.turn import StreamKey, Turn
 UNREADABLE = Unavailable("this replica cannot read its state and leaves it to another", retry_after_ms=100)
 """The answer to a client when a record cannot be read. Another replica can answer, so the client needs no details."""
 
+SILENT_GATEWAY = Unavailable("nothing is heard of the gateway's node", retry_after_ms=20)
+"""Ends watches. The gateway opens them again when it is back."""
+
 
 def compared() -> Unavailable:
     """The answer to a client about a document whose replicas differ, until it is decided which of them is right."""

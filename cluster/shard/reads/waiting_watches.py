@@ -10,7 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from cluster.empty import NO_ENTRIES
-from cluster.session.operations import Operation
+from cluster.ids import NodeId
+from cluster.session.operations import Kind, Operation
 from cluster.shard.messages.turn import StreamKey
 
 Waiting = tuple[StreamKey, Operation]
@@ -48,6 +49,14 @@ class WaitingWatches:
     def cancel_stream(self, stream: StreamKey) -> list[Operation]:
         """Remove all watches of a stream. Returns them."""
         return list(self._by_stream.pop(stream, NO_ENTRIES).values())
+
+    def cancel_watches_of(self, node: NodeId) -> list[Waiting]:
+        """Remove the watches of a node's streams, but not their questions. Returns them."""
+        streams = [(stream, asked) for stream, asked in self._by_stream.items() if stream[0] == node]
+        watches = [(stream, each) for stream, asked in streams for each in asked.values() if each.kind == Kind.WATCH]
+        for stream, operation in watches:
+            self.cancel(stream, operation.id)
+        return watches
 
     def take(self, reads: list[Waiting]) -> list[Waiting]:
         """These reads leave a queue. Returns them without the watches that were cancelled."""

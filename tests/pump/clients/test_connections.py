@@ -4,6 +4,8 @@ whatever becomes of leaders, gateways and records meanwhile.
 
 from __future__ import annotations
 
+import math
+
 import msgspec
 import pytest
 
@@ -11,7 +13,7 @@ from cluster.documents.deploy.bundle import from_source
 from cluster.ids import DocumentId
 from cluster.session.operations import Kind
 from cluster.shard.compaction import CompactionConfig
-from cluster.shard.reads.connections import GRACE_MS
+from cluster.shard.reads.connections import GRACE_MS, Connections
 from tests.pump.lobby import (
     DEAF,
     SOURCE,
@@ -309,3 +311,24 @@ def test_after_a_storm_the_document_knows_just_those_who_watch(seed: int) -> Non
     assert live.id == DocumentId("lobby", "one")
     assert live.instance is not None
     assert sorted(live.instance.connections) == sorted(shown["here"])
+
+
+def test_a_watch_that_waits_while_its_gateway_falls_silent_is_not_opened(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Only open watches were ended then. So its viewer was there for as long as the gateway hung."""
+    world, _ = with_lobby()
+    leader = leader_of(world, "one")
+    client, bob = world.client(leader.name), elsewhere(world)
+    gateway = world.others(leader)[0]
+    with monkeypatch.context() as patch:
+        patch.setattr(Connections, "take", lambda *given: [])
+        patch.setattr(Connections, "urgent", False)
+        patch.setattr(Connections, "deadline_ms", math.inf)
+        number = bob.submit(Kind.WATCH, "one", space="lobby", principal="bob@acme")
+        world.run(100)
+        world.run(2_000, without=gateway)
+    client.submit(Kind.READ, "one", space="lobby")  # so that the leader looks at its shard again
+    world.run(GRACE_MS + 1_000, without=gateway)
+    live = leader.pump.replicas[world.shard_of("one", "lobby")].cache.get("lobby", "one")
+    assert not live.instance.connections
+    assert bob.reply_to(number).failure is None, "the gateway opens it again when it is back"
+    assert len(view(client)["here"]) == 1
