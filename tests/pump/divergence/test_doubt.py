@@ -27,10 +27,11 @@ from tests.pump.planting import (
     reports,
     restarted,
     state,
+    transfer,
     with_one_that_differs,
 )
 from tests.pump.snapshot.test_transfers import Tap
-from tests.pump.world import Client, SimulatedNode, World
+from tests.pump.world import Client, SimulatedNode, World, failure_of
 
 FAR_BEHIND = CompactionConfig(every_entries=4, kept_entries=4, lagging_entries=8)
 
@@ -389,3 +390,39 @@ def test_a_leader_that_missed_the_decision_learns_it_from_a_follower(monkeypatch
     lead(world, third)
     world.run_until(lambda: state(victim)["board"][1]["owner"] == MARKER, within_ms=5_000)
     assert set(report_on(third).right) >= {leader.name, third.name}
+
+
+def test_a_new_leader_takes_no_command_for_a_document_in_doubt() -> None:
+    """It took them until it examined the document, a second later if its log was long. A wrong leader answered them."""
+    world, victim, _ = with_one_that_differs()
+    leader = leader_of(world)
+    third = next(node for node in followers_of(world) if node is not victim)
+    client = world.client(leader.name)
+    assert client.insist(Kind.CREATE, "b", space="board").failure is None
+    for cell in range(detector.ANSWERS_SOON_ENTRIES + 1):
+        assert beside(client, cell).failure is None
+    world.delay_ms = lambda sender, receiver, lane: 5_000.0 if lane is Lane.BULK and sender == third.name else 0.0
+    assert claim(client, 1, MARKER).failure is None
+    world.run_until(lambda: bool(victim.pump.divergences.reports.all()))
+    transfer(world, leader, victim)
+    world.run_until(lambda: replica_of(victim).intake.led_term is not None)
+    refused = world.client(victim.name).call(Kind.SEND, "a", "claim", {"cell": 2, "owner": "ann"}, space="board")
+    assert "being compared" in failure_of(refused).message
+    world.delay_ms = lambda sender, receiver, lane: 0.0
+    world.run_until(lambda: healed(world), within_ms=20_000)
+    assert claim(client, 2, "ann").failure is None
+
+
+def test_followers_remind_a_new_leader_at_once() -> None:
+    """Else it would take commands for the document until their next round of reminders."""
+    world, victim, _ = with_one_that_differs()
+    leader = leader_of(world)
+    third = next(node for node in followers_of(world) if node is not victim)
+    world.delay_ms = lambda *link: 5_000.0 if link == (leader.name, third.name, Lane.BULK) else 0.0
+    assert claim(world.client(leader.name), 1, MARKER).failure is None
+    world.run_until(lambda: bool(victim.pump.divergences.reports.all()))
+    world.run(200)
+    assert not third.pump.divergences.reports.all()
+    transfer(world, leader, third)
+    world.run_until(lambda: bool(third.pump.divergences.reports.all()), within_ms=detector.RETRY_MS / 4)
+    assert report_on(third).leader == leader.name, "it has not found the difference anew"
