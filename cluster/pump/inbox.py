@@ -86,6 +86,7 @@ from cluster.shard.messages.turn import (
     SnapshotClose,
     TransferItem,
 )
+from cluster.shard.refusals import silent_gateway
 from cluster.shard.removal import removal_of
 from cluster.shard.replica import ShardReplica
 from cluster.shardmap.hashing import HASH_SPACE
@@ -288,10 +289,13 @@ class Inbox:
 
     def _on_forwarded(self, node: NodeId, item: ForwardItem, now_ms: float) -> None:
         stream = (node, item.stream)
+        silent = node in self._context.liveness.silent
         sound = []
         for operation in item.operations:
             try:
                 check_forwarded(operation, item.shard, self._context.router)
+                if silent and operation.kind == Kind.WATCH:
+                    raise silent_gateway()  # its silence was noticed before, so nothing would end this watch
             except ClusterError as error:
                 self._context.turn.reply(stream, Reply(operation.id, 0, 0, b"", failure_of(error)))
             else:

@@ -154,7 +154,7 @@ class Schedule:
 
     def node_silent(self, replicas: Mapping[ShardId, ShardReplica], node: NodeId, turn: Turn) -> None:
         """Nothing is heard of a gateway's node: nobody is left in error about who is there."""
-        for shard in self.watched:
+        for shard in self.watched | self.ready:
             replicas[shard].intake.node_silent(node, turn)
             self._told_of_leaving(shard, replicas[shard])
 

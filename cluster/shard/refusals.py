@@ -10,8 +10,10 @@ from cluster.shard.messages.turn import StreamKey, Turn
 UNREADABLE = Unavailable("this replica cannot read its state and leaves it to another", retry_after_ms=100)
 """The answer to a client when a record cannot be read. Another replica can answer, so the client needs no details."""
 
-SILENT_GATEWAY = Unavailable("nothing is heard of the gateway's node", retry_after_ms=20)
-"""Ends watches. The gateway opens them again when it is back."""
+
+def silent_gateway() -> Unavailable:
+    """The end of a watch whose gateway is not heard. The gateway opens it again when it is back."""
+    return Unavailable("nothing is heard of the gateway's node", retry_after_ms=20)
 
 
 def compared() -> Unavailable:

@@ -11,8 +11,10 @@ import pytest
 
 from cluster.documents.deploy.bundle import from_source
 from cluster.ids import DocumentId
+from cluster.pump.lanes import Lane
 from cluster.session.operations import Kind
 from cluster.shard.compaction import CompactionConfig
+from cluster.shard.messages.turn import ForwardItem
 from cluster.shard.reads.connections import GRACE_MS, Connections
 from tests.pump.lobby import (
     DEAF,
@@ -29,7 +31,7 @@ from tests.pump.lobby import (
     with_lobby,
 )
 from tests.pump.test_storms import Storm
-from tests.pump.world import SHORT_LOGS, Client, World, failure_of
+from tests.pump.world import SHORT_LOGS, STEP_MS, Client, World, failure_of
 from tests.seeds import share
 
 SEEDS = 6
@@ -332,3 +334,24 @@ def test_a_watch_that_waits_while_its_gateway_falls_silent_is_not_opened(monkeyp
     assert not live.instance.connections
     assert bob.reply_to(number).failure is None, "the gateway opens it again when it is back"
     assert len(view(client)["here"]) == 1
+
+
+@pytest.mark.parametrize("late_ms", [0, 500], ids=["in the turn that notices the silence", "later"])
+def test_a_watch_that_arrives_when_its_gateway_is_silent_is_not_opened(late_ms: int) -> None:
+    """Silence is noticed once, so nothing ended this watch while the gateway hung."""
+    world, _ = with_lobby()
+    leader = leader_of(world, "one")
+    gateway = world.others(leader)[0]
+    world.run(100)
+    liveness = leader.pump.liveness
+    world.run(20, without=gateway)
+    silent_ms = liveness.heard_ms(gateway.name) + leader.pump._config.election_timeout_ms
+    world.run(silent_ms - world.now_ms - 2 * STEP_MS + late_ms, without=gateway)
+    assert (gateway.name in liveness.silent) == bool(late_ms)
+    world.now_ms += 2 * STEP_MS
+    watch = world.client(gateway.name).operation(Kind.WATCH, "one", space="lobby", principal="bob@acme")
+    shard = world.shard_of("one", "lobby")
+    leader.receive(gateway.name, Lane.RAFT, ForwardItem(shard, 7, [watch]))
+    leader.turn()
+    world.run(GRACE_MS + 1_000, without=gateway)
+    assert not leader.pump.replicas[shard].cache.get("lobby", "one").instance.connections
