@@ -5,7 +5,7 @@
                                   storage engine gives back the room of what is deleted (`RocksEngine.reclaim`).
     room < 2 * the reserve        It takes no snapshots either, proposes no commands (`Pump.set_room`), and takes entries only
                                   if a shard needs them, a part of the room at a time (`Pump.take_entries`).
-    room < the reserve / 2        It takes no entries, and applies none unless a client needs that.
+    room < the reserve / 2        It takes no commands in entries, and applies none unless a client needs that.
     a write does not fit          The storage engine writes to its reserve, which is enough for votes
                                   (`cluster.storage.reserve_log`).
 

@@ -35,6 +35,7 @@ from cluster.pump.placement.agent import PlacementAgent
 from cluster.pump.replicas.lifecycle import ReplicaLifecycle
 from cluster.pump.replicas.lost_logs import LostLogs
 from cluster.pump.snapshot.transfers import NUMBER_MAX, Transfers
+from cluster.raft.configuration import without_configurations
 from cluster.raft.messages import AppendEntries, AppendEntriesReply, SnapshotOffer
 from cluster.router import Router
 from cluster.session.failures import failure_of
@@ -241,10 +242,12 @@ class Inbox:
         """Whether a node without room takes these entries nevertheless.
 
         A new leader answers reads when its first entry is committed. That one is empty. Others are taken if the shard needs
-        them, and not so many that they take the room of votes.
+        them, and not so many that they take the room of votes. Configurations count like votes: they are as small and as rare.
         """
-        size = sum(len(payload) for run in message.runs for payload in run.payloads)
-        if size and (size > self.entries_bytes or self._routes.commits(replica)):
+        if not any(any(run.payloads) for run in message.runs):
+            return True
+        size = sum(len(payload) for run in message.runs for payload in without_configurations(run).payloads)
+        if size > self.entries_bytes or self._routes.commits(replica):
             return False
         self.entries_bytes -= size
         return True

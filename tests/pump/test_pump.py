@@ -6,6 +6,7 @@ import msgspec
 import pytest
 
 from cluster.ids import NodeId, ShardId
+from cluster.placement.move import Action
 from cluster.raft.config import RaftConfig
 from cluster.session.operations import Consistency, Delta, Kind
 from cluster.shard.apply.erasures import EraseOrder
@@ -202,6 +203,23 @@ def test_full_nodes_take_the_first_entry_of_a_new_leader_and_no_more_than_fits()
     assert client.insist(Kind.READ, "a").failure is None
     others = [node for node in world.nodes.values() if node is not leader]
     assert [node.pump.replicas[shard].raft.last_index - has[node.name] for node in others] == [1, 1]
+
+
+def test_full_nodes_take_a_change_of_members() -> None:
+    """The first entry of the next leader was behind it, so that one was never committed, and reads stood still."""
+    world, _ = tallies("a")
+    world.run_until(lambda: len(set(world.records("a"))) == 1)
+    leader, shard = world.leader("a"), ShardId(1)
+    leaving, staying = world.others(leader)
+    set_room(world, *world.nodes.values(), entries_bytes=0)
+    assert leader.pump.changes.move_step(shard, leaving.name, None, world.now_ms).action is Action.CHANGE
+    world.run(200)
+    leaving.crash()
+    leader.crash(lose_unsynced=False)
+    leader.boot()
+    set_room(world, leader, staying, entries_bytes=0)
+    assert world.client(staying.name).insist(Kind.READ, "a").failure is None
+    assert len(leader.pump.changes.status(shard).voters) == 2
 
 
 def test_a_follower_whose_reserve_is_half_used_up_applies_later() -> None:
