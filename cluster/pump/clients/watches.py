@@ -35,7 +35,7 @@ class Watch:
     """A client's open watch. `node` is where it is subscribed now, None while nobody serves it. An unanswered one is given up
     at `answer_by_ms`. version: of the arguments of the last delta that passed; those wanted are in `operation`.
 
-    asked: nodes that may serve it: `node`, and those that were asked before and have not answered.
+    asked: nodes that may serve it: all that were ever asked. A slow request may arrive when such a node leads again.
     opening: `node` has not said yet that it serves the watch: what is granted meanwhile would be lost there, and is withheld.
     opened_at: where the client was when `node` was asked.
     presented_ms: when the connection showed others something last.

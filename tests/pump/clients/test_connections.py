@@ -355,3 +355,23 @@ def test_a_watch_that_arrives_when_its_gateway_is_silent_is_not_opened(late_ms: 
     leader.turn()
     world.run(GRACE_MS + 1_000, without=gateway)
     assert not leader.pump.replicas[shard].cache.get("lobby", "one").instance.connections
+
+
+def test_a_watch_ends_also_at_an_earlier_leader_that_never_answered() -> None:
+    """Its request was slow, and arrived when that node led again. Only the leader in between was told of the end."""
+    world, _ = with_lobby()
+    first, shard = leader_of(world), world.shard_of("one", "lobby")
+    gateway, second = world.others(first)
+    slow = (gateway.name, first.name, Lane.RAFT)
+    world.delay_ms = lambda *link: 1_000.0 if link == slow else 0.0
+    bob = world.client(gateway.name)
+    number = bob.submit(Kind.WATCH, "one", space="lobby", principal="bob@acme")
+    world.run(5)
+    first.pump.changes.transfer(shard, second.name, world.now_ms)
+    assert bob.reply_to(number).failure is None
+    unwatch(bob, number)
+    world.run(50)
+    second.pump.changes.transfer(shard, first.name, world.now_ms)
+    world.run(1_500)
+    assert leader_of(world) is first
+    assert view(world.client(first.name))["here"] == []
