@@ -375,3 +375,17 @@ def test_a_watch_ends_also_at_an_earlier_leader_that_never_answered() -> None:
     world.run(1_500)
     assert leader_of(world) is first
     assert view(world.client(first.name))["here"] == []
+
+
+def test_a_watch_whose_document_is_deleted_in_the_entry_of_its_connect_leaves_nothing() -> None:
+    """Each kept one of the places for watches that wait. Without any, the shard let nobody in."""
+    world, _ = with_lobby()
+    leader = leader_of(world)
+    client = world.client(leader.name)
+    intake = leader.pump.replicas[world.shard_of("one", "lobby")].intake
+    number = client.submit(Kind.WATCH, "one", space="lobby", principal="bob@acme")
+    world.run_until(lambda: intake.has_connection_news)
+    client.submit(Kind.DELETE, "one", space="lobby")
+    assert failure_of(client.reply_to(number)).reason == "DOCUMENT_DELETED"
+    world.run(GRACE_MS + 100)
+    assert not intake.watched
