@@ -261,3 +261,19 @@ def test_documents_leave_the_disks_after_a_base_was_begun_by_clocks_that_were_ah
     for index, at_ms in enumerate([0, 365 * DAY_MS, *range(DAY_MS, 9 * DAY_MS, DAY_MS)], 1):
         marks = marked(marks, at_ms, LogIndex(index), 3 * DAY_MS)
     assert last_before(marks, 5 * DAY_MS) == 7
+
+
+def test_a_watch_whose_document_has_just_come_back_ends_with_its_gateway() -> None:
+    """It waited behind an entry in flight, in a shard that did not count as watched. Then it was opened for nobody."""
+    world, store, _ = with_cold()
+    leader = world.leader("a")
+    replica, gateway = leader.pump.replicas[shard_of(world)], world.others(leader)[0]
+    other = next(key for key in "bcdefgh" if world.shard_of(key) == replica.id)
+    world.client(gateway.name).submit(Kind.WATCH, "a")
+    while replica.raft.commit_index == replica.raft.last_index:
+        store.run(1)
+    world.client(leader.name).submit(Kind.CREATE, other)
+    world.run_until(lambda: not replica.intake.shelf)
+    gateway.crash()
+    store.run(500)
+    assert len(replica.fanout) == 0
