@@ -14,8 +14,10 @@ import chaos.sim.documents
 from cluster.documents.deploy import bundle
 from cluster.ids import NodeId, ShardId
 from cluster.pump.clients import live_queries
+from cluster.pump.lanes import Lane
 from cluster.session.operations import Kind
 from cluster.shard import intake
+from cluster.shard.messages.turn import CloseItem
 from cluster.shard.reads import totals
 from cluster.shardmap.hashing import key_hash
 from tests.pump.clients.pages import Page, agree
@@ -426,4 +428,24 @@ def test_an_index_that_is_gone_ends_its_watches() -> None:
     world.run_until(lambda: client.deltas[-1].failure is not None)
     assert "no index 'ranked'" in client.deltas[-1].failure.message
     world.run(1_000)
+    assert questions_left(world) == 0
+
+
+@pytest.mark.parametrize("dies", [False, True], ids=["its stream", "its node"])
+def test_a_question_that_is_about_to_be_answered_again_ends_with(dies: bool) -> None:
+    """Its answer was the same, so it began to wait again, for nobody."""
+    world, _ = started(shards=1)
+    leader = world.leader("k0", "score")
+    client = world.client(world.others(leader)[0].name)
+    first_page(client, 3)
+    world.run(500)
+    counted = leader.pump.replicas[world.shard_of("k0", "score")].cache.totals
+    (stream,) = counted.standing
+    world.client(leader.name).submit(Kind.QUERY, "", "Scores", b'""', **SCORE)  # the first follower has all counted again
+    world.run_until(lambda: bool(counted.due))
+    if dies:
+        client.node.crash()
+    else:
+        leader.receive(client.node.name, Lane.RAFT, CloseItem(stream[1]))
+    world.run(500)
     assert questions_left(world) == 0
