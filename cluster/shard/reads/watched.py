@@ -32,6 +32,7 @@ class WatchedDocument:
     before: the instance before the newest upgrade, until viewers are served after it.
     shown: what connections show each other; None if the document's class has no presence.
     told: whether the document wants, or wanted, to know its connections.
+    unheard: the nodes that fell silent while they had viewers here, before that. They may be back.
     viewers: those that are served one by one. members: those in crowds. crowds: by node and sight.
     """
 
@@ -48,6 +49,7 @@ class WatchedDocument:
         "projections",
         "shown",
         "told",
+        "unheard",
         "viewers",
     )
 
@@ -68,6 +70,7 @@ class WatchedDocument:
         self.projections: dict[Sight, tuple[int, int, Projection]] = {}
         self.shown = _shown_in(live.instance)
         self.told = live.instance is not None and live.instance.connections is not None
+        self.unheard: tuple[NodeId, ...] = ()
 
     def classify(self) -> None:
         """Compute the class of every viewer again, if there is another instance, or if classes change with the state and the

@@ -4,6 +4,7 @@ whatever becomes of leaders, gateways and records meanwhile.
 
 from __future__ import annotations
 
+import base64
 import math
 
 import msgspec
@@ -389,3 +390,20 @@ def test_a_watch_whose_document_is_deleted_in_the_entry_of_its_connect_leaves_no
     assert failure_of(client.reply_to(number)).reason == "DOCUMENT_DELETED"
     world.run(GRACE_MS + 100)
     assert not intake.watched
+
+
+def test_code_that_begins_to_listen_is_not_told_of_viewers_whose_gateway_is_silent() -> None:
+    """Their watches were left open when the silence was noticed, because the document did not care then."""
+    world, _ = with_lobby(source=DEAF)
+    leader = leader_of(world)
+    client, bob = world.client(leader.name), elsewhere(world)
+    names = [name_of(each, watch(each, "bob"), "bob") for each in (client, bob)]
+    bob.node.paused_until_ms = math.inf
+    world.run(2_000)
+    code = from_source(SOURCE.replace('on_missing="create"', 'on_missing="create", version=2')).encode()
+    assert client.decide("deploy", space="lobby", bundle=base64.b64encode(code).decode()).failure is None
+    world.run(GRACE_MS + 1_000)
+    assert view(client)["here"] == names[:1]
+    bob.node.paused_until_ms = 0.0
+    world.run(1_000)
+    assert view(client)["here"] == names
