@@ -426,3 +426,65 @@ def test_followers_remind_a_new_leader_at_once() -> None:
     transfer(world, leader, third)
     world.run_until(lambda: bool(third.pump.divergences.reports.all()), within_ms=detector.RETRY_MS / 4)
     assert report_on(third).leader == leader.name, "it has not found the difference anew"
+
+
+def outvoted_and_not_healed(monkeypatch: pytest.MonkeyPatch, world: World, victim: SimulatedNode) -> None:
+    """The majority decides against the victim, which gets the report but not the record."""
+    monkeypatch.setattr(FollowerComparer, "_take_over", lambda *given: None)
+    assert claim(world.client(leader_of(world).name), 1, MARKER).failure is None
+    world.run_until(lambda: bool(victim.pump.divergences.reports.all()) and bool(report_on(victim).right))
+    world.run(50)
+    monkeypatch.undo()
+
+
+def test_a_new_leader_that_was_outvoted_takes_no_command_for_the_document(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Only undecided documents were held from the election on, not those about which this leader is known to be wrong."""
+    world, victim, _ = with_one_that_differs()
+    leader = leader_of(world)
+    client = world.client(leader.name)
+    assert client.insist(Kind.CREATE, "b", space="board").failure is None
+    for cell in range(detector.ANSWERS_SOON_ENTRIES + 1):
+        assert beside(client, cell).failure is None
+    outvoted_and_not_healed(monkeypatch, world, victim)
+    world.delay_ms = lambda sender, receiver, lane: 300.0 if lane is Lane.BULK else 0.0
+    transfer(world, leader, victim)
+    world.run_until(lambda: replica_of(victim).intake.led_term is not None)
+    refused = world.client(victim.name).call(Kind.SEND, "a", "claim", {"cell": 2, "owner": "ann"}, space="board")
+    assert "being compared" in failure_of(refused).message
+    world.delay_ms = lambda sender, receiver, lane: 0.0
+    world.run_until(lambda: healed(world), within_ms=20_000)
+    assert claim(client, 2, "ann").failure is None
+
+
+def test_a_new_leader_that_was_outvoted_makes_no_majority_with_a_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A decided document was not in doubt. So the wrong state was copied, and the copy overruled the replica that was right."""
+    world, victim, _ = with_one_that_differs()
+    leader = leader_of(world)
+    third = next(node for node in followers_of(world) if node is not victim)
+    outvoted_and_not_healed(monkeypatch, world, victim)
+    replica_of(third).found_unreadable("a record is rotten", third.pump._turn)
+    world.delay_ms = lambda sender, receiver, lane: 3_000.0 if lane is Lane.BULK and sender == leader.name else 0.0
+    transfer(world, leader, victim)
+    world.run_until(lambda: replica_of(victim).intake.led_term is not None)
+    world.run(2_000)
+    world.delay_ms = lambda sender, receiver, lane: 0.0
+    world.run_until(lambda: report_on(leader).settled and not replica_of(third).health.damaged, within_ms=40_000)
+    assert state(leader)["board"][1]["owner"] == MARKER
+
+
+def test_a_leader_that_was_outvoted_and_is_right_by_now_holds_the_document_only_once() -> None:
+    """The report goes on naming it as wrong while a voter is away."""
+    world, victim, leaking = with_one_that_differs(nodes=5, replication_factor=5)
+    next(node for node in followers_of(world) if node is not victim).crash()
+    assert claim(world.client(leader_of(world).name), 1, MARKER).failure is None
+    world.run(500)
+    leaking.clear()
+    victim.crash(lose_unsynced=False)
+    victim.boot()
+    world.run(500)
+    lead(world, victim)
+    assert report_on(victim).wrong == (victim.name,)
+    world.delay_ms = lambda sender, receiver, lane: 300.0 if lane is Lane.BULK else 0.0
+    for _ in range(12):
+        world.run(200)
+        assert not replica_of(victim).cache.held
