@@ -488,3 +488,49 @@ def test_a_leader_that_was_outvoted_and_is_right_by_now_holds_the_document_only_
     for _ in range(12):
         world.run(200)
         assert not replica_of(victim).cache.held
+
+
+def test_a_second_difference_is_found_while_the_first_report_waits_for_a_voter() -> None:
+    """A document with an open report was not compared, and not examined either, because all who could answer had been equal."""
+    world, victim, _ = with_one_that_differs(nodes=5, replication_factor=5)
+    next(node for node in followers_of(world) if node is not victim).crash()
+    client = world.client(leader_of(world).name)
+    for cell in (1, 2):
+        assert claim(client, cell, MARKER).failure is None
+        world.run(3_000)
+        assert state(victim)["board"][cell]["owner"] == MARKER
+
+
+def test_a_leader_that_differs_while_an_earlier_report_waits_for_a_voter_is_outvoted() -> None:
+    """It answered with its wrong state for as long as that voter was away."""
+    world, victim, _ = with_one_that_differs(nodes=5, replication_factor=5)
+    next(node for node in followers_of(world) if node is not victim).crash()
+    assert claim(world.client(leader_of(world).name), 1, MARKER).failure is None
+    world.run(500)
+    lead(world, victim)
+    world.run(1_500)
+    assert claim(world.client(victim.name), 2, MARKER).payload == b'"its-own-host"'
+    world.run_until(lambda: state(victim)["board"][2]["owner"] == MARKER, within_ms=3_000)
+    assert report_on(victim).misled
+
+
+def test_a_leader_does_not_rely_on_who_was_equal_when_it_led_before(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It has been outvoted since, under the same report."""
+    world, victim, _ = with_one_that_differs(nodes=5, replication_factor=5)
+    leader = leader_of(world)
+    next(node for node in followers_of(world) if node is not victim).crash()
+    assert claim(world.client(leader.name), 1, MARKER).failure is None
+    for node in (victim, leader):
+        world.run(1_500)
+        lead(world, node)
+    monkeypatch.setattr(FollowerComparer, "_take_over", lambda *given: None)
+    assert claim(world.client(leader.name), 2, MARKER).failure is None
+    world.run(1_500)
+    monkeypatch.undo()
+    world.delay_ms = lambda sender, receiver, lane: 300.0 if lane is Lane.BULK else 0.0
+    transfer(world, leader, victim)
+    world.run_until(lambda: replica_of(victim).intake.led_term is not None)
+    refused = world.client(victim.name).call(Kind.SEND, "a", "claim", {"cell": 3, "owner": "ann"}, space="board")
+    assert "being compared" in failure_of(refused).message
+    world.delay_ms = lambda sender, receiver, lane: 0.0
+    world.run_until(lambda: state(victim)["board"][2]["owner"] == MARKER, within_ms=3_000)
