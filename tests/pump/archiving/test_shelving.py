@@ -21,7 +21,9 @@ from cluster.pump.archiving.fetching import PATIENCE_MS
 from cluster.pump.config import PumpConfig
 from cluster.session.operations import Consistency, Kind
 from cluster.shard.archived import Marks, last_before, marked
+from cluster.shard.health import HealthEvent
 from cluster.shard.model.document import STUB_FORMAT, decode_head, decode_record
+from cluster.shard.replica import ShardReplica
 from cluster.v1 import admin_pb2
 from tests.pump.archiving.store import Store, ask, leader_of, shard_of, started, with_wrong_leader
 from tests.pump.archiving.test_history import at_once
@@ -277,3 +279,20 @@ def test_a_watch_whose_document_has_just_come_back_ends_with_its_gateway() -> No
     gateway.crash()
     store.run(500)
     assert len(replica.fanout) == 0
+
+
+def test_who_waits_for_a_document_is_answered_by_a_leader_that_is_unwell_when_it_comes(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It left that to the end of its leadership, but nobody took over."""
+    monkeypatch.setattr(ShardReplica, "hand_over", lambda *_: None)
+    world, store, client = with_cold()
+    pump = world.leader("a").pump
+    replica = pump.replicas[shard_of(world)]
+    number = client.submit(Kind.SEND, "a", "add", {"amount": 1})
+    world.run(100)
+    replica.found_diverged("it differs", DocumentId("tally", "b"), pump._turn)
+    store.run(100)
+    replica.health = replica.health.after(HealthEvent.DIVERGENCE_HEALED)
+    pump.replica_changed(replica, world.now_ms)
+    store.run(PATIENCE_MS)
+    assert number in client.replies
+    assert ask(store, client, Kind.SEND, "a", "add", {"amount": 1}).failure is None
