@@ -60,12 +60,12 @@ class FileShipper:
         self._uploads = uploads
         self._bucket = TokenBucket(bytes_per_second, PART_BYTES, 0.0)
         self._terms: dict[ShardId, Term] = {}
-        """In which each shard was led here when its names were looked through."""
+        """In which each shard was led here when its names were looked through, unless some were passed over since."""
         self._scans: dict[ShardId, bytes] = {}
         """Shards whose names are to be looked through, and how far that is."""
-        self._queue: dict[str, ShardId] = {}
-        """Files that the archive lacks, each with a shard that names it."""
-        self._absent: dict[str, ShardId] = {}
+        self._queue: dict[tuple[str, ShardId], None] = {}
+        """Files that the archive lacks, once for each shard that names them: any of these may get another leader."""
+        self._absent: dict[str, set[ShardId]] = {}
         """The same for files that are still to come to this node."""
         self._shipment: _Shipment | None = None
         self._due_ms = 0.0
@@ -116,19 +116,29 @@ class FileShipper:
         """Take note of files that have got names, or are not waited for any more, since the last call."""
         if self._files.named_now:
             named, self._files.named_now = self._files.named_now, {}
-            for hash, name in named.items():
+            for hash, name in named:
                 self._note(hash, self._context.router.shard_of(*name))
         if self._files.settled:
             settled, self._files.settled = self._files.settled, {}
-            self._queue |= {hash: self._absent.pop(hash) for hash in settled if hash in self._absent}
+            self._queue |= {(hash, shard): None for hash in settled for shard in sorted(self._absent.pop(hash, ()))}
+
+    def _served(self, shard: ShardId) -> ShardReplica | None:
+        """The replica of a shard, if it serves. If not, its files are left to whoever does next. That can be this one again, in
+        the same term.
+        """
+        replica = self._replicas.get(shard)
+        if replica is not None and replica.serves:
+            return replica
+        self._terms.pop(shard, None)
+        return None
 
     def _scan(self) -> None:
         """Look through the next names of a shard."""
         shard, after = next(iter(self._scans.items()))
-        replica = self._replicas.get(shard)
+        replica = self._served(shard)
         named: dict[str, int] = {}
         after_next = b""
-        if replica is not None and replica.serves:
+        if replica is not None:
             with suppress(StorageDamaged):  # the next base finds that, too, and another replica leads
                 named, after_next = replica.stored.named_files(after, NAMES_AT_ONCE)
         for hash in named:
@@ -140,14 +150,13 @@ class FileShipper:
 
     def _note(self, hash: str, shard: ShardId) -> None:
         """A document of this shard names a file."""
-        replica = self._replicas.get(shard)
-        if replica is None or not replica.serves:
+        if self._served(shard) is None:
             return  # its leader ships it
         file = self._find(hash)
         if file is None:
-            self._absent[hash] = shard
+            self._absent.setdefault(hash, set()).add(shard)
         elif not file.archived:
-            self._queue[hash] = shard
+            self._queue[hash, shard] = None
 
     def _find(self, hash: str) -> StoredFile | None:
         try:
@@ -158,13 +167,13 @@ class FileShipper:
 
     def _next(self) -> _Shipment | None:
         """The next file that is still to be shipped by this node."""
-        hash = next(iter(self._queue))
-        shard = self._queue.pop(hash)
-        replica, file = self._replicas.get(shard), self._find(hash)
-        if replica is None or not replica.serves:
+        hash, shard = next(iter(self._queue))
+        del self._queue[hash, shard]
+        replica, file = self._served(shard), self._find(hash)
+        if replica is None:
             return None
         if file is None and replica.stored.names_file(hash):  # it was damaged, and comes again
-            self._absent[hash] = shard
+            self._absent.setdefault(hash, set()).add(shard)
         return None if file is None or file.archived else _Shipment(hash, shard, file)
 
     def _read(self, shipment: _Shipment, expired: Callable[[], bool]) -> bool:
@@ -185,7 +194,7 @@ class FileShipper:
         self._shipment = None
         if self._find(shipment.hash) == shipment.file:
             self._files.found_damaged(shipment.hash, self._context.turn.batch)
-        self._queue[shipment.hash] = shipment.shard
+        self._queue[shipment.hash, shipment.shard] = None
 
     def _hand_out(self, shipment: _Shipment, now_ms: float) -> None:
         replica = self._replicas.get(shipment.shard)

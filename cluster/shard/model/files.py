@@ -84,7 +84,7 @@ class Files:
         self.not_archived: set[str] = set()
         self.read: dict[str, None] = {}
         self.has_archive = False
-        self.named_now: dict[str, Name] = {}
+        self.named_now: dict[tuple[str, Name], None] = {}
         self.settled: dict[str, None] = {}
         self.judged = ""
         self.replica_left = False
@@ -178,7 +178,7 @@ class Files:
         for hash, size in files.items():
             self.need(hash, size)
             if self.has_archive:
-                self.named_now[hash] = name
+                self.named_now[hash, name] = None
 
     def found_named(self, files: Mapping[str, int]) -> None:
         """Stored records name these files. After a start or a snapshot, no command has said so here."""

@@ -14,13 +14,15 @@ from cluster.pump.lanes import Lane
 from cluster.restore.catalog import Archive
 from cluster.restore.verify import verify
 from cluster.session.operations import Kind, Reply
+from cluster.shard.health import HealthEvent
 from cluster.shard.messages.files import PartReply
+from cluster.shard.replica import ShardReplica
 from cluster.storage.files import PART_BYTES, StoredFile
 from tests.pump.archiving.films import CLUSTER, EVERY_MS, archived, hung, names
 from tests.pump.archiving.store import Store, ask
 from tests.pump.files.album import ALBUM, film, has, read, uploaded
 from tests.pump.waiting import AnyLoader
-from tests.pump.world import World, failure_of
+from tests.pump.world import SimulatedNode, World, failure_of
 from tests.restore.restored import restored
 
 
@@ -216,3 +218,42 @@ def test_a_file_that_is_found_damaged_before_it_is_shipped_is_shipped_when_it_is
     leader.directory.files.found_damaged(hash, leader.pump._turn.batch)
     store.run(2_000)
     assert len(names(store, hash)) == 2
+
+
+def test_a_leader_that_was_unwell_for_a_while_ships_the_files_that_waited(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It left them to the next leader, but nobody took over."""
+    monkeypatch.setattr(ShardReplica, "hand_over", lambda *_: None)
+    world, store, client = archived()
+    hashes = [hung(client, seed)[0] for seed in (1, 2)]
+    pump = world.leader("wall", "album").pump
+    replica = pump.replicas[world.shard_of("wall", "album")]
+    for event in (HealthEvent.DIVERGENCE_FOUND, HealthEvent.DIVERGENCE_HEALED):
+        replica.health = replica.health.after(event, "it differs")
+        pump.replica_changed(replica, world.now_ms)
+        store.run(500)
+    assert all(names(store, hash) for hash in hashes)
+
+
+def test_a_file_that_two_shards_name_is_shipped_for_the_one_that_is_still_led_here() -> None:
+    """Its leader remembered only the other one, whose next leader had no reason to ship it."""
+    world, store, client = archived()
+    leader = world.leader("wall", "album")
+    key = next(key for key in map(str, range(100)) if world.shard_of(key, "album") != world.shard_of("wall", "album"))
+
+    def hand_to(node: SimulatedNode) -> None:
+        if world.leader(key, "album") is not node:
+            world.leader(key, "album").pump.changes.transfer(world.shard_of(key, "album"), node.name, world.now_ms)
+        world.run(500)
+        assert world.leader(key, "album") is node
+
+    hand_to(leader)
+    hung(client, 1)  # the others wait behind it
+    hash, _ = hung(client, 2)
+    hung(client, 2, key)
+    client.insist(Kind.SEND, key, "take_down", {"name": "film2"}, **ALBUM)
+    world.run(100)
+    for node in world.nodes.values():
+        node.pump.save_records(None)
+    hand_to(world.others(leader)[0])
+    store.run(1_000)
+    assert names(store, hash)
