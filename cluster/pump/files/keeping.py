@@ -79,6 +79,7 @@ class Keeping:
         if now_ms >= self._all_ms:
             self._all_ms = math.inf
             self._looks.append(self._look_at(self._all()))
+            self._files.doubtful |= dict.fromkeys([*self._files.lacking, *self._files.away])  # or they are sought for ever
         if self._files.size_lost and not self._files.unread:
             self._files.size_lost, self._files.unread = False, dict.fromkeys(self._replicas)
         while self._files.unread:  # before anything is erased
@@ -117,6 +118,8 @@ class Keeping:
         for shard in list(self._replicas):
             replica = self._replicas.get(shard)
             if replica is not None and replica.stored.names_file(hash):
+                if replica.stored.leaving is not None:  # what left with a split is cleared away without a word
+                    self._files.doubtful[hash] = None
                 return True
             yield
         return False

@@ -1,5 +1,6 @@
 """Lets a replica that moves wait until its new node has the large files, too. Otherwise several moves in a row could leave a
-file behind on nodes that have left the shard. What no node has holds up no move.
+file behind on nodes that have left the shard. What no node has that can be asked holds up no move: a node that is lost for
+good is removed only when its replicas have moved. If it comes back, it keeps their files for an hour.
 
 The leader asks the node while a move waits, so nobody has to tell it.
 """
@@ -24,6 +25,9 @@ class Newcomers:
     """Of all shards that this node leads, or learns."""
 
     def __init__(self, context: PumpContext) -> None:
+        self._connected = context.connected
+        self._liveness = context.liveness
+        self._peers = context.peers
         self._replicas = context.replicas
         self._turn = context.turn
         self._files = context.directory.files
@@ -47,8 +51,11 @@ class Newcomers:
         replica = self._replicas.get(item.shard)
         if replica is None or item.shard in self._files.unread or replica.stored.partial is not None:
             return
-        files = self._files
-        if not any(hash not in files.gone and replica.stored.names_file(hash) for hash in files.lacking):
+        files, asked = self._files, self._liveness.reachable(self._connected).intersection(self._peers) | {node}
+        may_come = (
+            hash for hash in files.lacking if hash not in files.gone and not asked.issubset(files.lacked_by.get(hash, ()))
+        )
+        if not any(map(replica.stored.names_file, may_come)):
             self._turn.send_after_sync(node, FilesReply(item.shard))
 
     def on_reply(self, node: NodeId, item: FilesReply, now_ms: float) -> None:

@@ -123,6 +123,7 @@ class Receipts:
     def _pause(self, hash: str, receipt: _Receipt, now_ms: float) -> None:
         """No node that can be asked has a file. A leader that still waits for it asks again before the next round."""
         self._paused[hash] = now_ms + PAUSE_MS
+        self._files.lacked_by[hash] = receipt.lacking
         awaited = self._promised.pop(hash, None)
         if not awaited and (receipt.lacking or not self._peers):
             self._files.found_nowhere(hash, certain=receipt.lacking.issuperset(self._peers))

@@ -55,6 +55,8 @@ class Files:
     damaged: files that a reader could not read, and that are still to be erased. size_lost: whether a file was erased whose
     size only the documents that name it can tell.
 
+    lacked_by: of a file that is lacking, the nodes that said in the last round of questions that they lack it, too.
+
     generation: the number of this boot. hold_ms: how long the name of an upload is good.
     """
 
@@ -78,6 +80,7 @@ class Files:
         self.lacking: dict[str, int] = {}
         self.doubtful: dict[str, None] = {}
         self.gone: set[str] = set()
+        self.lacked_by: dict[str, set[NodeId]] = {}
         self.unread: dict[ShardId, bytes | None] = {}
         """Each with the last name that was read; None to begin with the first, as after a snapshot."""
         self.away: dict[str, int] = {}
@@ -256,7 +259,7 @@ class Files:
 
     def lacks_no_more(self, hash: str) -> None:
         """This node has a file now, or nothing here names it any more."""
-        for files in (self.lacking, self.away, self.read):
+        for files in (self.lacking, self.away, self.read, self.lacked_by):
             files.pop(hash, None)
         self.gone.discard(hash)
         self.not_archived.discard(hash)

@@ -12,6 +12,7 @@ import pytest
 from cluster.errors import FileGone, InvalidPayload, Overloaded, PermissionDenied, TooLarge, UploadLost
 from cluster.ids import DocumentId, NodeId
 from cluster.placement.move import Action
+from cluster.pump.config import PumpConfig
 from cluster.pump.files import keeping as file_keeping
 from cluster.pump.lanes import Lane
 from cluster.session.operations import Kind, Operation
@@ -24,6 +25,8 @@ from cluster.shard.model.document import decode_record
 from cluster.shard.model.files import HOLD_MS, Files
 from cluster.shard.model.settings import FILE_BYTES
 from cluster.shard.model.uploads import PAUSE_MS_MAX
+from cluster.shard.persistence.snapshot import StoredShard
+from cluster.shardmap.hashing import key_hash
 from cluster.storage import keys
 from cluster.storage.engine import Batch, Family
 from cluster.storage.files import PART_BYTES
@@ -490,3 +493,62 @@ def test_a_file_is_fetched_from_a_node_that_answers(hanging: int) -> None:
     late.directory.files.need(sent["hash"], sent["size"])
     late.turn()
     world.run_until(lambda: has(late, sent["hash"]), within_ms=1_000)
+
+
+def test_a_file_that_only_a_lost_node_may_have_does_not_keep_its_replica_there() -> None:
+    """The move waited until that node was removed, and a node is removed only when its replicas have moved."""
+    world, client, sent = with_upload(nodes=4)
+    hang(client, "wall", "a", sent)
+    world.run(1_000)
+    shard, leader = world.shard_of("wall", "album"), world.leader("wall", "album")
+    (joining,) = world.others(*world.holders(shard))
+    lost, other = world.others(leader, joining)
+    lost.crash()
+    for node in (leader, other):
+        node.directory.files.note_damaged(sent["hash"])
+    world.run_until(lambda: leader.pump.changes.move_step(shard, lost.name, joining.name, world.now_ms).action is Action.DONE)
+    lost.boot()
+    world.run_until(lambda: has(joining, sent["hash"]))
+
+
+def test_a_node_stops_looking_for_a_file_that_left_with_its_replica(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It asked for ever. If the file came after all, it stayed there, also when its document was erased."""
+    monkeypatch.setattr(file_keeping, "LEFT_MS", 1_000.0)
+    monkeypatch.setattr(file_keeping, "LOOK_MS", 500.0)
+    world, client, sent = with_upload(nodes=4, pump=PumpConfig(uploads_kept_ms=1_000))
+    hang(client, "wall", "a", sent)
+    world.run(3_000)
+    shard, leader = world.shard_of("wall", "album"), world.leader("wall", "album")
+    (joining,) = world.others(*world.holders(shard))
+    leaving = world.others(leader, joining)[0]
+    leaving.pump._files.receipts._paused[sent["hash"]] = world.now_ms + 8_000  # nobody has answered
+    leaving.directory.files.note_damaged(sent["hash"])
+    world.run_until(
+        lambda: leader.pump.changes.move_step(shard, leaving.name, joining.name, world.now_ms).action is Action.DONE
+    )
+    world.run(10_000)
+    assert shard not in leaving.pump.replicas
+    assert not has(leaving, sent["hash"])
+    assert not leaving.directory.files.lacking
+
+
+def test_a_file_goes_that_loses_its_name_soon_after_a_split(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Only what the old shard had not cleared away named it. When that was gone, nobody looked at the file again."""
+    monkeypatch.setattr(file_keeping, "LOOK_MS", 500.0)
+    world, client, sent = with_upload(shards=1, pump=PumpConfig(uploads_kept_ms=1_000))
+    hang(client, "wall", "a", sent)
+    world.run(3_000)
+    for node in world.nodes.values():
+        node.pump.save_records(None)
+    world.run(100)
+    with monkeypatch.context() as slow:
+        slow.setattr(StoredShard, "clear_away", lambda *_: None)
+        world.tell_system("split", {"shard": 1, "at": key_hash("album", "wall")})
+        world.run_until(lambda: all(2 in node.pump.replicas for node in world.nodes.values()))
+        client.insist(Kind.SEND, "wall", "take_down", {"name": "a"}, **ALBUM)
+        world.run(100)
+        for node in world.nodes.values():
+            node.pump.save_records(None)
+        world.run(1_500)
+    world.run(3_000)
+    assert not any(has(node, sent["hash"]) for node in world.nodes.values())
