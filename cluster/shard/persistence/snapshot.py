@@ -204,6 +204,7 @@ class StoredShard:
             if live.stored_waiting.files and not interval[0] <= key_hash(*live.id) < interval[1]:
                 named = Waiting(files=live.stored_waiting.files)
                 self._records.index(batch, self._cache.generation, live.id, named, NOT_WAITING)
+                self._cache.directory.files.doubt(named.files, ())
         self._cache.narrow(interval)
         self._records.interval = interval
         self._records.put_transfer_note(batch, keys.SHARD_LEAVING, msgspec.msgpack.encode(left))

@@ -532,8 +532,8 @@ def test_a_node_stops_looking_for_a_file_that_left_with_its_replica(monkeypatch:
     assert not leaving.directory.files.lacking
 
 
-def test_a_file_goes_that_loses_its_name_soon_after_a_split(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Only what the old shard had not cleared away named it. When that was gone, nobody looked at the file again."""
+def with_saved_name(monkeypatch: pytest.MonkeyPatch) -> tuple[World, Client, str]:
+    """A cluster whose stored records name a file, which no promise keeps any more. Returns the hash last."""
     monkeypatch.setattr(file_keeping, "LOOK_MS", 500.0)
     world, client, sent = with_upload(shards=1, pump=PumpConfig(uploads_kept_ms=1_000))
     hang(client, "wall", "a", sent)
@@ -541,6 +541,31 @@ def test_a_file_goes_that_loses_its_name_soon_after_a_split(monkeypatch: pytest.
     for node in world.nodes.values():
         node.pump.save_records(None)
     world.run(100)
+    return world, client, sent["hash"]
+
+
+def test_a_file_goes_that_loses_its_name_just_before_a_split(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The record without the name was written by the new shard, which had never known the name."""
+    world, client, hash = with_saved_name(monkeypatch)
+    client.insist(Kind.SEND, "wall", "take_down", {"name": "a"}, **ALBUM)
+    world.tell_system("split", {"shard": 1, "at": key_hash("album", "wall")})
+    world.run_until(lambda: not any(has(node, hash) for node in world.nodes.values()), within_ms=5_000)
+
+
+def test_a_file_goes_that_only_a_replaced_record_named(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A wrong replica takes over the record of the majority."""
+    world, _, hash = with_saved_name(monkeypatch)
+    node = world.others(world.leader("wall", "album"))[0]
+    cache = node.pump.replicas[world.shard_of("wall", "album")].cache
+    world.client().insist(Kind.CREATE, "bare", **ALBUM)
+    world.run(200)
+    cache.adopt(DocumentId("album", "wall"), cache.get("album", "bare").record(), node.pump._turn.batch)
+    world.run_until(lambda: not has(node, hash), within_ms=5_000)
+
+
+def test_a_file_goes_that_loses_its_name_soon_after_a_split(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Only what the old shard had not cleared away named it. When that was gone, nobody looked at the file again."""
+    world, client, hash = with_saved_name(monkeypatch)
     with monkeypatch.context() as slow:
         slow.setattr(StoredShard, "clear_away", lambda *_: None)
         world.tell_system("split", {"shard": 1, "at": key_hash("album", "wall")})
@@ -551,4 +576,4 @@ def test_a_file_goes_that_loses_its_name_soon_after_a_split(monkeypatch: pytest.
             node.pump.save_records(None)
         world.run(1_500)
     world.run(3_000)
-    assert not any(has(node, sent["hash"]) for node in world.nodes.values())
+    assert not any(has(node, hash) for node in world.nodes.values())
