@@ -145,7 +145,7 @@ class RecoveryPlan:
         return {"by": by, "reason": reason, "lost": self.lost, "shards": rows, "dead": self.dead}
 
 
-def has_quorum(there: frozenset[NodeId], voters: Sequence[NodeId], outgoing: Sequence[NodeId] = ()) -> bool:
+def has_quorum(there: frozenset[NodeId], voters: Sequence[NodeId | None], outgoing: Sequence[NodeId | None] = ()) -> bool:
     """Whether these nodes have a majority of the voters, and of the outgoing ones in a joint configuration."""
     return all(2 * len(there.intersection(half)) > len(half) for half in (voters, outgoing) if half)
 

@@ -222,6 +222,24 @@ def test_full_nodes_take_a_change_of_members() -> None:
     assert len(leader.pump.changes.status(shard).voters) == 2
 
 
+def test_commands_are_refused_if_only_the_outgoing_voters_have_too_little_room() -> None:
+    """They were proposed, and the full follower did not take them, because the new voters could do without it."""
+    world, _ = tallies("a", nodes=4)
+    leader, shard = world.leader("a"), world.shard_of("a")
+    (joining,) = world.others(*world.holders(shard))
+    full, gone = world.others(leader, joining)
+    gone.crash()
+    raft = leader.pump.replicas[shard].raft
+
+    def joint() -> bool:
+        leader.pump.changes.move_step(shard, gone.name, joining.name, world.now_ms)
+        return bool(raft.configuration.outgoing)
+
+    world.run_until(joint)
+    set_room(world, full)
+    assert not leader.pump.routes.commits(leader.pump.replicas[shard])
+
+
 def test_a_follower_whose_reserve_is_half_used_up_applies_later() -> None:
     world, client = tallies("a")
     world.run_until(lambda: len(set(world.records("a"))) == 1)

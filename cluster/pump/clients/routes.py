@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection
 from cluster.empty import NO_ITEMS
 from cluster.errors import StaleRoute, StorageFull
 from cluster.ids import NodeId, ShardId
+from cluster.placement.recovery import has_quorum
 from cluster.pump.clients.unreachable_leaders import UnreachableLeaders
 from cluster.pump.context import PumpContext
 from cluster.session.failures import failure_of
@@ -140,10 +141,10 @@ class Routes:
         self._schedule.moved[shard] = None
 
     def commits(self, replica: ShardReplica) -> bool:
-        """Whether the voters of a shard that this node reaches, and whose disks have room, are a majority."""
-        voters = [replica.members.node_of(voter) for voter in replica.raft.configuration.voters]
-        able = (self._reachable | {self._node}).difference(self.full_nodes)
-        return 2 * len(able.intersection(voters)) > len(voters)
+        """Whether the voters of a shard that this node reaches, and whose disks have room, are a quorum."""
+        now, node_of = replica.raft.configuration, replica.members.node_of
+        able = frozenset(self._reachable | {self._node}).difference(self.full_nodes)
+        return has_quorum(able, list(map(node_of, now.voters)), list(map(node_of, now.outgoing)))
 
     def _refuse_commands(self, stream: StreamKey, operations: list[Operation], full: str) -> list[Operation]:
         """Refuse what would write; returns what only reads, and erasures, which make room."""
