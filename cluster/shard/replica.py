@@ -329,9 +329,7 @@ class ShardReplica:
             self.found_unreadable(error.message, turn)
         except ApplyHalted as error:
             self._halt(error, turn)
-        if totals.due:
-            due, totals.due = totals.due, []
-            self.intake.answer_again(due)
+        self.intake.queue_due_questions()
 
     def _process(self, sender: ReplicaId, message: Message, now_ms: float, turn: Turn) -> None:
         kind = type(message)
