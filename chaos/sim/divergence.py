@@ -84,6 +84,8 @@ class Divergences(Checker):
         """All freezes that were looked at, as (key, epoch)."""
         self._wrong: dict[tuple[str, int], set[NodeId]] = {}
         """For each epoch of a document: the nodes on which a handler saw a wrong value."""
+        self._again: set[tuple[str, int]] = set()
+        """Epochs in which a replica went wrong after an open report had called it right. That decision settles nothing now."""
         self._thaws: dict[str, dict[int, tuple[tuple[int, int, int], list[int]]]] = {}
         """For each document, the epochs that began with a thaw: its place in the log, and the numbers in the chosen record."""
         self._thawed_epoch: dict[str, int] = {}
@@ -194,6 +196,9 @@ class Divergences(Checker):
             self._check_thaw(command, live.epoch, (shard, index, offset))
         elif node.name in self.leaking and MARKER.encode() in command.payload:
             self._wrong.setdefault((command.key, live.epoch), set()).add(node.name)
+            report = node.pump.divergences.reports.open.get((ShardId(shard), (SPACE, command.key)))
+            if report is not None and node.name in report.right:
+                self._again.add((command.key, live.epoch))
 
     def _check_thaw(self, command: Command, epoch: int, where: tuple[int, int, int]) -> None:
         order = order_of(command.payload)
@@ -271,7 +276,7 @@ class Divergences(Checker):
             return True
         if any((nodes[voter], report.shard) in self._copies for voter in replica.raft.configuration.voters):
             return True
-        heard = {name for side in report.sides for name in side.nodes}
+        heard = {name for side in report.sides for name in side.nodes if (report.key, report.epoch) not in self._again}
         silent = [nodes[voter] for voter in replica.raft.configuration.voters if nodes[voter] not in heard]
         return any(self._cannot_testify(leader, self.world.nodes[name], replica) for name in silent)
 
