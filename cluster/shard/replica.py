@@ -53,7 +53,7 @@ from cluster.shard.reads.reader import Reader
 from cluster.shard.reads.totals import Totals
 from cluster.shard.removal import is_on_disk, short_log_of, tell_removed
 from cluster.shard.slewed_clock import SlewedClock
-from cluster.shard.split import Child, apply_split
+from cluster.shard.split import Child, apply_split, is_unconfirmed
 from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE, Shard
 from cluster.storage.log import ShardLog
 
@@ -664,6 +664,8 @@ class ShardReplica:
         self._compact_looked_at = self.applied
         floor = LogIndex(max(self.applied - self._compaction.kept_entries, old or 0))
         if floor <= self.log.snapshot.index or self.cache.doubted:  # doubt withholds snapshots, so voters need the log
+            return
+        if is_unconfirmed(self):
             return
         self.cache.save_older_than(floor, turn.batch)
         behind = [*self.raft.progress.values(), *self.retention.interrupted.values()] if self.leads else []

@@ -13,12 +13,14 @@ Invariant: the new shard exists on this node if and only if the old one is split
 
 from __future__ import annotations
 
+from bisect import bisect_left
+from operator import attrgetter
 from typing import TYPE_CHECKING
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from cluster.ids import LogIndex, ReplicaId, ShardId, Term
+from cluster.ids import SYSTEM_SHARD, LogIndex, ReplicaId, ShardId, Term
 from cluster.raft.configuration import highest_of
 from cluster.raft.messages import Configuration, HardState, SnapshotMeta
 from cluster.shard.health import HealthEvent
@@ -26,7 +28,7 @@ from cluster.shard.messages.turn import Turn
 from cluster.shard.model.entries import SEMANTICS_MIN, SplitEntry, decode_split, encode_split
 from cluster.shard.persistence.snapshot import found_stored
 from cluster.shard.persistence.split_data import GENERATION, NO_HEIR
-from cluster.shardmap.hashing import Interval
+from cluster.shardmap.hashing import HASH_SPACE, Interval
 from cluster.shardmap.map import Placement, Shard, Split
 
 if TYPE_CHECKING:
@@ -109,6 +111,19 @@ def apply_split(replica: ShardReplica, index: LogIndex, term: Term, payload: byt
     replica.cache.last_split = ":".join([str(part) for part in (split.shard, split.at, split.child, end)])
     replica.intake.split_applied(index, turn, moved=replica.leads)
     return True
+
+
+def is_unconfirmed(replica: ShardReplica) -> bool:
+    """Whether a replica has passed a split that the system shard's map does not show yet.
+
+    The new shard may be on one node alone then. A majority has the entry, but those who have not applied it would skip it by a
+    snapshot. So the log is not cut meanwhile.
+    """
+    decided, end = replica.cache.directory.decisions.shard_map, replica.cache.interval[1]
+    if decided is None or replica.id == SYSTEM_SHARD or end == HASH_SPACE:
+        return False
+    place = bisect_left(decided.shards, end, key=attrgetter("start"))
+    return place == len(decided.shards) or decided.shards[place].start != end
 
 
 def _id_in_new_shard(replica: ShardReplica, first: Configuration, index: LogIndex) -> ReplicaId | None:

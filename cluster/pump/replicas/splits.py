@@ -3,7 +3,7 @@
     the system shard plans a split
         -> every replica copies the documents of the new shard, in slices
         -> the leader appends the entry, and every replica applies it: the new shard exists
-        -> the new shard's leader reports the split to the system shard
+        -> the new shard's leader reports the split to the system shard, once a majority has the new shard
         -> every replica of the old shard erases the documents that left it, in slices
 
 A plan stays in the shard map until the split is reported. So no progress needs to be stored for it: any leader can see from its
@@ -172,7 +172,7 @@ class SplitExecutor:
             self._erase(shard, now_ms)
 
     def _report_done(self, split: Split, child: ShardReplica, now_ms: float) -> None:
-        if child.serves:
+        if child.serves and child.intake.led_term is not None:  # its first entry is committed, so a majority has its state
             self._report(split, child, now_ms)
         elif child.raft.leader is None:
             self._locate(child.id)  # counts as use of the shard, so that it elects a leader

@@ -422,3 +422,39 @@ def test_a_split_that_waits_for_a_majority_is_seldom_looked_at() -> None:
     assert len(turns) < 250, "heartbeats and elections need fewer"
     world.boot_all()
     world.run_until(lambda: divided(world))
+
+
+@pytest.mark.parametrize("cut_by", ["the leader", "the voter that took a snapshot"])
+def test_a_new_shard_outlives_the_only_node_that_has_applied_the_split(cut_by: str) -> None:
+    """The other voter with the entry was away, and then skipped it by a snapshot. So no node had the documents that left."""
+    world, _ = started(compaction=SHORT_LOGS)
+    leader = world.leader(STAYS)
+    late, acking = world.others(leader)
+    client = world.client(leader.name)
+    late.crash()
+    for _ in range(60):
+        client.result(Kind.SEND, LEAVES, "add", {"amount": 1})
+    written = client.result(Kind.READ, LEAVES)
+    world.tell_system_at(leader.name, "split", {"shard": PARENT, "at": AT})
+    world.delay_ms = lambda sender, receiver, lane: 5.0 * (receiver == acking.name)
+    world.run_until(lambda: CHILD in leader.pump.replicas)
+    assert CHILD not in acking.pump.replicas
+    last = acking.pump.replicas[PARENT].raft.last_index
+    acking.crash(lose_unsynced=False)
+    late.boot()
+    ignore(late, InviteItem, lambda item: leader.up)  # the state of the new shard is slow to come
+    for _ in range(60):
+        client.result(Kind.SEND, STAYS, "add", {"amount": 1})
+    assert late.pump.replicas[PARENT].applied > last + 2 * SHORT_LOGS.every_entries
+    if cut_by == "the leader":
+        acking.boot()
+        ignore(acking, InviteItem, lambda item: leader.up)
+        world.run_until(lambda: acking.pump.replicas[PARENT].applied > last)
+    leader.crash()
+    if not acking.up:
+        acking.boot()
+    world.run_until(lambda: divided(world))
+    assert world.client(late.name).result(Kind.READ, LEAVES) == written
+    for _ in range(60):
+        world.client(late.name).result(Kind.SEND, STAYS, "add", {"amount": 1})
+    assert all(node.pump.replicas[PARENT].raft.snapshot.index > last for node in (late, acking)), "logs are cut again"
