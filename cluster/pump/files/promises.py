@@ -90,6 +90,8 @@ class Promises:
                 self._files.unknown.setdefault(upload, set()).add(node)
             elif self._files.has(hold.hash):
                 self._turn.files_kept.append(hold.upload)
+            else:
+                self._files.need(hold.hash, hold.size)  # a restart keeps the promise, and forgets to fetch the bytes
 
     # -- the other voters --------------------------------------------------------------------------------------------
 

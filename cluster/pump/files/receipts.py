@@ -57,6 +57,7 @@ class Receipts:
     """All of a node."""
 
     def __init__(self, context: PumpContext, bytes_per_second: int, now_ms: float) -> None:
+        self._node = context.node
         self._connected = context.connected
         self._liveness = context.liveness
         self._peers = context.peers
@@ -123,7 +124,7 @@ class Receipts:
     def _pause(self, hash: str, receipt: _Receipt, now_ms: float) -> None:
         """No node that can be asked has a file. A leader that still waits for it asks again before the next round."""
         self._paused[hash] = now_ms + PAUSE_MS
-        self._files.lacked_by[hash] = receipt.lacking
+        self._files.lacked_by[hash] = receipt.lacking | {self._node}
         awaited = self._promised.pop(hash, None)
         if not awaited and (receipt.lacking or not self._peers):
             self._files.found_nowhere(hash, certain=receipt.lacking.issuperset(self._peers))

@@ -55,7 +55,7 @@ class Files:
     damaged: files that a reader could not read, and that are still to be erased. size_lost: whether a file was erased whose
     size only the documents that name it can tell.
 
-    lacked_by: of a file that is lacking, the nodes that said in the last round of questions that they lack it, too.
+    lacked_by: of a file that is lacking, this node and those that said in the last round of questions that they lack it.
 
     generation: the number of this boot. hold_ms: how long the name of an upload is good.
     """

@@ -37,6 +37,10 @@ class Voters(Protocol):
         """Whether a majority has the bytes of an upload."""
         ...
 
+    def lack(self, hash: str) -> bool:
+        """Whether a majority lacked a file when this node last looked for it."""
+        ...
+
     def do_not_know(self, upload: Upload) -> bool:
         """Whether a majority knows nothing of an upload. If its uploader was told that it is safe, a majority does."""
         ...
@@ -79,6 +83,9 @@ class UploadedFiles:
             turn.files_kept.append(hold.upload)
             directory.files.want(((hold.space, hold.key), hold.upload))
             return b'{"upload":"%b"}' % operation.upload.encode()
+        if self._voters.lack(hold.hash):  # it was promised, and its bytes went with the last leader
+            directory.files.release(hold, turn.batch)
+            raise UploadLost
         self._await_majority(hold)
         return msgspec.json.encode({"hash": hold.hash, "size": hold.size, "upload": hold.upload})
 

@@ -577,3 +577,24 @@ def test_a_file_goes_that_loses_its_name_soon_after_a_split(monkeypatch: pytest.
         world.run(1_500)
     world.run(3_000)
     assert not any(has(node, hash) for node in world.nodes.values())
+
+
+@pytest.mark.parametrize("restarted", [False, True])
+def test_an_upload_is_lost_when_its_bytes_went_with_the_leader(restarted: bool) -> None:
+    """The others had promised to keep it, so the next leader let its client wait until the promise was over, an hour later."""
+    world, _ = opened()
+    leader, data = world.leader("wall", "album"), film(1)
+    client, others = world.client(leader.name), world.others(leader)
+    upload, _ = begin(client, "wall", len(data))
+    for at in range(0, len(data), PART_BYTES):
+        client.submit(Kind.UPLOAD, "wall", upload, data[at : at + PART_BYTES], credit=len(data), index=at, **ALBUM)
+    world.run_until(lambda: all(node.directory.files.holds for node in others))
+    leader.crash()
+    for node in others if restarted else ():
+        node.crash(lose_unsynced=False)
+        node.boot()
+    client = world.client(others[0].name)
+    ended = client.insist(Kind.UPLOAD, "wall", upload, b"", credit=len(data), index=len(data), **ALBUM)
+    assert failure_of(ended).reason == UploadLost.reason
+    assert not world.leader("wall", "album").directory.files.unnamed, "the lost bytes count against nobody"
+    assert hang(client, "wall", "a", uploaded(client, "wall", data)).failure is None
