@@ -16,6 +16,7 @@ from __future__ import annotations
 from cluster.documents.runtime import MISSING_CHANNEL
 from cluster.empty import NO_ENTRIES
 from cluster.errors import DocumentExists, Overloaded
+from cluster.ids import ShardId
 from cluster.session.operations import Failure, Kind, Operation, Reply
 from cluster.shard.messages.turn import StreamKey
 from cluster.shard.model.entries import Command, CommandKind
@@ -37,12 +38,13 @@ class Creations:
 
     __slots__ = ("_by_name", "_count", "_last", "_waiting", "_watches")
 
-    def __init__(self, watches: WaitingWatches) -> None:
+    def __init__(self, watches: WaitingWatches, shard: ShardId) -> None:
         self._waiting: dict[int, list[Waiting]] = NO_ENTRIES
         self._by_name: dict[tuple[str, str, str], int] = NO_ENTRIES
         """Creations in flight, by space, key and principal."""
         self._count = 0
-        self._last = 0
+        self._last = shard << 32
+        """The number of the last creation. Other shards have others: in a turn, the answers of all go to NOBODY."""
         self._watches = watches
 
     def __len__(self) -> int:

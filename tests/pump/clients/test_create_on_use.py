@@ -5,6 +5,8 @@ from __future__ import annotations
 import msgspec
 import pytest
 
+from cluster.ids import LogIndex, Term
+from cluster.raft.messages import AppendEntriesReply
 from cluster.session.operations import Kind
 from tests.pump.test_real_documents import Speaker, Viewer, through_a_storm
 from tests.pump.waiting import authored
@@ -119,3 +121,19 @@ def test_a_late_creation_for_a_reader_does_not_bring_back_a_deleted_document(kin
     assert client.reply_to(delete.id).failure is None
     assert failure_of(client.reply_to(read.id)).reason == "DOCUMENT_DELETED"
     assert failure_of(client.insist(Kind.READ, "one", space="book")).reason == "DOCUMENT_DELETED"
+
+
+def test_a_read_does_not_get_what_came_of_a_creation_in_another_shard() -> None:
+    """Both were the first of their shards, and had the same number. The other shard's leader was deposed in the same turn."""
+    world, _ = authored("book", SOURCE, shards=4)
+    keys = {world.shard_of(key, "book"): key for key in map(str, range(40))}
+    node = max(world.nodes.values(), key=lambda node: sum(node.pump.replicas[shard].leads for shard in keys))
+    deposed, staying, *_ = [node.pump.replicas[shard] for shard in keys if node.pump.replicas[shard].leads]
+    client = world.client(node.name)
+    lost, served = (client.submit(Kind.READ, keys[replica.id], space="book") for replica in (deposed, staying))
+    world.run_until(lambda: bool(staying.intake._creations))
+    other = world.others(node)[0]
+    newer = AppendEntriesReply(Term(deposed.raft.term + 1), LogIndex(1), True, LogIndex(0), Term(0))
+    deposed.receive(other.pump.replicas[deposed.id].replica, other.name, newer)
+    assert failure_of(client.reply_to(lost)).reason == "NOT_LEADER"
+    assert client.reply_to(served).failure is None
