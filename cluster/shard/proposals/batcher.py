@@ -233,6 +233,13 @@ class Batcher:
             elif command.kind == CommandKind.UPGRADE:
                 self.upgrades.concluded(command)
 
+    def refused(self, commands: list[Command]) -> None:
+        """Raft refused these commands. Upgrades are proposed again later: a document that is only watched has no next use."""
+        self.forget_creations(commands)
+        for command in commands:
+            if command.kind == CommandKind.UPGRADE:
+                self.cache.touch((command.space, command.key))
+
     def reset(self) -> None:
         """Leadership ended, so nothing is in flight here any more."""
         self._creating.clear()

@@ -9,7 +9,8 @@ import msgspec
 import pytest
 
 from cluster.documents.deploy import bundle
-from cluster.ids import NodeId, ShardId
+from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
+from cluster.raft.events import Transfer
 from cluster.session.operations import Failure, Kind, Operation
 from cluster.shard.health import HealthEvent
 from cluster.shard.intake import Intake
@@ -20,7 +21,9 @@ from cluster.shard.reads.reader import Reader, Unanswered
 from cluster.shard.system.program import bundle_hash
 from cluster.storage.engine import Batch, Family
 from cluster.storage.history import HistoryStore
+from tests.pump.divergence.test_thaws import frozen_world, order, thaw
 from tests.pump.moving import followers, move
+from tests.pump.planting import BOARD, replica_of
 from tests.pump.tally import BUNDLE, TallyLoader, TallyProgram, session_id
 from tests.pump.waiting import AnyLoader
 from tests.pump.world import Client, SimulatedNode, World, failure_of, tallies
@@ -90,6 +93,35 @@ def test_a_read_and_an_open_watch_are_touches() -> None:
     )
     assert client.call(Kind.READ, "read").index == 2, "a read waits for the upgrade that it causes"
     assert code_of(world, "read") == bundle_hash(SECOND)
+
+
+def test_a_watched_document_gets_new_code_although_its_leader_was_handing_over_in_vain() -> None:
+    """Raft refused the upgrade, and nothing proposed it again."""
+    world, client = started("a", "b", shards=1)
+    leader, shard = world.leader("a"), world.shard_of("a")
+    replica = leader.pump.replicas[shard]
+    heir = next(node for node in world.others(leader) if node is not world.leader_of(SYSTEM_SHARD))
+    client, term = world.client(leader.name), replica.raft.term
+    client.call(Kind.WATCH, "a", "", None, epoch=0, index=-1)
+    heir.crash()
+    replica.handle(Transfer(heir.pump.replicas[shard].replica), world.now_ms, leader.pump._turn)
+    deploy(world, client, SECOND)
+    assert client.call(Kind.SEND, "b", "add", {"amount": 1}).failure is not None
+    assert replica.raft.transferring_to is not None
+    assert not replica.needs_step, "it would propose in each turn, and in vain"
+    world.run_until(lambda: code_of(world, "a") == bundle_hash(SECOND), within_ms=5_000)
+    assert replica.raft.term == term
+
+
+def test_a_watched_document_gets_the_code_that_came_while_it_was_frozen() -> None:
+    world, client = frozen_world()
+    assert client.insist(Kind.WATCH, "a", "", None, space="board", epoch=0, index=-1).failure is None
+    newer = bundle.Bundle("board", (("board.py", BOARD.replace(b"version=1", b"version=2")),)).encode()
+    client.deploy("board", newer)
+    world.run(50)
+    assert thaw(client, order(client.node, 2)).failure is None
+    cache = replica_of(client.node).cache
+    world.run_until(lambda: cache.get("board", "a").code_hash == bundle_hash(newer), within_ms=5_000)
 
 
 def test_a_new_watch_begins_with_the_view_of_the_new_code() -> None:
