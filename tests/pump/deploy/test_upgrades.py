@@ -525,3 +525,15 @@ def test_followers_make_no_refusal_for_upgrades_that_only_leaders_propose(monkey
     monkeypatch.setattr(Intake, "_not_leader", refusals.append)
     world.run(1_000)
     assert refusals == []
+
+
+def test_a_watched_document_gets_the_code_that_came_while_it_was_compared() -> None:
+    world, client = started("a")
+    client.call(Kind.WATCH, "a", "", None, epoch=0, index=-1)
+    pump = world.leader("a").pump
+    replica = pump.replicas[world.shard_of("a")]
+    replica.cache.hold(("tally", "a"), doubted=False)
+    deploy(world, client, SECOND)
+    replica.cache.release(("tally", "a"))
+    pump.replica_changed(replica, world.now_ms)
+    world.run_until(lambda: code_of(world, "a") == bundle_hash(SECOND), within_ms=5_000)
