@@ -169,14 +169,14 @@ class SnapshotSender:
         point = replica.applied
         if replica.archive is not None and not damaged:  # the receiver may lead next, and has to ship what the archive lacks
             point = max(replica.raft.snapshot.index, replica.archive.floor(point))
-        transfer = self._outgoing[place] = _Outgoing(replica, peer, self._number, point, now_ms, doubted)
+        self._outgoing[place] = _Outgoing(replica, peer, self._number, point, now_ms, doubted)
         resumed = replica.retention.interrupted.get(peer, point)
         replica.retention = replica.retention.keep(peer, max(replica.raft.snapshot.index, min(point, resumed)))
-        self._offer(transfer, node, now_ms, turn)
 
     def _offer(self, transfer: _Outgoing, node: NodeId, now_ms: float, turn: Turn) -> None:
         """Save the next records that lack entries up to the transfer's point. After the last ones, tell the receiver: they will
-        be on disk in the next turn, before its first request can come.
+        be on disk in the next turn, before its first request can come. Only `tick` may call this: a replica that stepped later
+        in the turn would find these records neither unsaved nor on disk.
         """
         if transfer.replica.save_some(transfer.point, turn):
             transfer.offered = True

@@ -211,3 +211,38 @@ def test_operators_see_for_how_long_workers_have_not_kept_up() -> None:
     assert len(worker.take(1, lease_ms=50_000)) == 1
     (progress,) = intake.workers(now_ms + 20_000).values()
     assert (progress.in_work, progress.documents_waiting, progress.behind_ms) == (2, 0, 0)
+
+
+def test_the_first_worker_gets_an_ask_although_a_snapshot_begins_in_the_same_turn() -> None:
+    """The record was neither among the unsaved ones nor on disk yet."""
+    world, client = with_clock(shards=1)
+    asked(world, client, "a")
+    leader, shard = leader_of(world, "a"), world.shard_of("a", "clock")
+    damaged = world.others(leader)[0]
+    worker = Worker(world, world.client(leader.name))
+    damaged.pump.replicas[shard].found_unreadable("it is rotten", damaged.pump._turn)
+    damaged.pump.replica_changed(damaged.pump.replicas[shard], world.now_ms)
+    on_item, replica = leader.pump._transfers.on_item, leader.pump.replicas[shard]
+    waits: list[int] = []
+
+    def with_a_worker(*arguments) -> None:
+        if not waits:
+            assert replica.cache.unsaved
+            waits.append(worker.order(wait=True))
+        on_item(*arguments)
+
+    leader.pump._transfers.on_item = with_a_worker
+    world.run_until(lambda: bool(waits))
+    world.run(5_000)
+    assert worker.take(5) == [("a", "why", 1)]
+
+
+def test_the_first_worker_gets_an_ask_although_an_operator_has_records_saved_in_the_same_turn() -> None:
+    world, client = with_clock(shards=1)
+    asked(world, client, "a")
+    leader = leader_of(world, "a")
+    worker = Worker(world, world.client(leader.name))
+    leader.pump.save_records(None)
+    worker.order(wait=True)
+    world.run(5_000)
+    assert worker.take(5) == [("a", "why", 1)]
