@@ -28,6 +28,7 @@ from cluster.raft.events import ChangeConfiguration, Event, Transfer
 from cluster.raft.messages import Places
 from cluster.shard.persistence.split_data import NO_HEIR
 from cluster.shard.replica import ShardReplica
+from cluster.shard.split import is_unconfirmed
 
 REPLACING_MS = 1_000.0
 """A node reports its lost replicas with every heartbeat. After this time without a report, the replica counts as replaced."""
@@ -73,6 +74,7 @@ class ConfigurationChanges:
         self._connected = context.connected
         self._replicas = context.replicas
         self._router = context.router
+        self._directory = context.directory
         self._liveness = context.liveness
         self._schedule = context.schedule
         self._turn = context.turn
@@ -195,6 +197,8 @@ class ConfigurationChanges:
         gives_up = leaving is not None and step.action in (Action.CHANGE, Action.TRANSFER) and not step.places
         if gives_up and self._waits_for_history(replica, status):
             return Step(Action.WAIT, f"history is still on its way at {self._node}")
+        if gives_up and self._waits_for_split(replica, leaving):
+            return Step(Action.WAIT, "the shard that was split off has not reported yet")
         try:
             if step.action is Action.CHANGE:
                 goal = ChangeConfiguration(step.voters, step.learners, step.places)
@@ -218,6 +222,16 @@ class ConfigurationChanges:
             return False
         others = [member.node for member in status.members if member.node != self._node]
         return len(status.voters) == 1 or all(map(self._liveness.acknowledges, others))
+
+    def _waits_for_split(self, replica: ShardReplica, leaving: NodeId | None) -> bool:
+        """Whether a replica may not go yet, because it may still have to create its replica of a new shard. Until then one node
+        alone may have the documents that left. A node that does not answer is not waited for. Nor is a split whose plan was
+        lost in a recovery: its report may never come.
+        """
+        decided = self._directory.decisions.shard_map
+        planned = decided is not None and any(split.shard == replica.id for split in decided.splits)
+        heard = leaving == self._node or (leaving is not None and self._liveness.acknowledges(leaving))
+        return planned and heard and is_unconfirmed(replica)
 
     def _vouched(self, replica: ShardReplica, node: NodeId) -> bool:
         """Whether a node has acknowledged this replica as leader. A node that lost its replica of the shard never does."""
