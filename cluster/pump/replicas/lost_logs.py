@@ -22,7 +22,7 @@ from cluster.ids import SYSTEM_SHARD, NodeId, ReplicaId, ShardId
 from cluster.placement.move import Action, next_replacement
 from cluster.pump.context import PumpContext
 from cluster.pump.node_metadata import Held
-from cluster.pump.placement.confchange import ConfigurationChanges, status_of
+from cluster.pump.placement.confchange import REPLACING_MS, ConfigurationChanges, status_of
 from cluster.pump.replicas.held import HeldReplicas
 from cluster.raft.messages import Configuration
 from cluster.shard.health import HealthEvent
@@ -47,6 +47,8 @@ class LostLogs:
         self._blank = blank
         self.found: dict[ShardId, str] = {}
         """Replicas that turned out in this turn to have lost their logs, and why. They are taken down at its end."""
+        self._reports: dict[NodeId, tuple[LossItem, float]] = {}
+        """The last report of losses from each node, and when it came."""
         self._liveness.excepts_unknown = blank
         for shard in held.lost:
             self._liveness.refuse(shard)
@@ -132,6 +134,7 @@ class LostLogs:
         """A node reports its losses: take the next step to replace each replica whose shard is led here. Tell a blank node
         which other replicas it had.
         """
+        self._reports[node] = (item, now_ms)
         reported = {shard for shard, _ in item.lost}
         for shard, lost in item.lost:
             replica = self._replicas.get(shard)
@@ -145,6 +148,13 @@ class LostLogs:
             member = replica.members.replica_on(node) if replica.leads and shard not in reported else None
             if member is not None and holds.get(shard) != member:
                 self._tell(node, replica, member, over=False)
+
+    def has_lost(self, node: NodeId, shard: ShardId, replica: ReplicaId, now_ms: float) -> bool:
+        """Whether another node says that it has lost this replica, alone or with its store."""
+        item, told_ms = self._reports.get(node, (None, 0.0))
+        if item is None or now_ms - told_ms > REPLACING_MS:
+            return False
+        return (shard, replica) in item.lost or (item.blank and (shard, replica) not in item.holds)
 
     def _replace(self, replica: ShardReplica, lost: ReplicaId, node: NodeId, now_ms: float) -> None:
         status = status_of(replica)

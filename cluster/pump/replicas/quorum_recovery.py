@@ -25,6 +25,7 @@ from cluster.pump import node_metadata
 from cluster.pump.context import PumpContext
 from cluster.pump.outbox import Outbox
 from cluster.pump.replicas.held import HeldReplicas
+from cluster.pump.replicas.lost_logs import LostLogs
 from cluster.raft.configuration import encode, highest_of, single_survivor
 from cluster.raft.effects import Persist
 from cluster.raft.events import Receive
@@ -38,7 +39,7 @@ NOBODY = ReplicaId(0)
 class QuorumRecovery:
     """Reports, bars and recovers, as an operator's recovery plan asks this node to."""
 
-    def __init__(self, context: PumpContext, held: HeldReplicas, outbox: Outbox) -> None:
+    def __init__(self, context: PumpContext, held: HeldReplicas, lost_logs: LostLogs, outbox: Outbox) -> None:
         self._node = context.node
         self._peers = context.peers
         self._connected = context.connected
@@ -50,6 +51,7 @@ class QuorumRecovery:
         self._turn = context.turn
         self._replica_changed = context.replica_changed
         self._held = held
+        self._lost_logs = lost_logs
         self._outbox = outbox
 
     @property
@@ -103,7 +105,7 @@ class QuorumRecovery:
         replica = self._replicas.get(shard)
         if replica is None:
             raise NoReplica(f"node {self._node} has no replica of shard {shard}")
-        self._check_lost(replica)
+        gone = self._check_lost(replica, now_ms)
         raft, known = replica.raft, replica.raft.commit_index
         if known < run.first_index <= raft.last_index and raft.term_of(run.first_index) == run.term:
             known = run.first_index  # two logs that share an entry are equal up to there
@@ -111,18 +113,21 @@ class QuorumRecovery:
             raise StaleConfiguration(f"shard {shard} is known up to {known}: these entries do not follow", index=known)
         if raft.commit_index < run.last_index:
             term = Term(max(raft.term, run.term) + 1)
-            leader = next(each for each, node in raft.configuration.places if node in self._barred)
             message = AppendEntries(term, known, raft.term_of(known), run.last_index, runs_after([run], known))
-            replica.handle(Receive(leader, message), now_ms, self._turn)
+            replica.handle(Receive(gone[0], message), now_ms, self._turn)
             self._replica_changed(replica, now_ms)
         return replica
 
-    def _check_lost(self, replica: ShardReplica) -> None:
-        """Raises QuorumStands if a shard has a majority without the barred nodes."""
-        now = surviving(replica)
-        there = frozenset((*now.voters, *now.outgoing)) - self._barred
+    def _check_lost(self, replica: ShardReplica, now_ms: float) -> list[ReplicaId]:
+        """The members that are on barred nodes, or have lost their logs. Raises QuorumStands if the others are a majority."""
+        now, places = surviving(replica), replica.raft.configuration.places
+        gone = [
+            each for each, node in places if node in self._barred or self._lost_logs.has_lost(node, replica.id, each, now_ms)
+        ]
+        there = frozenset(node for each, node in places if each not in gone)
         if has_quorum(there, now.voters, now.outgoing):
             raise QuorumStands(f"shard {replica.id} has a majority without those who are lost", shard=replica.id)
+        return gone
 
     def recover(self, order: ShardRecovery, now_ms: float) -> None:
         """Make this node's replica the only voter of its shard. Repeating the order changes nothing.
@@ -136,7 +141,7 @@ class QuorumRecovery:
         replica = self._replicas.get(order.shard)
         if replica is None or record is None:
             raise NoReplica(f"node {self._node} has no replica of shard {order.shard}")
-        self._check_lost(replica)
+        self._check_lost(replica, now_ms)
         now = surviving(replica)
         if now.unwell:
             raise NothingSurvives(f"this replica of shard {order.shard} could not serve: {now.unwell}", shards=order.shard)

@@ -37,6 +37,7 @@ from cluster.shardmap.hashing import HASH_SPACE, key_hash
 from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE, Shard
 from cluster.shardmap.nodes import Standing, find
 from tests.pump.recoveries import go_on, names, planned, recover, surveys
+from tests.pump.replicas.test_lost_logs import lose_store
 from tests.pump.world import Client, World, failure_of, tallies
 
 SHARD = ShardId(1)
@@ -446,3 +447,20 @@ def test_a_replica_that_could_not_serve_is_passed_over_for_a_better_one() -> Non
         replica.health = replica.health.after(HealthEvent.STATE_UNREADABLE, "a record does not open")
     with pytest.raises(NothingSurvives, match="a record does not open"):
         planned(world, "n3", "n4", "n5")
+
+
+@pytest.mark.parametrize("damaged", ["log", "store"])
+def test_a_voter_that_has_lost_its_log_is_no_part_of_a_majority(damaged: str) -> None:
+    """The survivor counted it, and refused the plan after the lost node was barred for ever."""
+    world = written()
+    lose(world, "n3")
+    second = world.nodes[NodeId("n2")]
+    if damaged == "log":
+        second.pump._lost_logs.found[SHARD] = "an entry is missing"
+    else:
+        lose_store(second)
+        second.boot()
+    world.run(3_000)
+    assert SHARD in [each.shard for each in recover(world, "n3").shards]
+    for key in "abcdef":
+        assert world.client("n1").insist(Kind.READ, key).payload == b'{"numbers":[0,1,2]}'
