@@ -120,8 +120,10 @@ def is_unconfirmed(replica: ShardReplica) -> bool:
     snapshot. So the log is not cut meanwhile.
     """
     decided, end = replica.cache.directory.decisions.shard_map, replica.cache.interval[1]
-    if decided is None or replica.id == SYSTEM_SHARD or end == HASH_SPACE:
+    if replica.id == SYSTEM_SHARD or end == HASH_SPACE:
         return False
+    if decided is None:  # this node was away since the cluster began
+        return replica.shard.epoch > 1
     place = bisect_left(decided.shards, end, key=attrgetter("start"))
     return place == len(decided.shards) or decided.shards[place].start != end
 

@@ -10,12 +10,12 @@ import msgspec
 import pytest
 
 from cluster.errors import StorageDamaged
-from cluster.ids import DocumentId, NodeId, ReplicaId, ShardId
+from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ReplicaId, ShardId
 from cluster.pump import node_metadata
 from cluster.pump.node_metadata import Held
 from cluster.raft.messages import Configuration
 from cluster.session.operations import Kind
-from cluster.shard.messages.turn import InviteItem, RaftItem
+from cluster.shard.messages.turn import DecisionsReply, InviteItem, RaftItem, SnapshotOpening
 from cluster.shard.persistence.split_data import NO_HEIR
 from cluster.shard.split import narrow
 from cluster.shardmap.hashing import key_hash
@@ -424,6 +424,22 @@ def test_a_split_that_waits_for_a_majority_is_seldom_looked_at() -> None:
     world.run_until(lambda: divided(world))
 
 
+def split_at_one_node(world: World, leader: SimulatedNode, acking: SimulatedNode) -> object:
+    """The third voter is down, and will need a snapshot. `acking` has the entry of the split, and crashes before it applies it.
+    Returns what a document that left has.
+    """
+    client = world.client(leader.name)
+    for _ in range(60):
+        client.result(Kind.SEND, LEAVES, "add", {"amount": 1})
+    written = client.result(Kind.READ, LEAVES)
+    world.tell_system_at(leader.name, "split", {"shard": PARENT, "at": AT})
+    world.delay_ms = lambda sender, receiver, lane: 5.0 * (receiver == acking.name)
+    world.run_until(lambda: CHILD in leader.pump.replicas)
+    assert CHILD not in acking.pump.replicas
+    acking.crash(lose_unsynced=False)
+    return written
+
+
 @pytest.mark.parametrize("cut_by", ["the leader", "the voter that took a snapshot"])
 def test_a_new_shard_outlives_the_only_node_that_has_applied_the_split(cut_by: str) -> None:
     """The other voter with the entry was away, and then skipped it by a snapshot. So no node had the documents that left."""
@@ -432,15 +448,8 @@ def test_a_new_shard_outlives_the_only_node_that_has_applied_the_split(cut_by: s
     late, acking = world.others(leader)
     client = world.client(leader.name)
     late.crash()
-    for _ in range(60):
-        client.result(Kind.SEND, LEAVES, "add", {"amount": 1})
-    written = client.result(Kind.READ, LEAVES)
-    world.tell_system_at(leader.name, "split", {"shard": PARENT, "at": AT})
-    world.delay_ms = lambda sender, receiver, lane: 5.0 * (receiver == acking.name)
-    world.run_until(lambda: CHILD in leader.pump.replicas)
-    assert CHILD not in acking.pump.replicas
+    written = split_at_one_node(world, leader, acking)
     last = acking.pump.replicas[PARENT].raft.last_index
-    acking.crash(lose_unsynced=False)
     late.boot()
     ignore(late, InviteItem, lambda item: leader.up)  # the state of the new shard is slow to come
     for _ in range(60):
@@ -458,3 +467,27 @@ def test_a_new_shard_outlives_the_only_node_that_has_applied_the_split(cut_by: s
     for _ in range(60):
         world.client(late.name).result(Kind.SEND, STAYS, "add", {"amount": 1})
     assert all(node.pump.replicas[PARENT].raft.snapshot.index > last for node in (late, acking)), "logs are cut again"
+
+
+def test_a_node_that_knows_no_decisions_keeps_the_log_behind_a_split() -> None:
+    world = World(nodes=3, shards=1, compaction=SHORT_LOGS)
+    late = world.nodes[world.names[-1]]
+    late.crash()
+    world.start(*KEYS)
+    leader = world.leader(STAYS)
+    (acking,) = world.others(leader, late)
+    written = split_at_one_node(world, leader, acking)
+    late.boot()
+    for kind in (InviteItem, DecisionsReply):
+        ignore(late, kind, lambda item: leader.up)
+    ignore(late, SnapshotOpening, lambda item: leader.up and item.shard == SYSTEM_SHARD)
+    ignore(late, RaftItem, lambda item: leader.up and item.shard == SYSTEM_SHARD)
+    client = world.client(leader.name)
+    for _ in range(60):
+        client.result(Kind.SEND, STAYS, "add", {"amount": 1})
+    world.run(500)
+    assert late.directory.decisions.shard_map is None
+    leader.crash()
+    acking.boot()
+    world.run_until(lambda: divided(world))
+    assert world.client(late.name).result(Kind.READ, LEAVES) == written
