@@ -16,7 +16,7 @@ from collections.abc import Callable, Collection
 
 from cluster.empty import NO_ENTRIES, NO_ITEMS
 from cluster.errors import ApplyHalted, CodeMissing, InvalidRequest, PositionRewound, StorageDamaged
-from cluster.ids import DocumentId, LogIndex, NodeId, ReplicaId, ShardId, Term
+from cluster.ids import SYSTEM_SHARD, DocumentId, LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.raft.core import Raft
 from cluster.raft.effects import LEADER, Effects
 from cluster.raft.events import (
@@ -667,6 +667,8 @@ class ShardReplica:
             return
         if is_unconfirmed(self):
             return
+        if self.id == SYSTEM_SHARD and self.cache.directory.seeks_code:
+            return  # a voter that is away may have that code only in entries, which it must not skip by a snapshot from here
         self.cache.save_older_than(floor, turn.batch)
         behind = [*self.raft.progress.values(), *self.retention.interrupted.values()] if self.leads else []
         sending = self.retention.sending.values() if self.leads else ()

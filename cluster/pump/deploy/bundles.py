@@ -2,6 +2,9 @@
 
 What somebody needs comes at once. All other code of the timelines and of this node's documents comes one by one: when a
 document is used again after a long time, the nodes that had its code may all have been replaced.
+
+While a peer may have code that is lacking here, this node does not cut the system shard's log. That peer may have it only in
+entries that it has not applied, and a snapshot brings no code.
 """
 
 from __future__ import annotations

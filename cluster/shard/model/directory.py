@@ -168,6 +168,8 @@ class Directory:
         self.missing: set[bytes] = set()
         self.named: set[bytes] = set()
         """Code of the records and history that peers have ever sent to this node. It may be older than every timeline."""
+        self.seeks_code = False
+        """Whether this node lacks code that a peer may have, even one that is away."""
         self.decisions = Decisions()
         self._spaces: dict[str, Space] = {}
         self.newly_isolated: list[Isolated] = []

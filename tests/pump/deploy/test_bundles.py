@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+import base64
 from types import SimpleNamespace
 from typing import Any
 
-from cluster.ids import NodeId
+from cluster.ids import SYSTEM_SHARD, NodeId
+from cluster.pump.config import PumpConfig
 from cluster.pump.deploy.bundles import COLLECT_AGAIN_MS, BundleFetch
-from cluster.shard.messages.turn import Turn
+from cluster.shard.messages.turn import BundleReply, Turn
 from cluster.storage.bundles import BundleStore, bundle_hash
 from cluster.storage.memory import MemoryEngine
+from tests.pump.replicas.test_splits import ignore
+from tests.pump.tally import BUNDLE
+from tests.pump.world import SHORT_LOGS, tallies
 
 CODE = {bundle_hash(body): body for body in (b"one", b"two", b"three")}
 
@@ -27,3 +32,28 @@ def test_bundles_that_take_longer_than_a_peer_is_waited_for_are_taken_all_the_sa
         on_their_way += [request.code_hash for requests in turn.bulk.values() for request in requests]
         engine.write(turn.batch)
     assert {code_hash: fetch.get(code_hash) for code_hash in CODE} == CODE
+
+
+def test_code_outlives_the_only_node_that_has_applied_its_deployment() -> None:
+    """The other voter with the entry was away, and then skipped it by a snapshot of one that had not fetched the code yet."""
+    world, _ = tallies(compaction=SHORT_LOGS, pump=PumpConfig(log_kept_ms=2_000))
+    leader = world.leader_of(SYSTEM_SHARD)
+    late, acking = world.others(leader)
+    client = world.client(leader.name)
+    late.crash()
+    for number in range(30):
+        client.deploy(f"space{number}", BUNDLE)
+    world.delay_ms = lambda sender, receiver, lane: 5.0 * (receiver == acking.name)
+    code = b"tally 2"
+    assert client.decide("deploy", space="tally", bundle=base64.b64encode(code).decode()).failure is None
+    assert acking.pump.bundle(bundle_hash(code)) is None
+    last = acking.pump.replicas[SYSTEM_SHARD].raft.last_index
+    acking.crash(lose_unsynced=False)
+    late.boot()
+    ignore(late, BundleReply, lambda item: leader.up)
+    client.deploy("other", BUNDLE)
+    leader.crash()
+    world.run(7_000)  # old logs are cut
+    acking.boot()
+    world.run_until(lambda: late.pump.bundle(bundle_hash(code)) == code)
+    world.run_until(lambda: late.pump.replicas[SYSTEM_SHARD].raft.snapshot.index > last)
