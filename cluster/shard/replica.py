@@ -657,18 +657,24 @@ class ShardReplica:
             self.compact(now_ms, turn, old)
         return lasts
 
+    @property
+    def _snapshot_is_not_enough(self) -> bool:
+        """Whether voters must be able to go on from the log.
+
+        Doubt withholds snapshots. And a voter that is away may have the only other copy of a new shard, or of code that this
+        node lacks, in entries that it has not applied.
+        """
+        seeks_code = self.id == SYSTEM_SHARD and self.cache.directory.seeks_code
+        return bool(self.cache.doubted) or seeks_code or is_unconfirmed(self)
+
     def compact(self, now_ms: float, turn: Turn, old: LogIndex | None = None) -> None:
         """Cut the log below what every record holds. Some of it is kept for followers that are a little behind, but nothing up
         to `old`.
         """
         self._compact_looked_at = self.applied
         floor = LogIndex(max(self.applied - self._compaction.kept_entries, old or 0))
-        if floor <= self.log.snapshot.index or self.cache.doubted:  # doubt withholds snapshots, so voters need the log
+        if floor <= self.log.snapshot.index or self._snapshot_is_not_enough:
             return
-        if is_unconfirmed(self):
-            return
-        if self.id == SYSTEM_SHARD and self.cache.directory.seeks_code:
-            return  # a voter that is away may have that code only in entries, which it must not skip by a snapshot from here
         self.cache.save_older_than(floor, turn.batch)
         behind = [*self.raft.progress.values(), *self.retention.interrupted.values()] if self.leads else []
         sending = self.retention.sending.values() if self.leads else ()

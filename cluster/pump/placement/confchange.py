@@ -197,7 +197,7 @@ class ConfigurationChanges:
         gives_up = leaving is not None and step.action in (Action.CHANGE, Action.TRANSFER) and not step.places
         if gives_up and self._waits_for_history(replica, status):
             return Step(Action.WAIT, f"history is still on its way at {self._node}")
-        if gives_up and self._waits_for_split(replica, leaving):
+        if gives_up and self._waits_for_split(replica):
             return Step(Action.WAIT, "the shard that was split off has not reported yet")
         try:
             if step.action is Action.CHANGE:
@@ -223,15 +223,14 @@ class ConfigurationChanges:
         others = [member.node for member in status.members if member.node != self._node]
         return len(status.voters) == 1 or all(map(self._liveness.acknowledges, others))
 
-    def _waits_for_split(self, replica: ShardReplica, leaving: NodeId | None) -> bool:
+    def _waits_for_split(self, replica: ShardReplica) -> bool:
         """Whether a replica may not go yet, because it may still have to create its replica of a new shard. Until then one node
-        alone may have the documents that left. A node that does not answer is not waited for. Nor is a split whose plan was
-        lost in a recovery: its report may never come.
+        alone may have the documents that left. A split whose plan was lost in a recovery is not waited for: its report may
+        never come.
         """
         decided = self._directory.decisions.shard_map
         planned = decided is not None and any(split.shard == replica.id for split in decided.splits)
-        heard = leaving == self._node or (leaving is not None and self._liveness.acknowledges(leaving))
-        return planned and heard and is_unconfirmed(replica)
+        return planned and is_unconfirmed(replica)
 
     def _vouched(self, replica: ShardReplica, node: NodeId) -> bool:
         """Whether a node has acknowledged this replica as leader. A node that lost its replica of the shard never does."""

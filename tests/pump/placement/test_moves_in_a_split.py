@@ -52,9 +52,3 @@ def test_the_move_goes_on_when_the_split_is_reported() -> None:
     del slow.pump._splits._copy
     world.run_until(lambda: not leader.directory.decisions.shard_map.splits)  # type: ignore[union-attr]
     assert moves(world, leader, slow)
-
-
-def test_a_dead_voter_is_replaced_before_the_split_is_reported() -> None:
-    world, leader, _, away = split_at_the_leader_alone()
-    world.run(2_000)
-    assert moves(world, leader, away)

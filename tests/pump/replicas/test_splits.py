@@ -491,3 +491,24 @@ def test_a_node_that_knows_no_decisions_keeps_the_log_behind_a_split() -> None:
     acking.boot()
     world.run_until(lambda: divided(world))
     assert world.client(late.name).result(Kind.READ, LEAVES) == written
+
+
+@pytest.mark.parametrize("moves", ["the voter with the entry", "the voter that took a snapshot"])
+def test_no_replica_leaves_a_split_shard_before_the_new_one_is_safe(moves: str) -> None:
+    """The voter with the entry was erased, or the new voter began with a snapshot from behind its log."""
+    world, _ = tallies(*KEYS, nodes=4, shards=1, compaction=SHORT_LOGS)
+    leader = world.leader(STAYS)
+    (spare,) = world.others(*world.holders(PARENT))
+    late, acking = world.others(leader, spare)
+    late.crash()
+    written = split_at_one_node(world, leader, acking)
+    late.boot()
+    ignore(late, InviteItem, lambda item: leader.up)  # the state of the new shard is slow to come
+    world.client(leader.name).result(Kind.SEND, STAYS, "add", {"amount": 1})
+    leaving = acking if moves == "the voter with the entry" else late
+    for _ in range(20):
+        leader.pump.changes.move_step(PARENT, leaving.name, spare.name, world.now_ms)
+        world.run(50)
+    leader.crash()
+    acking.boot()
+    assert world.client(late.name).result(Kind.READ, LEAVES) == written
