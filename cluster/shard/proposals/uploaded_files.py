@@ -80,7 +80,8 @@ class UploadedFiles:
         if hold is None:
             return b'{"upload":"%b"}' % operation.upload.encode()
         if operation.payload:
-            turn.files_kept.append(hold.upload)
+            if directory.files.has(hold.hash):  # a new leader may get a part again, and have only promised the file
+                turn.files_kept.append(hold.upload)
             directory.files.want(((hold.space, hold.key), hold.upload))
             return b'{"upload":"%b"}' % operation.upload.encode()
         if self._voters.lack(hold.hash):  # it was promised, and its bytes went with the last leader

@@ -33,7 +33,7 @@ from cluster.storage.files import PART_BYTES
 from cluster.storage.memory import MemoryEngine
 from tests.pump.files.album import ALBUM, begin, bring, film, hang, has, opened, read, uploaded
 from tests.pump.tally import session_id
-from tests.pump.world import Client, World, failure_of
+from tests.pump.world import Client, SimulatedNode, World, failure_of
 
 MINUTE_MS = 60_000
 
@@ -579,9 +579,8 @@ def test_a_file_goes_that_loses_its_name_soon_after_a_split(monkeypatch: pytest.
     assert not any(has(node, hash) for node in world.nodes.values())
 
 
-@pytest.mark.parametrize("restarted", [False, True])
-def test_an_upload_is_lost_when_its_bytes_went_with_the_leader(restarted: bool) -> None:
-    """The others had promised to keep it, so the next leader let its client wait until the promise was over, an hour later."""
+def with_lost_bytes() -> tuple[World, list[SimulatedNode], str, bytes]:
+    """A cluster, its nodes that have only promised a film which went with the leader, the upload, and the film."""
     world, _ = opened()
     leader, data = world.leader("wall", "album"), film(1)
     client, others = world.client(leader.name), world.others(leader)
@@ -590,6 +589,13 @@ def test_an_upload_is_lost_when_its_bytes_went_with_the_leader(restarted: bool) 
         client.submit(Kind.UPLOAD, "wall", upload, data[at : at + PART_BYTES], credit=len(data), index=at, **ALBUM)
     world.run_until(lambda: all(node.directory.files.holds for node in others))
     leader.crash()
+    return world, others, upload, data
+
+
+@pytest.mark.parametrize("restarted", [False, True])
+def test_an_upload_is_lost_when_its_bytes_went_with_the_leader(restarted: bool) -> None:
+    """The others had promised to keep it, so the next leader let its client wait until the promise was over, an hour later."""
+    world, others, upload, data = with_lost_bytes()
     for node in others if restarted else ():
         node.crash(lose_unsynced=False)
         node.boot()
@@ -598,3 +604,13 @@ def test_an_upload_is_lost_when_its_bytes_went_with_the_leader(restarted: bool) 
     assert failure_of(ended).reason == UploadLost.reason
     assert not world.leader("wall", "album").directory.files.unnamed, "the lost bytes count against nobody"
     assert hang(client, "wall", "a", uploaded(client, "wall", data)).failure is None
+
+
+def test_a_repeated_part_does_not_make_a_new_leader_count_as_having_the_file() -> None:
+    """It had only promised. With one other voter that was a majority."""
+    world, others, upload, data = with_lost_bytes()
+    client = world.client(others[0].name)
+    client.insist(Kind.UPLOAD, "wall", upload, data[PART_BYTES:], credit=len(data), index=PART_BYTES, **ALBUM)
+    world.run(100)
+    leader = world.leader("wall", "album")
+    assert not leader.directory.files.holds_it(leader.name, upload)
