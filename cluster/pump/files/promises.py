@@ -106,9 +106,9 @@ class Promises:
         self._promise(node, hold)
 
     def on_query(self, node: NodeId, item: HoldQuery, now_ms: float) -> None:
-        """A new leader asks for an upload."""
+        """A new leader asks for an upload. A promise without the bytes is of no use to it: they may never come."""
         hold = self._files.find((item.space, item.key), item.upload)
-        if hold is None:
+        if hold is None or not self._files.has(hold.hash):
             self._turn.send_now(node, HoldReply(item.space, item.key, item.upload, None))
         else:
             self._promise(node, hold)

@@ -40,7 +40,7 @@ class HoldQuery(Struct, frozen=True, array_like=True, tag=61):
 
 
 class HoldReply(Struct, frozen=True, array_like=True, tag=62):
-    """Sent after the sync. hold: the sender has promised that, and has all bytes. None: it knows of no such upload."""
+    """Sent after the sync. hold: the sender has promised that, and has all bytes. None: it has no such upload."""
 
     space: str
     key: str

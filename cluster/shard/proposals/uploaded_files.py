@@ -42,7 +42,7 @@ class Voters(Protocol):
         ...
 
     def do_not_know(self, upload: Upload) -> bool:
-        """Whether a majority knows nothing of an upload. If its uploader was told that it is safe, a majority does."""
+        """Whether a majority does not have an upload. If its uploader was told that it is safe, a majority does."""
         ...
 
 
@@ -106,6 +106,8 @@ class UploadedFiles:
                 raise UploadLost
             elif (hold.hash, hold.size) != (hash, size):
                 raise InvalidPayload("an uploaded file is sent as its upload has answered")
+            elif not self._voters.hold(upload) and self._voters.lack(hash):
+                raise UploadLost
             else:
                 self._await_majority(hold)
 

@@ -614,3 +614,14 @@ def test_a_repeated_part_does_not_make_a_new_leader_count_as_having_the_file() -
     world.run(100)
     leader = world.leader("wall", "album")
     assert not leader.directory.files.holds_it(leader.name, upload)
+
+
+@pytest.mark.parametrize("told", [False, True])
+def test_a_message_is_refused_whose_file_went_with_the_leader(told: bool) -> None:
+    """It waited for an hour. So long a leader that had ended the upload asked the others for it, twice a second."""
+    world, others, upload, data = with_lost_bytes()
+    client = world.client(others[0].name)
+    if told:
+        client.insist(Kind.UPLOAD, "wall", upload, b"", credit=len(data), index=len(data), **ALBUM)
+    sent = {"hash": hashlib.sha256(data).hexdigest(), "size": len(data), "upload": upload, "media_type": "video/mp4"}
+    assert failure_of(hang(client, "wall", "a", sent)).reason == UploadLost.reason
