@@ -102,7 +102,11 @@ class Promises:
             raise InvalidRequest(f"{hold.space}/{hold.key} is not of shard {item.shard}")
         if item.shard not in self._replicas or self._files.no_room:
             return  # the leader asks again, and mostly goes on without this node
-        self._files.keep(hold, self._turn.batch)
+        before = self._files.find((hold.space, hold.key), hold.upload)
+        if before is None:
+            self._files.keep(hold, self._turn.batch)
+        elif before.until_ms < hold.until_ms:  # a copy that is asked for again gets more time
+            self._files.renew(hold, self._turn.batch)
         self._promise(node, hold)
 
     def on_query(self, node: NodeId, item: HoldQuery, now_ms: float) -> None:

@@ -8,6 +8,7 @@ import math
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from cluster.errors import FileGone, InvalidPayload, Overloaded, PermissionDenied, TooLarge, UploadLost
 from cluster.ids import DocumentId, NodeId
@@ -625,3 +626,16 @@ def test_a_message_is_refused_whose_file_went_with_the_leader(told: bool) -> Non
         client.insist(Kind.UPLOAD, "wall", upload, b"", credit=len(data), index=len(data), **ALBUM)
     sent = {"hash": hashlib.sha256(data).hexdigest(), "size": len(data), "upload": upload, "media_type": "video/mp4"}
     assert failure_of(hang(client, "wall", "a", sent)).reason == UploadLost.reason
+
+
+def test_a_promise_for_a_copy_is_renewed_by_all_voters() -> None:
+    """They answered for the new one, and kept the file only until the old one was over."""
+    world, _, sent = with_upload()
+    leader = world.leader("wall", "album")
+    hold = leader.directory.files.holds[sent["upload"]]
+    renewed = replace(hold, until_ms=hold.until_ms + HOLD_MS)
+    leader.directory.files.promise(renewed)
+    leader.directory.files.want((("album", "wall"), hold.upload))
+    leader.turn()
+    world.run(1_000)
+    assert [node.directory.files.holds[hold.upload] for node in world.nodes.values()] == [renewed] * 3
