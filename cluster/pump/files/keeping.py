@@ -2,7 +2,7 @@
 
 A file is needed while a stored record here names it, or a promise for it lasts. A promise lasts until a command that is later
 than it was applied: then it is certain that no command in the log names the file for the first time. If no such command comes,
-the leader appends an entry without any.
+the leader appends an entry without any. It may not have the same promise, so a follower shows it one that is overdue.
 
 What a replica named that left this node stays for an hour: the one that replaces it may still be fetching it.
 
@@ -22,7 +22,7 @@ from typing import Final
 
 from cluster.errors import StorageDamaged
 from cluster.pump.context import PumpContext
-from cluster.shard.messages.files import Hold
+from cluster.shard.messages.files import Hold, HoldRequest
 from cluster.shard.replica import ShardReplica
 
 LOOK_MS: Final = 10_000.0
@@ -34,6 +34,7 @@ class Keeping:
     """Of all files of this node."""
 
     def __init__(self, context: PumpContext, now_ms: float) -> None:
+        self._connected = context.connected
         self._replicas = context.replicas
         self._router = context.router
         self._clocks = context.clocks
@@ -47,8 +48,8 @@ class Keeping:
         """When all files are looked at: what named them may have left this node before it was started."""
         self._looks: deque[Iterator[None]] = deque()
         """Those that are under way, step by step."""
-        self._late: dict[ShardReplica, None] = {}
-        """Those that lead, and whose promises need a later command."""
+        self._late: dict[ShardReplica, Hold] = {}
+        """Those with a promise that needs a later command."""
         for receipt in self._files.store.unfinished():
             self._files.store.give_up(self._turn.batch, receipt)
 
@@ -92,9 +93,11 @@ class Keeping:
                     return
             self._looks.popleft()
         late, self._late = self._late, {}
-        for replica in late:
+        for replica, hold in late.items():
             if replica.leads:
                 replica.intake.propose_time(now_ms, self._clocks.time_of(replica, now_ms), self._turn)
+            elif replica.leader_node in self._connected and _has_applied_all(replica):
+                self._turn.send_now(replica.leader_node, HoldRequest(replica.id, hold))
 
     def _all(self) -> Iterator[str]:
         """All files here."""
@@ -132,8 +135,8 @@ class Keeping:
                 continue  # it was renewed meanwhile
             if self._is_over(hold, replica, wall_ms):
                 self._files.release(hold, self._turn.batch)
-            elif replica is not None and replica.leads and wall_ms >= hold.until_ms:
-                self._late[replica] = None
+            elif replica is not None and wall_ms >= hold.until_ms:
+                self._late[replica] = hold
             yield
 
     def _is_over(self, hold: Hold, replica: ShardReplica | None, wall_ms: float) -> bool:
@@ -158,3 +161,8 @@ class Keeping:
             del self._files.unread[shard]
             if not self._files.unread:
                 self._files.unread = {}  # at the start it had all shards, and would keep that room
+
+
+def _has_applied_all(replica: ShardReplica) -> bool:
+    """Whether a follower keeps up. If not, more entries would not end its promises."""
+    return replica.health.may_propose and replica.applied == replica.raft.last_index

@@ -25,7 +25,10 @@ class Hold(Struct, frozen=True, array_like=True):
 
 
 class HoldRequest(Struct, frozen=True, array_like=True, tag=60):
-    """The leader of a shard wants a voter to have an uploaded file. The leader has its bytes."""
+    """The leader of a shard wants a voter to have an uploaded file. The leader has its bytes.
+
+    Sent to the leader: this promise of a follower is overdue, and needs a later entry.
+    """
 
     shard: ShardId
     hold: Hold

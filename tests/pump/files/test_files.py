@@ -639,3 +639,22 @@ def test_a_promise_for_a_copy_is_renewed_by_all_voters() -> None:
     leader.turn()
     world.run(1_000)
     assert [node.directory.files.holds[hold.upload] for node in world.nodes.values()] == [renewed] * 3
+
+
+def test_a_promise_ends_in_an_idle_shard_whose_leader_has_not_given_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Only a leader with the same promise had the later entry appended. The bytes stayed, and counted against the uploader."""
+    monkeypatch.setattr(file_keeping, "LOOK_MS", 500.0)
+    world, _ = opened(pump=PumpConfig(uploads_kept_ms=5_000))
+    shard, leader = world.shard_of("wall", "album"), world.leader("wall", "album")
+    away = world.others(leader)[0]
+    away.crash()
+    sent = uploaded(world.client(leader.name), "wall", film(1))
+    world.run(600)
+    away.boot()
+    world.run(1_000)
+    leader.pump.changes.transfer(shard, away.name, world.now_ms)
+    world.run(1_000)
+    assert world.leader_of(shard) is away
+    assert not away.directory.files.holds
+    world.run_until(lambda: not any(has(node, sent["hash"]) for node in world.nodes.values()), within_ms=10_000)
+    assert not any(node.directory.files.unnamed for node in world.nodes.values())
