@@ -92,6 +92,8 @@ class Archiver:
         line = len(replica.raft.configuration.recovered)
         if hold.archived.line < line:
             hold.arrived(Archived(line), replica.applied, now_ms)
+        if not replica.health.may_propose:
+            self._fetcher.give_up(replica)
         if replica.cache.wanted:
             self._fetcher.look_at(replica, now_ms)
         if replica.serves:

@@ -74,7 +74,7 @@ class _Search:
     def stands(self) -> bool:
         """Whether this node still decides about these documents."""
         replica = self.replica
-        leads = replica.serves and replica.intake.led_term == self.led_term
+        leads = replica.serves and replica.health.may_propose and replica.intake.led_term == self.led_term
         return leads and not replica.cache.doubted and replica.cache.interval == self.interval
 
 
@@ -161,7 +161,7 @@ class Packer:
         if replica.id == SYSTEM_SHARD or replica.archive is None or term is None or not replica.serves or replica.cache.doubted:
             return None
         cut = last_before(replica.archive.archived.marks, self._context.clocks.time_of(replica, now_ms) - self._cold_ms)
-        if cut <= self._searched.get(replica.id, 0):
+        if cut <= self._searched.get(replica.id, 0) or not replica.health.may_propose:
             return None
         if self._lacks(replica):
             self._ask([replica])

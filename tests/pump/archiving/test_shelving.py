@@ -296,3 +296,38 @@ def test_who_waits_for_a_document_is_answered_by_a_leader_that_is_unwell_when_it
     store.run(PATIENCE_MS)
     assert number in client.replies
     assert ask(store, client, Kind.SEND, "a", "add", {"amount": 1}).failure is None
+
+
+@pytest.mark.parametrize("asked_before", [False, True])
+def test_who_waits_for_a_document_is_answered_by_a_leader_with_a_full_disk(asked_before: bool) -> None:
+    """The record could not be logged, so readers heard nothing until there was room."""
+    world, store, client = with_cold()
+    pump = world.leader("a").pump
+    number = client.submit(Kind.READ, "a")
+    if asked_before:
+        world.run(100)
+    pump.set_room("full", world.now_ms)
+    store.run(500)
+    assert number in client.replies
+    assert failure_of(client.replies[number][0]).retryable
+    pump.set_room("", world.now_ms)
+    assert ask(store, client, Kind.READ, "a").failure is None
+
+
+@pytest.mark.parametrize("packed_before", [False, True])
+def test_a_cold_document_can_be_read_at_a_leader_whose_disk_is_too_full_to_shelve_it(packed_before: bool) -> None:
+    """It was still on the disks. But it counted as leaving them, and its readers waited until there was room."""
+    world, store, client = started(COLD)
+    pump = world.leader("a").pump
+    for _ in range(500):
+        store.run(10)
+        if pump.replicas[shard_of(world)].archive.archived.marks and (store.names(PACKS) or not packed_before):
+            break
+    assert not is_shelved(world, "a")
+    pump.set_room("full", world.now_ms)
+    store.run(2 * COLD_MS)
+    assert ask(store, client, Kind.READ, "a").failure is None
+    pump.set_room("", world.now_ms)
+    assert ask(store, client, Kind.SEND, "a", "add", {"amount": 1}).failure is None
+    store.run(3 * COLD_MS)
+    assert is_shelved(world, "a")
