@@ -91,10 +91,6 @@ class _Voters:
         """See `Voters`."""
         return self._agree(lambda node: self._directory.files.holds_it(node, upload))
 
-    def lack(self, hash: str) -> bool:
-        """See `Voters`."""
-        return self._agree(lambda node: node in self._directory.files.lacked_by.get(hash, ()))
-
     def do_not_know(self, upload: Upload) -> bool:
         """See `Voters`."""
         return self._agree(lambda node: node in self._directory.files.unknown.get(upload, ()))

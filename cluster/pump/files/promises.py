@@ -56,6 +56,7 @@ class Promises:
             self._files.need(hold.hash, hold.size)
         self._files.promised_soon.clear()
         for upload in [each for each in self._files.wanted if now_ms >= self._due_ms.get(each, -math.inf)]:
+            self._look_for_bytes(upload)
             replica = self._replicas.get(self._router.shard_of(*upload[0]))
             silent = [] if replica is None or not replica.leads else self._silent(replica, upload)
             if silent and replica is not None:
@@ -67,6 +68,19 @@ class Promises:
                 self._files.forget(upload)
                 self._known_until_ms.pop(upload, None)
                 self._due_ms.pop(upload, None)
+
+    def _look_for_bytes(self, upload: Upload) -> None:
+        """Fetch an upload that this node has only promised, and note who lacks it, too. What nodes said before the leader
+        wanted it does not count: they may have got it since.
+        """
+        hold = self._files.find(*upload)
+        if hold is None:
+            return
+        if upload not in self._due_ms and not self._files.has(hold.hash):
+            self._receipts.ask_anew(hold)
+        self._files.unknown.pop(upload, None)
+        if hold.hash in self._files.lacked_by:
+            self._files.unknown[upload] = set(self._files.lacked_by[hold.hash])
 
     def _silent(self, replica: ShardReplica, upload: Upload) -> list[NodeId]:
         """The voters that can be asked and have not answered. None once a majority has the file: one with a full disk never
@@ -91,8 +105,6 @@ class Promises:
                 self._files.unknown.setdefault(upload, set()).add(node)
             elif self._files.has(hold.hash):
                 self._turn.files_kept.append(hold.upload)
-            else:
-                self._files.need(hold.hash, hold.size)  # a restart keeps the promise, and forgets to fetch the bytes
 
     # -- the other voters --------------------------------------------------------------------------------------------
 

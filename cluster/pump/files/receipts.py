@@ -90,6 +90,15 @@ class Receipts:
         self._paused.pop(hold.hash, None)
         self._files.lacking[hold.hash] = hold.size
 
+    def ask_anew(self, hold: Hold) -> None:
+        """Forget who lacked a promised file, and ask again at once. After a restart nobody was asked yet."""
+        self._files.lacked_by.pop(hold.hash, None)
+        self._paused.pop(hold.hash, None)
+        if hold.hash in self._open:
+            self._open[hold.hash].refused.clear()
+            self._open[hold.hash].lacking.clear()
+        self._files.need(hold.hash, hold.size)
+
     def tick(self, now_ms: float) -> None:
         """Begin with what is lacking, and ask the next node where one did not answer."""
         for hash in [hash for hash, due_ms in self._paused.items() if now_ms >= due_ms]:

@@ -37,10 +37,6 @@ class Voters(Protocol):
         """Whether a majority has the bytes of an upload."""
         ...
 
-    def lack(self, hash: str) -> bool:
-        """Whether a majority lacked a file when this node last looked for it."""
-        ...
-
     def do_not_know(self, upload: Upload) -> bool:
         """Whether a majority does not have an upload. If its uploader was told that it is safe, a majority does."""
         ...
@@ -84,7 +80,7 @@ class UploadedFiles:
                 turn.files_kept.append(hold.upload)
             directory.files.want(((hold.space, hold.key), hold.upload))
             return b'{"upload":"%b"}' % operation.upload.encode()
-        if self._voters.lack(hold.hash):  # it was promised, and its bytes went with the last leader
+        if self._voters.do_not_know(((hold.space, hold.key), hold.upload)):  # its bytes went with the last leader
             directory.files.release(hold, turn.batch)
             raise UploadLost
         self._await_majority(hold)
@@ -106,7 +102,7 @@ class UploadedFiles:
                 raise UploadLost
             elif (hold.hash, hold.size) != (hash, size):
                 raise InvalidPayload("an uploaded file is sent as its upload has answered")
-            elif not self._voters.hold(upload) and self._voters.lack(hash):
+            elif self._voters.do_not_know((name, upload)):
                 raise UploadLost
             else:
                 self._await_majority(hold)

@@ -658,3 +658,17 @@ def test_a_promise_ends_in_an_idle_shard_whose_leader_has_not_given_it(monkeypat
     assert not away.directory.files.holds
     world.run_until(lambda: not any(has(node, sent["hash"]) for node in world.nodes.values()), within_ms=10_000)
     assert not any(node.directory.files.unnamed for node in world.nodes.values())
+
+
+def test_a_safe_upload_is_not_lost_because_the_next_leader_had_looked_for_it_too_early() -> None:
+    world, _, sent = with_upload()
+    leader = world.leader("wall", "album")
+    late, other = world.others(leader)
+    world.run(500)
+    leader.pump.changes.transfer(world.shard_of("wall", "album"), late.name, world.now_ms)
+    world.run_until(lambda: late.pump.replicas[world.shard_of("wall", "album")].intake.led_term is not None)
+    leader.crash()
+    late.directory.files.found_damaged(sent["hash"], late.pump._turn.batch)
+    late.pump._files.receipts._paused[sent["hash"]] = world.now_ms + 5_000
+    late.directory.files.lacked_by[sent["hash"]] = {late.name, other.name}  # the other one has got it since
+    assert hang(world.client(late.name), "wall", "a", sent).failure is None
