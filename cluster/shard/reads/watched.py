@@ -122,6 +122,10 @@ class WatchedDocument:
             viewers.sort(key=lambda viewer: viewer.held == viewer.sight)
         return viewers
 
+    def shows_others(self, viewer: Viewer) -> bool:
+        """Whether this viewer is still here, and the document or other viewers can notice that."""
+        return (self.told or self.shown is not None) and self.viewers.get((viewer.stream, viewer.watch)) is viewer
+
     def add(self, viewer: Viewer) -> None:
         """Add a viewer."""
         self.viewers[(viewer.stream, viewer.watch)] = viewer

@@ -407,3 +407,19 @@ def test_code_that_begins_to_listen_is_not_told_of_viewers_whose_gateway_is_sile
     bob.node.paused_until_ms = 0.0
     world.run(1_000)
     assert view(client)["here"] == names
+
+
+@pytest.mark.parametrize("grants", [False, True], ids=["none comes", "some comes when the shard is idle"])
+def test_a_gate_that_closes_ends_the_connection_of_a_viewer_who_has_no_credit(grants: bool) -> None:
+    """The gate was asked only with the next credit. And nobody looked at the shard when that had ended the watch."""
+    world, client = with_lobby()
+    bob = elsewhere(world)
+    number = watch(bob, "bob", credit=1)
+    send(client, "ban", agent="bob")
+    world.run(8_000)
+    if grants:
+        bob.node.pump.streams.grant(bob.number, number, 1 << 20)
+    world.run(1_000)
+    assert failure_of(bob.deltas[-1]).reason == "PERMISSION_DENIED"
+    live = leader_of(world).pump.replicas[world.shard_of("one", "lobby")].cache.get("lobby", "one")
+    assert not live.instance.connections, "a read would have made the leader look"

@@ -9,6 +9,7 @@ import pytest
 
 from cluster.documents.deploy import bundle
 from cluster.session.operations import Delta, Kind
+from tests.pump.lobby import DEAF, lobbies, send, watch
 from tests.pump.test_real_documents import EXAMPLES, Viewer
 from tests.pump.test_storms import Storm
 from tests.pump.waiting import authored
@@ -17,6 +18,9 @@ from tests.seeds import share
 
 SEEDS = 3
 STEPS = 400
+WITH_CURSORS = DEAF.replace(
+    "class Full(", "from cluster import Presence, Record\n\nclass Cursor(Record):\n    at: int\n\nclass Full("
+).replace("    closed: bool", "    cursors: Presence[Cursor] = field.public()\n    closed: bool")
 
 
 class Looker(Viewer):
@@ -124,3 +128,16 @@ def test_what_a_silent_gateway_shows_goes_and_comes_back_when_it_is_heard_again(
     world.run(3_000, without=still)
     assert cursors(looked(staying)) == {}
     world.run_until(lambda: cursors(looked(staying)) == {away.principal: 1})
+
+
+def test_a_viewer_without_credit_shows_nothing_any_more_when_the_gate_has_closed() -> None:
+    """The gate was asked only before something was sent. So who granted nothing went on showing the others values."""
+    world, client = lobbies(WITH_CURSORS)
+    watch(client, "alice")
+    bob = world.client("n2")
+    number = watch(bob, "bob", credit=1)
+    send(client, "ban", agent="bob")
+    shown = bob.call(Kind.PRESENT, "one", "", {"at": 777}, space="lobby", principal="bob@acme", credit=number)
+    world.run(100)
+    assert not any(b"777" in delta.body for delta in client.deltas)
+    assert shown.failure is not None
