@@ -17,6 +17,8 @@ from cluster.session.operations import Kind
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.messages.turn import ForwardItem
 from cluster.shard.reads.connections import GRACE_MS, Connections
+from cluster.shard.system.program import OPERATOR
+from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
 from tests.pump.lobby import (
     DEAF,
     SOURCE,
@@ -423,3 +425,20 @@ def test_a_gate_that_closes_ends_the_connection_of_a_viewer_who_has_no_credit(gr
     assert failure_of(bob.deltas[-1]).reason == "PERMISSION_DENIED"
     live = leader_of(world).pump.replicas[world.shard_of("one", "lobby")].cache.get("lobby", "one")
     assert not live.instance.connections, "a read would have made the leader look"
+
+
+def test_code_that_begins_to_listen_is_told_of_a_viewer_although_a_handover_came_between() -> None:
+    """Raft refused the connect, and the handover failed. The leader waited for the next change of the document."""
+    world, _ = with_lobby(source=DEAF)
+    leader, shard = leader_of(world), world.shard_of("one", "lobby")
+    client, heir = world.client(leader.name), world.others(leader)[0]
+    name = name_of(client, watch(client, "bob"), "bob")
+    code = from_source(SOURCE.replace('on_missing="create"', 'on_missing="create", version=2')).encode()
+    request = {"space": "lobby", "bundle": base64.b64encode(code).decode()}
+    client.submit(Kind.SEND, SYSTEM_KEY, "deploy", request, space=SYSTEM_SPACE, principal=str(OPERATOR))
+    world.run_until(lambda: leader.pump.replicas[shard].intake.has_connection_news)
+    world.cut_off(heir.name)
+    leader.pump.changes.transfer(shard, heir.name, world.now_ms)
+    world.run(2_000)
+    assert leader_of(world) is leader
+    assert view(client)["here"] == [name]
