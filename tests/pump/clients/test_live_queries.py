@@ -232,6 +232,18 @@ def test_new_code_changes_pages_without_a_write() -> None:
     assert "" != first != last != "", "so a web page that has only a query knows that it is outdated"
 
 
+def test_a_page_follows_when_the_same_code_goes_to_more_documents() -> None:
+    """The question stayed the same, and the idle shard did not look at its documents again."""
+    world, client = started(nodes=1)
+    page = first_page(client, 3)
+    code = bundle.from_source(SOURCE.read_text().replace("if self.number else None", "if self.number > 2 else None")).encode()
+    client.deploy("score", code, plan={"keys": ["k0"]})
+    world.run(8_000)
+    assert page.keys == KEYS[1:4]
+    client.deploy("score", code)
+    world.run_until(lambda: page.keys == KEYS[2:5], within_ms=5_000)
+
+
 def test_new_code_may_refuse_who_watches() -> None:
     world, client = started()
     watch = client.submit(Kind.WATCH, "", "Scores", credit=1 << 20, **SCORE)
