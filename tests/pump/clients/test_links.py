@@ -331,6 +331,18 @@ def test_a_space_with_owners_exports_to_spaces_that_have_one_in_common() -> None
     assert heard(3) == 3
 
 
+def test_a_link_follows_a_change_of_owners_although_its_source_does_not_change() -> None:
+    """Owners were looked at only when the source had changed."""
+    world, client = echoes("a", near="m", shards=1)
+    ask(client, Kind.SEND, "m", "put", number=1)
+    assert client.decide("access", do="add_authority", name="staff").failure is None
+    for space, value in ((SPACE, None), ("echo", 1)):
+        world.run(8_000)
+        assert client.decide("access", do="grant", principal="ann@staff", role=Role.OWNER, space=space).failure is None
+        world.run(500)
+        assert heard(world, "a") == value
+
+
 def test_documents_that_nobody_uses_take_turns_too(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(links, "FOLLOWS_MAX", 2)
     world, client = echoes("a", "b", "c", "d", "e", near="m", shards=1)
