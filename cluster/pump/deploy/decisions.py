@@ -98,6 +98,7 @@ class DecisionSync:
         for replica in self._replicas.values():
             if replica.decisions_changed(self._directory.newly_isolated):
                 self._schedule.ready[replica.id] = None
+        self._schedule.moved.update(self._schedule.watched)  # questions that wait may be about code that more documents get now
 
     def heard(self, node: NodeId, version: int, now_ms: float) -> None:
         """A peer's heartbeat says which version it has: ask for it if it is newer, and this node's own log does not bring it

@@ -393,10 +393,8 @@ class Totals:
 
     @property
     def outdated(self) -> bool:
-        """Whether `housekeep` has something to do, or may have when everything is counted. Or at any time, while questions
-        wait: nobody asks again when the same code is deployed to more documents, or failed upgrades are to be tried again.
-        """
-        return self.stands or any(count.outdated or count.more or count.after is not None for count in self._counts.values())
+        """Whether `housekeep` has something to do, or may have when everything is counted."""
+        return any(count.outdated or count.more or count.after is not None for count in self._counts.values())
 
     def housekeep(self) -> None:
         """Have some documents upgraded that nobody uses, and forget spaces for which nobody asks. Call it at each housekeeping,
