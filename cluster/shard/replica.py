@@ -366,8 +366,7 @@ class ShardReplica:
         if effects.configuration is not None:
             self._removed = self._removed | self.members.adopt(effects.configuration)
             if self.cache.directory.compilations.voters_changed():
-                for name in self.fanout.documents:
-                    self.cache.touch(name)
+                self.cache.touch_watched(self.fanout.documents)
         for receiver, message in effects.send_now:
             node = self.members.node_of(receiver)
             if node is not None:

@@ -162,8 +162,7 @@ class CompilationExchange:
         for shard in self._schedule.watched:
             replica = self._replicas[shard]
             if replica.leads and len(replica.fanout):
-                for name in replica.fanout.documents:
-                    replica.cache.touch(name)
+                replica.cache.touch_watched(replica.fanout.documents)
                 self._schedule.ready[shard] = None
 
 

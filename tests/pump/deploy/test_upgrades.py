@@ -16,6 +16,7 @@ from cluster.shard.health import HealthEvent
 from cluster.shard.intake import Intake
 from cluster.shard.messages.turn import CompiledItem, CompileRequest, StreamKey, Turn
 from cluster.shard.model.entries import CommandKind, decode_row
+from cluster.shard.persistence import cache
 from cluster.shard.persistence.cache import TOUCHED_AT_ONCE
 from cluster.shard.reads.reader import Reader, Unanswered
 from cluster.shard.system.program import bundle_hash
@@ -537,3 +538,14 @@ def test_a_watched_document_gets_the_code_that_came_while_it_was_compared() -> N
     replica.cache.release(("tally", "a"))
     pump.replica_changed(replica, world.now_ms)
     world.run_until(lambda: code_of(world, "a") == bundle_hash(SECOND), within_ms=5_000)
+
+
+def test_all_watched_documents_get_new_code_however_many_they_are(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Always the same first ones were listed. The others kept their old gate until they were used."""
+    keys = [f"k{number}" for number in range(12)]
+    world, client = started(*keys)
+    for key in keys:
+        client.call(Kind.WATCH, key, "", None, epoch=0, index=-1)
+    monkeypatch.setattr(cache, "TOUCHED_MAX", 2)
+    deploy(world, client, SECOND)
+    world.run_until(lambda: all(code_of(world, key) == bundle_hash(SECOND) for key in keys), within_ms=5_000)
