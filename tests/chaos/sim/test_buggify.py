@@ -1,0 +1,34 @@
+"""Sites do only what the product may do on its own."""
+
+from __future__ import annotations
+
+import random
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from chaos.sim.buggify import SITES
+from cluster.shard.compaction import CompactionConfig
+from cluster.shard.reads.connections import GRACE_MS
+from tests.pump.lobby import leader_of, view, watch, with_lobby
+
+
+@pytest.mark.parametrize("site", ["early_checkpoint", "early_compaction"])
+def test_a_new_leader_finds_a_connection_whose_record_a_site_has_just_saved(site: str) -> None:
+    """It was neither among the unsaved ones nor on disk yet, so the document was never told that its viewer had gone."""
+    world, _ = with_lobby(compaction=CompactionConfig(kept_entries=0))
+    dying, shard = leader_of(world), world.shard_of("one", "lobby")
+    watch(world.client(dying.name), "eve")
+    world.run(200)
+    others = world.others(dying)
+    dying.crash()
+    world.run_until(lambda: any(node.pump.replicas[shard].intake._index_unread for node in others))
+    leader = leader_of(world)
+    replica = leader.pump.replicas[shard]
+    assert replica.cache.unsaved
+    node: Any = SimpleNamespace(pump=leader.pump, clock_ms=world.now_ms)
+    assert SITES[site](node, replica, random.Random(0))
+    assert not replica.cache.unsaved
+    world.run(2 * GRACE_MS)
+    assert view(world.client(leader.name))["here"] == []
