@@ -146,7 +146,7 @@ class Promises:
             self._receipts.fetch(hold, node)
 
     def on_reply(self, node: NodeId, item: HoldReply, now_ms: float) -> None:
-        """A voter has the file, or knows nothing of the upload."""
+        """A voter has the file, or does not have the upload."""
         upload = ((item.space, item.key), item.upload)
         if upload not in self._files.wanted:
             return

@@ -42,7 +42,7 @@ class Files:
     principal has uploaded and no document has named yet.
 
     wanted: uploads of which a leader here must know whether a majority holds them, each with its shard. unknown: nodes that
-    know nothing of such an upload. lacking: files that this node should have and has not, with their sizes. doubtful: files
+    do not have such an upload. lacking: files that this node should have and has not, with their sizes. doubtful: files
     that may not be needed any more. gone: files that no node had when this one asked. unread: shards whose documents may name
     files that are lacking. judged: the file of which it is being found out whether anything names it; empty once something
     does. replica_left: whether a replica left this node, and perhaps with it what named some files. no_room: why the disk takes
