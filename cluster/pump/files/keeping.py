@@ -4,7 +4,8 @@ A file is needed while a stored record here names it, or a promise for it lasts.
 than it was applied: then it is certain that no command in the log names the file for the first time. If no such command comes,
 the leader appends an entry without any. It may not have the same promise, so a follower shows it one that is overdue.
 
-What a replica named that left this node stays for an hour: the one that replaces it may still be fetching it.
+What a replica named that left this node stays for an hour: the one that replaces it may still be fetching it. Nobody notes
+which replica that was. So while more of them leave, a file goes when two looks, an hour apart, have found no name for it.
 
 A node can have thousands of replicas. So a look takes several turns, and goes on where it was.
 
@@ -46,6 +47,8 @@ class Keeping:
         """What may not be needed, and was so at the last look."""
         self._all_ms = now_ms + LEFT_MS
         """When all files are looked at: what named them may have left this node before it was started."""
+        self._spared_ms = self._all_ms
+        """Until then, a file without a name may be of the last replica that left."""
         self._looks: deque[Iterator[None]] = deque()
         """Those that are under way, step by step."""
         self._late: dict[ShardReplica, Hold] = {}
@@ -71,15 +74,17 @@ class Keeping:
             self._files.found_damaged(self._files.damaged.popitem()[0], self._turn.batch)
         if self._files.replica_left:
             self._files.replica_left = False
-            self._all_ms = now_ms + LEFT_MS
+            self._spared_ms = now_ms + LEFT_MS
+            self._all_ms = min(self._all_ms, self._spared_ms)
         if now_ms >= self._look_ms and not self._looks:
             self._look_ms = now_ms + LOOK_MS
             doubted, self._doubted = self._doubted, self._files.doubtful
             self._files.doubtful = {}
             self._looks += [self._look_at(doubted), self._look_at_promises(self._clocks.wall_ms(now_ms))]
         if now_ms >= self._all_ms:
-            self._all_ms = math.inf
-            self._looks.append(self._look_at(self._all()))
+            spares = now_ms < self._spared_ms
+            self._all_ms = self._spared_ms if spares else math.inf
+            self._looks.append(self._look_at(self._all(), now_ms if spares else None))
             self._files.doubtful |= dict.fromkeys([*self._files.lacking, *self._files.away])  # or they are sought for ever
         if self._files.size_lost and not self._files.unread:
             self._files.size_lost, self._files.unread = False, dict.fromkeys(self._replicas)
@@ -106,12 +111,13 @@ class Keeping:
             yield from hashes
             hashes = self._files.store.after(hashes[-1])
 
-    def _look_at(self, hashes: Iterable[str]) -> Iterator[None]:
-        """Erase those of these files that nobody needs."""
+    def _look_at(self, hashes: Iterable[str], sparing_ms: float | None = None) -> Iterator[None]:
+        """Erase those of these files that nobody needs. sparing_ms: the time, if they go only after an hour without a name."""
         for hash in hashes:
             self._files.judged = hash
             named = hash in self._files.held or (yield from self._names(hash))
-            if not named and self._files.judged == hash and hash not in self._files.held:
+            unneeded = not named and self._files.judged == hash and hash not in self._files.held
+            if unneeded and (sparing_ms is None or sparing_ms >= self._files.left_over.setdefault(hash, sparing_ms) + LEFT_MS):
                 self._files.store.erase(self._turn.batch, hash)
                 self._files.lacks_no_more(hash)
             yield

@@ -52,6 +52,8 @@ class Files:
     those of them for which somebody waits. not_archived: what the archive did not have. named_now: files that have got names
     since the archiver looked last. settled: those that have come since then, or are not needed any more.
 
+    left_over: files that nothing named while replicas kept leaving, each with the time at which that was first seen.
+
     damaged: files that a reader could not read, and that are still to be erased. size_lost: whether a file was erased whose
     size only the documents that name it can tell.
 
@@ -91,6 +93,7 @@ class Files:
         self.settled: dict[str, None] = {}
         self.judged = ""
         self.replica_left = False
+        self.left_over: dict[str, float] = {}
         self.damaged: dict[str, None] = {}
         self.size_lost = False
         self.has_news = True
@@ -203,6 +206,7 @@ class Files:
         """This node should have a file."""
         if hash == self.judged:
             self.judged = ""
+        self.left_over.pop(hash, None)
         if hash not in self.away and not self.has(hash):
             self.has_news = True
             self.lacking[hash] = size
@@ -259,7 +263,7 @@ class Files:
 
     def lacks_no_more(self, hash: str) -> None:
         """This node has a file now, or nothing here names it any more."""
-        for files in (self.lacking, self.away, self.read, self.lacked_by):
+        for files in (self.lacking, self.away, self.read, self.lacked_by, self.left_over):
             files.pop(hash, None)
         self.gone.discard(hash)
         self.not_archived.discard(hash)

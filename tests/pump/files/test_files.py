@@ -545,6 +545,48 @@ def with_saved_name(monkeypatch: pytest.MonkeyPatch) -> tuple[World, Client, str
     return world, client, sent["hash"]
 
 
+def leave_often(world: World, node: SimulatedNode, times: int) -> None:
+    """Let a node think every half second that one more replica has left it."""
+    for _ in range(times):
+        node.directory.files.replica_left = node.directory.files.has_news = True
+        node.turn()
+        world.run(500)
+
+
+def left_behind(monkeypatch: pytest.MonkeyPatch) -> tuple[World, SimulatedNode, dict[str, Any]]:
+    """A node that keeps files for two seconds after their replica, and a file whose replica has just left it."""
+    monkeypatch.setattr(file_keeping, "LEFT_MS", 2_000.0)
+    monkeypatch.setattr(file_keeping, "LOOK_MS", 500.0)
+    world, client, sent = with_upload(nodes=4, pump=PumpConfig(uploads_kept_ms=1_000))
+    hang(client, "wall", "a", sent)
+    world.run(3_000)
+    shard, leader = world.shard_of("wall", "album"), world.leader("wall", "album")
+    (joining,) = world.others(*world.holders(shard))
+    leaving = world.others(leader, joining)[0]
+    leave_often(world, leaving, 3)
+    while shard in leaving.pump.replicas:
+        leader.pump.changes.move_step(shard, leaving.name, joining.name, world.now_ms)
+        world.run(10)
+    return world, leaving, sent
+
+
+def test_a_file_that_was_left_behind_goes_although_replicas_keep_leaving(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each of them began the hour anew. No erasure reaches such a file."""
+    world, node, sent = left_behind(monkeypatch)
+    leave_often(world, node, 3)
+    assert has(node, sent["hash"]), "the next replica may still fetch it"
+    leave_often(world, node, 9)
+    assert not has(node, sent["hash"])
+
+
+def test_a_file_that_was_left_behind_has_its_time_again_when_it_was_named_since(monkeypatch: pytest.MonkeyPatch) -> None:
+    world, node, sent = left_behind(monkeypatch)
+    for _ in range(12):
+        leave_often(world, node, 1)
+        node.directory.files.need(sent["hash"], sent["size"])  # by a replica that leaves next
+        assert has(node, sent["hash"])
+
+
 def test_a_file_goes_that_loses_its_name_just_before_a_split(monkeypatch: pytest.MonkeyPatch) -> None:
     """The record without the name was written by the new shard, which had never known the name."""
     world, client, hash = with_saved_name(monkeypatch)
