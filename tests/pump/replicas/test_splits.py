@@ -12,10 +12,13 @@ import pytest
 from cluster.errors import StorageDamaged
 from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ReplicaId, ShardId
 from cluster.pump import node_metadata
+from cluster.pump.lanes import Lane
 from cluster.pump.node_metadata import Held
 from cluster.raft.messages import Configuration
 from cluster.session.operations import Kind
 from cluster.shard.messages.turn import DecisionsReply, InviteItem, RaftItem, SnapshotOpening
+from cluster.shard.model.entries import is_cut
+from cluster.shard.persistence.old_history import OldHistory
 from cluster.shard.persistence.split_data import NO_HEIR
 from cluster.shard.split import narrow
 from cluster.shardmap.hashing import key_hash
@@ -246,6 +249,34 @@ def test_no_history_is_handed_to_a_replica_that_has_left() -> None:
     node.pump._splits._erase = erase
     world.run_until(lambda: node.pump.replicas[PARENT].stored.leaving is None)
     assert with_history(node, PARENT) == with_history(node, CHILD) == set()
+
+
+def test_history_is_handed_over_behind_a_beginning_that_came_from_a_peer() -> None:
+    """The peer had deleted more of it. So the old shard dropped all of it, and then told the new one that it lacks nothing."""
+    world, client = started()
+    key = min(key for key in KEYS if key_hash("tally", key) >= AT)
+    document, slow = DocumentId("tally", key), world.others(world.leader_of(PARENT))[0]
+    client.result(Kind.SEND, key, "add", {"amount": 1})
+    world.run(200)
+    for node in world.others(slow):
+        node.pump.save_records(None)
+        node.turn()
+        parent = node.pump.replicas[PARENT]
+        OldHistory(parent.cache, parent.stored.history).cut(document, 1 << 50, node.pump._turn.batch)
+        node.pump._transfers._sending._chunk_bytes = 1
+    for _ in range(3):
+        client.result(Kind.SEND, key, "add", {"amount": 1})
+    erase, slow.pump._splits._erase = slow.pump._splits._erase, lambda shard, now_ms: None  # it has much to hand over
+    world.tell_system("split", {"shard": PARENT, "at": AT})
+    history = HistoryStore(slow.engine, CHILD)
+    world.run_until(lambda: history.first(document) is not None)
+    world.delay_ms = lambda sender, receiver, lane: 500.0 if lane is Lane.BULK else 0.0
+    slow.pump._splits._erase = erase
+    world.run_until(lambda: divided(world))
+    rows = list(history.read(document, 1, 2, 99))
+    assert [first for first, _, _ in rows] == [2, 3, 4, 5]
+    assert is_cut(rows[0][2])
+    assert history.earliest_index(document, 1) == 2
 
 
 def test_what_was_copied_in_doubt_is_no_witness_in_the_new_shard_either() -> None:
