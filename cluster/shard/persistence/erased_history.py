@@ -17,11 +17,12 @@ _MARK = ERASE_CHANNEL.encode()
 
 
 def erases(body: bytes) -> bool:
-    """Whether a row says that nothing is left from before it. Searching for the channel of an erasure first is much faster than
-    decoding every row.
-    """
-    if is_cut(body):
-        return True
+    """Whether a row says that nothing is left from before it."""
+    return is_cut(body) or is_erasure(body)
+
+
+def is_erasure(body: bytes) -> bool:
+    """Whether a row is an operator's erasure. Searching for its channel first is much faster than decoding every row."""
     if _MARK not in body:
         return False
     row = decode_row(body)

@@ -24,7 +24,7 @@ from cluster.shard.messages.turn import Turn
 from cluster.shard.model.document import decode_head, waiting_of
 from cluster.shard.model.entries import decode_first_row, is_cut, row_index
 from cluster.shard.persistence.cache import DocumentCache
-from cluster.shard.persistence.erased_history import erased_through, erases
+from cluster.shard.persistence.erased_history import erased_through, erases, is_erasure
 from cluster.shard.persistence.last_rows import as_first
 from cluster.shard.persistence.old_history import OldHistory
 from cluster.shard.persistence.split_data import NO_HEIR, Heir, HeirOf, SplitLeftovers, SplitStaging
@@ -246,6 +246,7 @@ class StoredShard:
 
         Later rows come too if histories were cut there. They tell that what is lacking, and what was before it, is deleted. The
         row before those of a document also comes: if the archive gave it back while the other replica was away, it lacks that.
+        So does every erasure: when the other replica asked for its entry, only the archive may have had it.
         """
         looked_at = self._history.scan_all(lacking.after, bytes_max)
         rows: list[Piece] = []
@@ -253,7 +254,7 @@ class StoredShard:
         for piece in looked_at:
             row = _row_of(piece[1])
             index = row_index(row)
-            if index <= lacking.first:
+            if index <= lacking.first and not is_erasure(row):
                 before = piece
                 continue
             if before is not None and keys.history_document_of(before[0]) == keys.history_document_of(piece[0]):
@@ -352,7 +353,7 @@ class StoredShard:
                     erased = erased_through(self._history, document)
                     begun = self._history.first(document) is not None
             if row_index(_row_of(body)) <= self.lacking.first:
-                if begun:
+                if begun and not (row_index(_row_of(body)) > erased and is_erasure(_row_of(body))):
                     continue  # the usual case: it is here
                 body = body[: keys.HISTORY_COUNT_BYTES] + as_first(_row_of(body))
             # The sender may not have applied a split or an erasure yet.

@@ -23,6 +23,7 @@ from cluster.session.operations import Consistency, Kind
 from cluster.shard.archived import Marks, last_before, marked
 from cluster.shard.health import HealthEvent
 from cluster.shard.model.document import STUB_FORMAT, decode_head, decode_record
+from cluster.shard.persistence.last_rows import drop_packed
 from cluster.shard.replica import ShardReplica
 from cluster.v1 import admin_pb2
 from tests.pump.archiving.store import Store, ask, leader_of, shard_of, started, with_wrong_leader
@@ -129,6 +130,45 @@ def test_a_node_that_was_away_when_a_document_came_back_gets_its_last_command_fr
     assert not away.pump.replicas[shard_of(world)].incomplete
     assert away.pump.replicas[shard_of(world)].cache.generation > before, "it got a snapshot"
     assert kept(world, "a") == [[2, 3]] * 3
+
+
+@pytest.mark.parametrize(("kind", "left"), [(Kind.SEND, [3, 4]), (Kind.READ, [3])], ids=["changed", "read"])
+def test_a_node_that_was_away_for_an_erasure_and_when_the_document_came_back_erases_too(kind: Kind, left: list[int]) -> None:
+    """After its first snapshot only the archive had the erasure. After the second, that was older than what it asked for."""
+    world, store, client = started(COLD)
+    assert ask(store, client, Kind.SEND, "a", "add", {"amount": 5}).failure is None
+    assert ask(store, client, Kind.CREATE, "b").failure is None
+    store.run(100)
+    away = next(node for node in world.nodes.values() if node is not world.leader("a") and node is not client.node)
+
+    def come_back() -> None:
+        before = away.pump.replicas[shard_of(world)].cache.generation
+        for _ in range(300):  # the logs are cut
+            assert ask(store, client, Kind.SEND, "b", "add", {"amount": 1}).failure is None
+        away.boot()
+        store.run(1_000)
+        assert not away.pump.replicas[shard_of(world)].incomplete
+        assert away.pump.replicas[shard_of(world)].cache.generation > before, "it got a snapshot"
+
+    store.run(300)
+    world.cut_off(away.name)  # it hangs. While it is gone, nothing is shelved
+    order = {"reason": "she asked for it", "history": True}
+    assert ask(store, client, Kind.ERASE, "a", "", order, principal="root@acme").failure is None
+    for _ in range(100):
+        store.run(100)
+        if is_shelved(world, "a"):
+            break
+    for node in world.others(away):
+        replica = node.pump.replicas[shard_of(world)]
+        assert drop_packed(replica.cache, replica.stored.history, DocumentId("tally", "a"), node.pump._turn.batch)
+    away.crash(lose_unsynced=False)
+    world.reconnect()
+    come_back()
+    away.crash(lose_unsynced=False)
+    used = ("add", {"amount": 1}) if kind is Kind.SEND else ()
+    assert ask(store, client, kind, "a", *used).failure is None
+    come_back()
+    assert kept(world, "a") == [left] * 3
 
 
 def kept(world: World, key: str) -> list[list[int]]:
