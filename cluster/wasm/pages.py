@@ -108,7 +108,9 @@ class Pages:
 def pages_are_known() -> bool:
     """Whether this kernel tells which pages were written. It is tried, because emulated ones may tell nonsense."""
     try:
-        file = os.memfd_create("moot")
+        file = ctypes.CDLL(None).memfd_create(b"moot", 0)  # `os` lacks it in builds for old systems, as in conda-forge's
+        if file < 0:
+            return False
         try:
             os.write(file, b"file" * PAGE)
             memory = mmap.mmap(file, 0, access=mmap.ACCESS_COPY)

@@ -242,3 +242,8 @@ def test_where_the_kernel_does_not_tell_no_instance_is_kept(monkeypatch: pytest.
     assert len({guest.call(b"", FUEL) for _ in range(3)}) == 1
     assert not is_kept(guest)
     pages_are_known.cache_clear()
+
+
+def test_instances_are_kept_by_a_python_that_was_built_for_old_systems(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delattr("os.memfd_create", raising=False)
+    assert pages_are_known.__wrapped__()
