@@ -444,7 +444,7 @@ def test_an_index_that_is_gone_ends_its_watches() -> None:
 
 
 @pytest.mark.parametrize("dies", [False, True], ids=["its stream", "its node"])
-def test_a_question_that_is_about_to_be_answered_again_ends_with(dies: bool) -> None:
+def test_a_question_that_is_about_to_be_answered_again_ends_with_its_stream(dies: bool) -> None:
     """Its answer was the same, so it began to wait again, for nobody."""
     world, _ = started(shards=1)
     leader = world.leader("k0", "score")
