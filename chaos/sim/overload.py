@@ -72,8 +72,11 @@ class Overload:
         """Whether the balancer has moved the leader meanwhile. The new one gets everything at once, and knows nobody yet."""
 
     def costs_ms(self, command: Command) -> float:
-        """A replica runs a command next. Returns how long that takes."""
-        if command.kind != Kind.SEND or not (command.space == DEAR_SPACE or (command.space == SPACE and self._goes_on)):
+        """A replica runs a command next. Returns how long that takes.
+
+        While the crowd is here, only its commands take time. A greedy client may still repeat writes that it has given up.
+        """
+        if command.kind != Kind.SEND or command.space != (SPACE if self._goes_on else DEAR_SPACE):
             return 0.0
         asked: dict[str, int] = msgspec.json.decode(command.payload)
         if command.space == SPACE:
