@@ -106,10 +106,10 @@ class Shares:
         elif commands:
             self._quick_ms = now_ms
 
-    def rests_until_ms(self, now_ms: float) -> float:
-        """When the next command may run that takes `DEAR_MS`."""
-        others = now_ms - self._quick_ms < HALF_LIFE_MS
-        return self._dear.level_ms - DEAR_LEVEL_MS if others else now_ms
+    @property
+    def rests_until_ms(self) -> float:
+        """When the next command may run that takes `DEAR_MS`: when these are within their share, or others have left."""
+        return min(self._dear.level_ms - DEAR_LEVEL_MS, self._quick_ms + HALF_LIFE_MS)
 
     def space(self, name: str, now_ms: float) -> SpaceAccount:
         """The account of a space."""

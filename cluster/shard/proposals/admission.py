@@ -293,7 +293,7 @@ class Admission:
         taken, self._own = self._own, []
         due, self._due = self._due, None
         self._taken_ms = 0.0
-        rests_until_ms = self._shares.rests_until_ms(now_ms)
+        rests_until_ms = self._shares.rests_until_ms
         most_ms = DEAR_MS if rests_until_ms > now_ms else math.inf
         resting: list[Callable[[], None]] = []
         while self._taken_ms < SLICE_MS:
@@ -353,7 +353,7 @@ class Admission:
         if self._ended_ms is not None and took_ms >= PACE_LEAST_MS:
             self._wall_ms = PACE_KEPT * self._wall_ms + min(now_ms - self._ended_ms, PACE_MAX * took_ms)
             self._took_ms = PACE_KEPT * self._took_ms + took_ms
-        rests = self._shares.rests_until_ms(now_ms) > now_ms
+        rests = self._shares.rests_until_ms > now_ms
         self._ended_ms = now_ms if self.commands and not rests else None
 
     # -- refusals ----------------------------------------------------------------------------------------------------
