@@ -392,6 +392,17 @@ def test_a_leader_that_missed_the_decision_learns_it_from_a_follower(monkeypatch
     assert set(report_on(third).right) >= {leader.name, third.name}
 
 
+def assert_held_until_healed(world: World, victim: SimulatedNode, client: Client) -> None:
+    """The victim comes to lead, and takes no command for the document before it is healed."""
+    transfer(world, leader_of(world), victim)
+    world.run_until(lambda: replica_of(victim).intake.led_term is not None)
+    refused = world.client(victim.name).call(Kind.SEND, "a", "claim", {"cell": 2, "owner": "ann"}, space="board")
+    assert "being compared" in failure_of(refused).message
+    world.delay_ms = lambda sender, receiver, lane: 0.0
+    world.run_until(lambda: healed(world), within_ms=20_000)
+    assert claim(client, 2, "ann").failure is None
+
+
 def test_a_new_leader_takes_no_command_for_a_document_in_doubt() -> None:
     """It took them until it examined the document, a second later if its log was long. A wrong leader answered them."""
     world, victim, _ = with_one_that_differs()
@@ -404,13 +415,7 @@ def test_a_new_leader_takes_no_command_for_a_document_in_doubt() -> None:
     world.delay_ms = lambda sender, receiver, lane: 5_000.0 if lane is Lane.BULK and sender == third.name else 0.0
     assert claim(client, 1, MARKER).failure is None
     world.run_until(lambda: bool(victim.pump.divergences.reports.all()))
-    transfer(world, leader, victim)
-    world.run_until(lambda: replica_of(victim).intake.led_term is not None)
-    refused = world.client(victim.name).call(Kind.SEND, "a", "claim", {"cell": 2, "owner": "ann"}, space="board")
-    assert "being compared" in failure_of(refused).message
-    world.delay_ms = lambda sender, receiver, lane: 0.0
-    world.run_until(lambda: healed(world), within_ms=20_000)
-    assert claim(client, 2, "ann").failure is None
+    assert_held_until_healed(world, victim, client)
 
 
 def test_followers_remind_a_new_leader_at_once() -> None:
@@ -447,13 +452,7 @@ def test_a_new_leader_that_was_outvoted_takes_no_command_for_the_document(monkey
         assert beside(client, cell).failure is None
     outvoted_and_not_healed(monkeypatch, world, victim)
     world.delay_ms = lambda sender, receiver, lane: 300.0 if lane is Lane.BULK else 0.0
-    transfer(world, leader, victim)
-    world.run_until(lambda: replica_of(victim).intake.led_term is not None)
-    refused = world.client(victim.name).call(Kind.SEND, "a", "claim", {"cell": 2, "owner": "ann"}, space="board")
-    assert "being compared" in failure_of(refused).message
-    world.delay_ms = lambda sender, receiver, lane: 0.0
-    world.run_until(lambda: healed(world), within_ms=20_000)
-    assert claim(client, 2, "ann").failure is None
+    assert_held_until_healed(world, victim, client)
 
 
 def test_a_new_leader_that_was_outvoted_makes_no_majority_with_a_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -512,16 +512,22 @@ def test_a_file_that_only_a_lost_node_may_have_does_not_keep_its_replica_there()
     world.run_until(lambda: has(joining, sent["hash"]))
 
 
-def test_a_node_stops_looking_for_a_file_that_left_with_its_replica(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It asked for ever. If the file came after all, it stayed there, also when its document was erased."""
-    monkeypatch.setattr(file_keeping, "LEFT_MS", 1_000.0)
+def before_a_move(monkeypatch: pytest.MonkeyPatch) -> tuple[World, dict[str, Any], SimulatedNode, SimulatedNode, SimulatedNode]:
+    """Four nodes and a file that a document names. Returns also its leader, a follower, and the node without a replica."""
     monkeypatch.setattr(file_keeping, "LOOK_MS", 500.0)
     world, client, sent = with_upload(nodes=4, pump=PumpConfig(uploads_kept_ms=1_000))
     hang(client, "wall", "a", sent)
     world.run(3_000)
-    shard, leader = world.shard_of("wall", "album"), world.leader("wall", "album")
-    (joining,) = world.others(*world.holders(shard))
-    leaving = world.others(leader, joining)[0]
+    leader = world.leader("wall", "album")
+    (joining,) = world.others(*world.holders(world.shard_of("wall", "album")))
+    return world, sent, leader, world.others(leader, joining)[0], joining
+
+
+def test_a_node_stops_looking_for_a_file_that_left_with_its_replica(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It asked for ever. If the file came after all, it stayed there, also when its document was erased."""
+    monkeypatch.setattr(file_keeping, "LEFT_MS", 1_000.0)
+    world, sent, leader, leaving, joining = before_a_move(monkeypatch)
+    shard = world.shard_of("wall", "album")
     leaving.pump._files.receipts._paused[sent["hash"]] = world.now_ms + 8_000  # nobody has answered
     leaving.directory.files.note_damaged(sent["hash"])
     world.run_until(
@@ -556,13 +562,8 @@ def leave_often(world: World, node: SimulatedNode, times: int) -> None:
 def left_behind(monkeypatch: pytest.MonkeyPatch) -> tuple[World, SimulatedNode, dict[str, Any]]:
     """A node that keeps files for two seconds after their replica, and a file whose replica has just left it."""
     monkeypatch.setattr(file_keeping, "LEFT_MS", 2_000.0)
-    monkeypatch.setattr(file_keeping, "LOOK_MS", 500.0)
-    world, client, sent = with_upload(nodes=4, pump=PumpConfig(uploads_kept_ms=1_000))
-    hang(client, "wall", "a", sent)
-    world.run(3_000)
-    shard, leader = world.shard_of("wall", "album"), world.leader("wall", "album")
-    (joining,) = world.others(*world.holders(shard))
-    leaving = world.others(leader, joining)[0]
+    world, sent, leader, leaving, joining = before_a_move(monkeypatch)
+    shard = world.shard_of("wall", "album")
     leave_often(world, leaving, 3)
     while shard in leaving.pump.replicas:
         leader.pump.changes.move_step(shard, leaving.name, joining.name, world.now_ms)
