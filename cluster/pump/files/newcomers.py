@@ -1,6 +1,6 @@
 """Lets a replica that moves wait until its new node has the large files, too. Otherwise several moves in a row could leave a
-file behind on nodes that have left the shard. What no node has that can be asked holds up no move: a node that is lost for
-good is removed only when its replicas have moved. If it comes back, it keeps their files for an hour.
+file behind on nodes that have left the shard. No move waits for a file that all reachable nodes lack. It could wait for ever,
+because a lost node is removed only when its replicas have moved. A node that comes back keeps their files for an hour.
 
 The leader asks the node while a move waits, so nobody has to tell it.
 """
