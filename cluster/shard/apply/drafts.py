@@ -154,4 +154,5 @@ def erasure(leader: Leader, operation: Operation) -> Draft:
     live = leader.find(operation)
     if live is None or not live.epoch:
         raise UnknownDocument(f"{operation.space}/{operation.key} was never created")
+    erasures.check_not_frozen(live)
     return Draft(ERASE_CHANNEL, operation.payload, live.code_hash)

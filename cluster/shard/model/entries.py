@@ -34,7 +34,7 @@ class Rules(NamedTuple):
     remembered answers are limited. many_sessions: documents remember more sessions. shelves, erases: leaders may log that.
     stays_deleted: a creation on first use is refused behind a deletion. ends_chain: an erasure or a thaw leaves nothing of its
     own entry's earlier epochs in the new chain. marks_spelling: an answer is kept without a digest if its command was checked
-    against other code than the document has.
+    against other code than the document has. erases_frozen: an erasure runs also on a replica that has frozen the document.
     """
 
     keeps_keys: bool = True
@@ -45,6 +45,7 @@ class Rules(NamedTuple):
     stays_deleted: bool = True
     ends_chain: bool = True
     marks_spelling: bool = True
+    erases_frozen: bool = True
 
 
 RULES = {
@@ -57,8 +58,9 @@ RULES = {
         stays_deleted=False,
         ends_chain=False,
         marks_spelling=False,
+        erases_frozen=False,
     ),
-    2: Rules(many_sessions=False, stays_deleted=False, ends_chain=False, marks_spelling=False),
+    2: Rules(many_sessions=False, stays_deleted=False, ends_chain=False, marks_spelling=False, erases_frozen=False),
     3: Rules(),
 }
 """By version. A rule that holds in all that are left can go, with the branches that ask for it."""

@@ -24,7 +24,7 @@ from cluster.shard.messages.turn import Turn
 from cluster.shard.model.document import decode_head, waiting_of
 from cluster.shard.model.entries import decode_first_row, is_cut, row_index
 from cluster.shard.persistence.cache import DocumentCache
-from cluster.shard.persistence.erased_history import erased_through, erases, is_erasure
+from cluster.shard.persistence.erased_history import erase_ahead, erased_through, erases, is_erasure
 from cluster.shard.persistence.last_rows import as_first
 from cluster.shard.persistence.old_history import OldHistory
 from cluster.shard.persistence.split_data import NO_HEIR, Heir, HeirOf, SplitLeftovers, SplitStaging
@@ -360,6 +360,8 @@ class StoredShard:
             if self._cache.owns(document.space, document.key) and row_index(_row_of(body)) >= erased:
                 if erases(_row_of(body)):
                     self._history.erase_before(turn.batch, document, *keys.history_position(name))
+                if is_erasure(_row_of(body)):
+                    erase_ahead(self._history, turn.batch, document, keys.history_position(name), row_index(_row_of(body)))
                 if is_cut(_row_of(body)) and not decode_first_row(_row_of(body)).record:
                     self.note_cut(turn.batch)
                 self._history.put_named(turn.batch, name, body)

@@ -29,6 +29,7 @@ from cluster.errors import (
     ClusterError,
     CodeMissing,
     DocumentDeleted,
+    DocumentFrozen,
     InvalidName,
     InvalidPayload,
     InvalidRequest,
@@ -657,8 +658,8 @@ class Batcher:
 
 def _may_be_new(error: ClusterError, stored: Answer) -> bool:
     """Whether the same code may refuse an operation like this, although it was logged before: the time of its upload is over,
-    the owners have lowered a limit, or the leader had left the question to the gate in the log.
+    the owners have lowered a limit, the document has frozen, or the leader had left the question to the gate in the log.
     """
     if isinstance(error, PermissionDenied):
         return stored.code == Code.DENIED
-    return isinstance(error, UploadLost) or error.details.get("limit") == "steps_max"
+    return isinstance(error, UploadLost | DocumentFrozen) or error.details.get("limit") == "steps_max"

@@ -5,16 +5,19 @@ away.
 from __future__ import annotations
 
 import base64
+from collections.abc import Callable
 
 import msgspec
 
-from cluster.ids import DocumentId
+from cluster.ids import DocumentId, NodeId
 from cluster.session.operations import Kind, Reply
 from cluster.shard.apply import thaws as thawing
 from cluster.shard.divergence import freeze
 from cluster.shard.messages.divergence import Remedy
 from cluster.shard.messages.turn import Turn
-from tests.pump.planting import MARKER, claim, followers_of, leader_of, planted, replica_of, reports, restarted, state
+from cluster.shard.model.document import FREEZE_AFTER_DIVERGENCE
+from cluster.storage.engine import Family
+from tests.pump.planting import MARKER, claim, followers_of, healed, leader_of, planted, replica_of, reports, restarted, state
 from tests.pump.tally import session_id
 from tests.pump.world import Client, SimulatedNode, World, failure_of
 
@@ -169,3 +172,70 @@ def test_a_document_that_is_the_same_everywhere_is_not_thawed() -> None:
     refused = failure_of(thaw(client, order(leader_of(world), 2)))
     assert (refused.reason, "not frozen" in refused.message) == ("INVALID_REQUEST", True)
     assert msgspec.msgpack.decode(world.records("a", "board")[0])[2] == 1, "its epoch"
+
+
+SECRET = "what-ann-said"
+
+
+def with_secret(world: World) -> list[str]:
+    """The nodes that have the secret in a history or in the document."""
+    return [
+        node.name
+        for node in world.nodes.values()
+        if SECRET.encode() in replica_of(node).cache.get("board", "a").record()
+        or any(SECRET.encode() in value for _, value in node.engine.scan(Family.HISTORY, b"", b"\xff" * 16))
+    ]
+
+
+def erase(client: Client, *, history: bool) -> Reply:
+    told = {"reason": "she asked for it", "history": history}
+    return client.insist(Kind.ERASE, "a", payload=told, space="board", principal="root@acme")
+
+
+def with_one_frozen_early(leaks: Callable[[NodeId], str]) -> tuple[World, Client]:
+    """A follower has heard of a freeze before it applies the commands that follow here."""
+    world = planted(leaks)
+    client = world.client(leader_of(world).name)
+    assert claim(client, 1, SECRET).failure is None
+    world.run(300)
+    replica_of(followers_of(world)[0]).cache.get("board", "a").frozen = FREEZE_AFTER_DIVERGENCE
+    return world, client
+
+
+def test_a_follower_that_froze_early_keeps_no_past_that_the_others_have_erased() -> None:
+    world, client = with_one_frozen_early(lambda name: f"host-of-{name}")
+    last = [
+        client.operation(Kind.SEND, "a", "claim", {"cell": 1, "owner": MARKER}, space="board"),
+        client.operation(Kind.ERASE, "a", "", {"reason": "she asked", "history": True}, space="board", principal="root@acme"),
+    ]
+    client.submit_all(*last)
+    world.run_until(lambda: all(each and each[0].remedy is Remedy.FROZEN for each in reports(world).values()))
+    assert [client.replies[each.id][0].failure for each in last] == [None, None]
+    assert thaw(client, order(leader_of(world), 2)).failure is None
+    world.run(500)
+    assert len(set(world.records("a", "board"))) == 1
+    assert with_secret(world) == []
+
+
+def test_nor_does_it_keep_a_document_whose_name_is_used_again_before_it_is_repaired() -> None:
+    """A repair brings the history of the present epoch, and the erasure is in the one before."""
+    world, client = with_one_frozen_early(lambda name: "")
+    last = [
+        client.operation(Kind.SEND, "a", "claim", {"cell": 2, "owner": "ben"}, space="board"),
+        client.operation(Kind.ERASE, "a", "", {"reason": "she asked"}, space="board", principal="root@acme"),
+        client.operation(Kind.CREATE, "a", space="board"),
+    ]
+    client.submit_all(*last)
+    world.run_until(lambda: healed(world))
+    assert [client.replies[each.id][0].failure for each in last] == [None] * 3
+    assert with_secret(world) == []
+
+
+def test_nothing_is_erased_of_a_document_that_its_leader_has_frozen() -> None:
+    world, client = frozen_world()
+    replica_of(followers_of(world)[0]).cache.get("board", "a").frozen = ""  # it has not heard of it
+    records = world.records("a", "board")
+    refused = failure_of(erase(client, history=False))
+    assert (refused.reason, refused.applied) == ("DOCUMENT_FROZEN", "no")
+    world.run(300)
+    assert world.records("a", "board") == records

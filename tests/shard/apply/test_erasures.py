@@ -148,12 +148,35 @@ def test_the_chain_tells_nothing_of_an_epoch_that_ended_in_the_same_entry(semant
     assert len(chains) == (2 if semantics == 2 else 1)
 
 
-@pytest.mark.parametrize(("frozen", "refusal"), [(FREEZE_AFTER_DIVERGENCE, "DOCUMENT_FROZEN"), (FREEZE_AFTER_POISON, "")])
-def test_a_frozen_document_is_erased_if_its_replicas_are_equal(frozen: str, refusal: str) -> None:
+@pytest.mark.parametrize("semantics", [2, 3])
+@pytest.mark.parametrize("frozen", [FREEZE_AFTER_DIVERGENCE, FREEZE_AFTER_POISON])
+def test_an_erasure_in_the_log_runs_on_a_frozen_document(frozen: str, semantics: int) -> None:
+    """But leaders of release 0.2 log erasures that they refuse themselves."""
     parts = told()
     parts.live("a").frozen = frozen
-    assert reason(parts.apply(erase(parts))[0]) == refusal
-    assert decode_record(parts.live("a").record()).alive is bool(refusal)
+    parts.commit([erase(parts)], Turn(), semantics=semantics)
+    assert decode_record(parts.live("a").record()).alive is (frozen == FREEZE_AFTER_DIVERGENCE and semantics == 2)
+
+
+@pytest.mark.parametrize(("frozen", "refusals"), [(FREEZE_AFTER_DIVERGENCE, ["DOCUMENT_FROZEN"]), (FREEZE_AFTER_POISON, [])])
+def test_a_leader_logs_no_erasure_while_replicas_differ(
+    frozen: str, refusals: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("cluster.shard.model.directory.Decisions.upgraded", True)
+    parts = told()
+    parts.live("a").frozen = frozen
+    replies, entries = parts.make_entries(parts.operation(Kind.ERASE, "a", "", msgspec.json.encode(EraseOrder("she asked"))))
+    assert (list(map(reason, replies)), bool(entries)) == (refusals, not refusals)
+
+
+def test_an_erasure_that_ran_before_the_freeze_gets_its_first_answer(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.shard.model.directory.Decisions.upgraded", True)
+    parts = told()
+    command = erase(parts, history=True, session=SESSION, sequence=4)
+    (first,) = parts.apply(command)
+    parts.live("a").frozen = FREEZE_AFTER_DIVERGENCE
+    (again,), _ = parts.make_entries(parts.operation(Kind.ERASE, "a", "", command.payload, session=SESSION, sequence=4))
+    assert (again.failure, again.payload) == (None, first.payload)
 
 
 def test_a_leader_erases_nothing_while_older_nodes_may_take_part(monkeypatch: pytest.MonkeyPatch) -> None:

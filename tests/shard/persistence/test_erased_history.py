@@ -5,7 +5,7 @@ from __future__ import annotations
 from cluster.ids import LogIndex, ShardId
 from cluster.shard.apply.shelving import shelve_command, unshelve_command
 from cluster.shard.messages.turn import Turn
-from cluster.shard.model.document import decode_record
+from cluster.shard.model.document import FREEZE_AFTER_DIVERGENCE, decode_record
 from cluster.shard.model.entries import Command, CommandKind
 from cluster.shard.persistence.last_rows import drop_packed, last_row
 from cluster.shard.persistence.snapshot import Lacking, Piece, StoredShard
@@ -13,7 +13,7 @@ from cluster.shard.persistence.split_data import Heir, SplitLeftovers
 from cluster.shardmap.hashing import HASH_SPACE
 from cluster.storage.engine import Batch, Family
 from cluster.storage.log import ShardLog
-from tests.shard.apply.test_erasures import A, erase, holds_secret, kept, told
+from tests.shard.apply.test_erasures import SECRET, A, erase, holds_secret, kept, told
 from tests.shard.parts import SHARD, TALLY, Parts
 
 HEIR = ShardId(2)
@@ -50,6 +50,17 @@ def test_a_replica_that_skips_the_erasure_learns_of_it_from_the_history() -> Non
     get(away, history_of(parts))
     assert not holds_secret(away)
     assert history_of(away) == history_of(parts)
+
+
+def test_so_it_does_from_one_that_froze_early_and_erased_at_an_earlier_position() -> None:
+    away, early = told(), told()
+    early.live("a").frozen = FREEZE_AFTER_DIVERGENCE
+    for parts in (away, early):
+        for _ in range(3):
+            parts.apply(parts.add("a", SECRET))
+    early.apply(erase(early, history=True))
+    get(away, history_of(early))
+    assert history_of(away) == history_of(early)
 
 
 def drop(parts: Parts) -> None:
