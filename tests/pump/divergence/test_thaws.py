@@ -133,6 +133,19 @@ def test_a_voter_that_slept_through_the_freeze_keeps_what_it_has_and_is_frozen_t
     assert state(leader)["board"][9]["owner"] == "ann"
 
 
+def test_a_thaw_does_not_wait_for_a_voter_that_could_not_undo_the_freeze() -> None:
+    """The leader compares again, and the voter that is away could agree with either. But both are frozen."""
+    world, client = frozen_world()
+    leader, (follower, away) = leader_of(world), followers_of(world)
+    away.crash()
+    detector = leader.pump.divergences
+    detector.reports.keep(msgspec.structs.replace(detector.reports.all()[0], remedy=Remedy.WAITING, sides=()))
+    world.run(3_000)
+    assert not detector.reports.open
+    told = order(follower, 2)
+    assert client.call(Kind.THAW, "a", "", told, space="board", principal="root@acme").failure is None
+
+
 def test_a_thaw_that_is_repeated_late_or_wrong_changes_nothing() -> None:
     world, client = frozen_world()
     chosen = followers_of(world)[0]
