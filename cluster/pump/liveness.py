@@ -30,7 +30,9 @@ from cluster.shard.members import Members
 NEVER = float("-inf")
 
 ROUNDS_KEPT = 64
-"""The send times of this many rounds are kept. An answer to an older round is ignored."""
+"""The send times of at least this many rounds are kept, and of all that left within the longest standstill: reads may begin
+thousands of rounds a second. An answer to an older round is ignored.
+"""
 
 LISTED_PER_MS = 100
 """A changed list is sent again after one millisecond for this many entries, at the earliest."""
@@ -258,7 +260,8 @@ class NodeLiveness:
         self._news = News()
         self.round = generation << ROUND_BITS
         """The newest round of heartbeats."""
-        self._rounds: deque[tuple[int, float]] = deque(maxlen=ROUNDS_KEPT)
+        self._rounds: deque[float] = deque()
+        """When the newest rounds left."""
         self.repeatable: Repeatable | None = None
         """What to send while this node is in a long step. Replaced as a whole, so another thread can read it at any time."""
         self.standstill_ms_max = standstill_ms_max
@@ -276,7 +279,7 @@ class NodeLiveness:
         """
         if not self._rounds:
             return now_ms
-        return max(now_ms, self._rounds[-1][1] + len(self._led) / LISTED_PER_MS)
+        return max(now_ms, self._rounds[-1] + len(self._led) / LISTED_PER_MS)
 
     @property
     def led_count(self) -> int:
@@ -335,7 +338,9 @@ class NodeLiveness:
         if not self._list_current:
             self._relist()
         self.round += 1
-        self._rounds.append((self.round, now_ms))
+        self._rounds.append(now_ms)
+        while len(self._rounds) > ROUNDS_KEPT and self._rounds[0] < now_ms - self.standstill_ms_max:
+            self._rounds.popleft()
         beats = []
         for node in peers:
             peer = self._peer(node)
@@ -438,7 +443,7 @@ class NodeLiveness:
         age = self.round - reply.round  # rounds are numbered without a gap
         if not 0 <= age < len(self._rounds) or reply.list_needed:
             return None
-        sent_ms = self._rounds[-1 - age][1]
+        sent_ms = self._rounds[-1 - age]
         peer.acked = (reply.round, sent_ms)
         peer.acking = True
         if reply.exceptions or peer.exceptions:

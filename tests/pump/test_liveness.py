@@ -82,6 +82,17 @@ def test_an_acknowledged_round_counts_from_its_send_time() -> None:
     assert pair.a.acked_sent_ms(B, SHARD, TERM) == 10
 
 
+def test_an_answer_counts_however_many_rounds_have_left_since() -> None:
+    """Reads begin a round in every turn. A peer that is further away than the others must not seem to answer none."""
+    pair = leading()
+    reply, _ = pair.b.on_heartbeat(A, pair.beat(10), 60)
+    assert reply is not None
+    for number in range(500):
+        pair.beat(10 + number / 5)
+    pair.a.on_reply(B, reply, 110)
+    assert pair.a.acked_sent_ms(B, SHARD, TERM) == 10
+
+
 def test_a_round_sent_before_the_group_was_led_does_not_count_for_it() -> None:
     """Trap 35: a late acknowledgement must not confirm a later leadership."""
     pair = Pair()
