@@ -49,7 +49,7 @@ def read_without_quorum(patch: Patch) -> None:
         state.effects.reads_ready.extend(item[:2] for item in state.reads_waiting)
         state.reads_waiting.clear()
 
-    patch.set(reads, "_answer", answer)
+    patch.set(reads, "answer_confirmed", answer)
 
 
 @mutant("a new leader answers reads before it knows what earlier leaders committed (trap 34)")
@@ -128,7 +128,7 @@ def read_confirmed_by_an_earlier_round(patch: Patch) -> None:
             state.reads_acked = {**state.reads_acked, peer: acked_ms}
         original(state)
 
-    original = patch.set(reads, "_answer", answer)
+    original = patch.set(reads, "answer_confirmed", answer)
 
 
 @mutant("reads need one voter fewer than commits (trap 36)")
@@ -138,7 +138,7 @@ def read_quorum_one_short(patch: Patch) -> None:
             state.reads_acked = {**state.reads_acked, peer: math.inf}
         original(state)
 
-    original = patch.set(reads, "_answer", answer)
+    original = patch.set(reads, "answer_confirmed", answer)
 
 
 @mutant("any replica answers linearizable reads from its own state")

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from cluster.errors import ChangePending, ClusterError, InvalidRequest, LearnerBehind
 from cluster.ids import LogIndex, ReplicaId
-from cluster.raft import configuration, roles, transfer
+from cluster.raft import configuration, reads, roles, transfer
 from cluster.raft.effects import Loss, Ticket
 from cluster.raft.events import ChangeConfiguration
 from cluster.raft.log import size_of
@@ -46,7 +46,7 @@ def on_change(state: State, event: ChangeConfiguration, now_ms: float) -> None:
 
 
 def _refusal(state: State) -> ClusterError | None:
-    if state.transfer_to is not None:
+    if state.transfer_to is not None or state.retiring:
         return transfer.transferring(state)
     if state.commit_index < state.term_start or state.commit_index < state.configured:
         # Otherwise two leaders could change different old configurations, and commit with quorums that share no replica (trap
@@ -79,6 +79,7 @@ def _append(state: State, wanted: Configuration, now_ms: float) -> None:
             if not state.progress:
                 state.progress = {}
             state.progress[peer] = Progress(index, now_ms)
+    reads.answer_confirmed(state)  # the quorum may be this replica alone now, and then no acknowledgement need ever come
 
 
 def settle(state: State, now_ms: float) -> None:

@@ -33,7 +33,7 @@ def on_read(state: State, event: Read, now_ms: float) -> None:
     if not state.reads_waiting:
         state.reads_waiting = []
     state.reads_waiting.append((event.context, index, now_ms))
-    _answer(state)
+    answer_confirmed(state)
     state.effects.round_needed = bool(state.reads_waiting)
 
 
@@ -52,10 +52,10 @@ def on_peer_acked(state: State, event: PeerAcked, now_ms: float) -> None:
         if not state.reads_acked:
             state.reads_acked = {}
         state.reads_acked[event.peer] = event.sent_at_ms
-        _answer(state)
+        answer_confirmed(state)
 
 
-def _answer(state: State) -> None:
+def answer_confirmed(state: State) -> None:
     """Return the reads that a quorum has confirmed, oldest first. The quorum is the same as for commits (trap 36)."""
     waiting = state.reads_waiting
     acked = state.reads_acked

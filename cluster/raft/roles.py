@@ -21,8 +21,8 @@ from cluster.raft.state import NOBODY, State
 
 def arm_election(state: State, now_ms: float) -> None:
     """Restart the election timeout with a new random length. A replica that may not campaign needs none, unless it waits to
-    hear a lost leader again."""
-    if state.may_campaign or state.lost_leader is not None:
+    hear a lost leader again, or for votes all the same."""
+    if state.may_campaign or state.lost_leader is not None or state.role is not Role.FOLLOWER:
         timeout_ms = state.random.uniform(state.config.election_timeout_ms_min, state.config.election_timeout_ms_max)
         state.deadline_ms = now_ms + timeout_ms
     else:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from dataclasses import replace
 
@@ -11,7 +12,7 @@ from cluster.errors import ChangePending, InvalidRequest, LearnerBehind, NotLead
 from cluster.ids import LogIndex, ReplicaId, Term
 from cluster.raft.configuration import TAG, members_of
 from cluster.raft.effects import Effects, Role
-from cluster.raft.events import Campaign, ChangeConfiguration, LeaderLost, PeerAcked, Read, Transfer
+from cluster.raft.events import Campaign, ChangeConfiguration, Compact, LeaderLost, PeerAcked, Read, Transfer
 from cluster.raft.messages import AppendEntries, Configuration, HardState, TimeoutNow
 from tests.raft.network import TEST_CONFIG, Cluster, led_cluster
 from tests.raft.solo import (
@@ -129,6 +130,17 @@ def test_reads_and_quorum_checks_of_a_joint_configuration_need_each_half() -> No
     solo.persist()
     took_ms = solo.resign(acked=[4, 5])
     assert took_ms <= TEST_CONFIG.election_timeout_ms_min + 1, "the outgoing half is gone"
+
+
+def test_read_that_waits_is_confirmed_when_the_leader_becomes_the_only_voter() -> None:
+    """The other replica may never acknowledge a round again, and an only voter never steps down."""
+    solo = leading(voters=2)
+    change(solo, [1], [2])
+    solo.persist()
+    assert solo.step(Read(7)).round_needed
+    effects = solo.receive(2, accept(1, 2, 1))
+    assert configured(solo.core) == ([1], [2], [])
+    assert effects.reads_ready == [(7, 1)]
 
 
 def test_new_leader_leaves_a_joint_configuration_only_once_it_has_committed_it() -> None:
@@ -301,6 +313,21 @@ def test_leader_without_a_vote_hands_over_and_stops_once_that_is_committed() -> 
     assert isinstance(solo.propose(b"a").refusal, Transferring)
 
 
+@pytest.mark.parametrize("goal", [([1, 2, 3, 4], []), ([2, 3, 4], [])], ids=["promoted", "removed"])
+def test_leader_without_a_vote_takes_no_change_after_its_transfer_has_ended(goal: tuple[list[int], list[int]]) -> None:
+    solo = leading(voters=4)
+    change(solo, [2, 3, 4], [1])
+    acknowledge(solo, 2, 3)
+    solo.step(Transfer(ReplicaId(4)))
+    acknowledge(solo, 2, 3)
+    solo.core.applied_to(solo.core.last_index)
+    solo.receive(4, reject(1, 2, (1, 1)))
+    solo.step(Compact(solo.core.last_index))
+    assert solo.core.transferring_to is None, "the successor needs a snapshot"
+    assert change(solo, *goal).refusal is not None
+    assert solo.core.role is Role.FOLLOWER
+
+
 def test_leader_without_a_vote_stops_even_if_nobody_takes_over() -> None:
     """Trap 45: step down always."""
     solo = leading()
@@ -365,6 +392,22 @@ def test_replica_that_loses_its_vote_campaigns_until_that_is_committed() -> None
     cluster.run_until(lambda: cluster.node(2).core.role is Role.LEADER)
     cluster.run_until(lambda: cluster.node(1).core.role is Role.LEADER)
     cluster.settle()
+
+
+@pytest.mark.parametrize("lost", ["pre-votes", "votes"])
+def test_learner_that_must_campaign_does_so_again_if_its_requests_are_lost(lost: str) -> None:
+    """Replica 2 takes it for a voter, and can neither win without its vote nor get it."""
+    solo = Solo(replica=4, learners=1, term=1, log=[1, 1])
+    solo.receive(2, vote_request(2, (1, 1), pre=True))
+    if lost == "votes":
+        for voter in (2, 3):
+            solo.receive(voter, vote_reply(2, True, pre=True))
+        solo.persist()
+    assert solo.core.role is (Role.CANDIDATE if lost == "votes" else Role.PRE_CANDIDATE)
+    assert to(solo.at_deadline(), 2) == [vote_request(solo.core.term + 1, (2, 1), pre=True)]
+    for voter in (1, 2):
+        solo.receive(voter, vote_reply(solo.core.term, False, pre=True))
+    assert (solo.core.role, solo.core.deadline_ms) == (Role.FOLLOWER, math.inf), "once refused, it waits to be asked again"
 
 
 def test_replica_that_loses_its_vote_stands_behind_all_voters_when_the_leader_is_lost() -> None:
