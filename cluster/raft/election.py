@@ -126,11 +126,7 @@ def on_leader_lost(state: State, _: LeaderLost, now_ms: float) -> None:
     if state.config.lease_reads:
         _hasten_election(state, now_ms)
         return
-    state.lost_leader = state.leader
-    state.lost_ms = now_ms
-    state.lost_retries = 0
-    state.loss = Loss.SILENT
-    state.leader = None
+    _lose_leader(state, now_ms)
     if not state.may_campaign:
         roles.arm_election(state, now_ms)
         return
@@ -139,6 +135,14 @@ def on_leader_lost(state: State, _: LeaderLost, now_ms: float) -> None:
         _stand(state, now_ms)
     else:
         state.deadline_ms = min(state.deadline_ms, now_ms + rank * state.config.stagger_ms)
+
+
+def _lose_leader(state: State, now_ms: float) -> None:
+    state.lost_leader = state.leader
+    state.lost_ms = now_ms
+    state.lost_retries = 0
+    state.loss = Loss.SILENT
+    state.leader = None
 
 
 def _hasten_election(state: State, now_ms: float) -> None:
@@ -186,6 +190,8 @@ def _stand(state: State, now_ms: float) -> None:
     elif could_win(state, now_ms):
         _pre_campaign(state, now_ms)
     elif state.role is Role.FOLLOWER:
+        if state.leader is not None:
+            _lose_leader(state, now_ms)  # it is silent, and only a follower without a leader can sleep until that changes
         roles.arm_election(state, now_ms)
     else:
         roles.become_follower(state, state.term, None, now_ms)

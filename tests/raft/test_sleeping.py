@@ -292,6 +292,23 @@ def test_who_can_not_win_asks_nobody_and_sleeps() -> None:
     assert to(solo.at_deadline(), 2), "with one other it can win"
 
 
+@pytest.mark.parametrize("leases", [False, True])
+def test_a_follower_that_is_cut_off_gives_its_leader_up_and_sleeps_until_that_is_heard_again(leases: bool) -> None:
+    solo = sleeping_follower(config=replace(TEST_CONFIG, lease_reads=leases))
+    solo.now_ms += TIMEOUT_MS
+    solo.silent = {2, 3}
+    solo.step(LivenessChanged())
+    for _ in range(3):
+        if not solo.core.asleep:
+            solo.at_deadline()
+    assert (solo.core.leader, asleep(solo.core)) == (None, True)
+    solo.now_ms += 50
+    solo.silent = set()
+    solo.heard[2, 1] = solo.now_ms
+    solo.step(LivenessChanged())
+    assert solo.core.leader == 2
+
+
 def test_a_candidate_whose_voters_vanish_gives_up_for_now() -> None:
     solo = campaigning()
     solo.silent = {2, 3}
