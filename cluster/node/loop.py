@@ -223,6 +223,17 @@ class NodeLoop:
         error = Unavailable("this node is just starting", retry_after_ms=100)
         self.answer_control(stream, Reply(operation.id, failure=failure_of(error)))
 
+    def make_durable(self) -> None:
+        """Have all on disk that the pump knows now. It takes a turn, so no turn may call this. Raises what ends the node."""
+        if self._stopped:
+            raise Unavailable("this node stops")
+        try:
+            self._run_turn()
+            self._sync()
+        except Exception as error:
+            self._fail(error)
+            raise
+
     def stop(self) -> None:
         self._stopped = True
         self.long_steps.stop()

@@ -410,6 +410,7 @@ class Node:
             self._decide_access,
             self._certificate,
             removed=lambda: [each.name for each in self.pump.directory.decisions.removed_authorities],
+            make_durable=lambda: self.loop.make_durable(),
         )
 
     async def _decide_access(self, request: dict[str, Any]) -> None:

@@ -41,7 +41,7 @@ _log = logging.getLogger(__name__)
 
 class NodeSecurity:
     """One node's part. access: the newest decisions about access that it knows. decide: changes them. certificate: None if the
-    cluster signs it.
+    cluster signs it. make_durable: has the decisions on disk that the node knows.
 
     key: the fingerprint of this node's own one. proof, shown, seal: for its peers. tls, identity, names, host: for the gateway.
     removed: names of authorities that were removed. issuer_keys: to be stopped with the node. admin: for AdminService. This is
@@ -58,6 +58,7 @@ class NodeSecurity:
         certificate: ClientCertificate | None = None,
         *,
         removed: Callable[[], Iterable[str]],
+        make_durable: Callable[[], None],
     ) -> None:
         secrets, cluster = credentials.secrets, cluster_id.hex()
 
@@ -67,6 +68,7 @@ class NodeSecurity:
 
         self._cluster_id = cluster_id
         self._access = access
+        self._make_durable = make_durable
         self._node = config.node_id
         self._folder = SecretsFolder(Path(config.data_dir))
         self._credentials = credentials
@@ -100,6 +102,13 @@ class NodeSecurity:
         secrets = self._credentials.secrets
         return secrets.replaced_stolen and secrets.number > self._access().secrets.number
 
+    @property
+    def shown(self) -> Shown:
+        """What this node introduces itself with. While it is unaware, it asks who has its own secrets or later ones: they may
+        have been replaced again, and then nobody else can tell it.
+        """
+        return self._shown_unaware if self._is_unaware() else self._shown
+
     def _use(self, secrets: Secrets) -> None:
         """Go on with these secrets. Connections stay open, but for streams of clients whose tokens do not count any more.
 
@@ -107,9 +116,11 @@ class NodeSecurity:
         """
         credentials = replace(self._credentials, secrets=secrets)
         contexts = credentials.contexts(self._cluster_id, self._node)
+        shown_unaware = credentials.shown(self._cluster_id, self._node)
         show(self._gateway_certificate(secrets), self._own_tls)
         self._credentials, self.proof.contexts = credentials, contexts
-        self.shown = Shown(contexts.dialling, self.key.hex(), secrets=secrets.number, is_node=self.proof.is_node)
+        self._shown = Shown(contexts.dialling, self.key.hex(), secrets=secrets.number, is_node=self.proof.is_node)
+        self._shown_unaware = shown_unaware
         self.seal.replace_key(secrets.gossip_key)
         self._signer.replace_key(secrets.token_key)
         self._verifier.replace_keys(secrets.token_keys())
@@ -163,6 +174,7 @@ class NodeSecurity:
         """
         if secrets is None:
             return
+        self._make_durable()  # or a power cut leaves it unaware, and it hears nobody: no other node may have these yet
         try:
             self._folder.store(secrets)
             self._use(secrets)
