@@ -56,11 +56,25 @@ class Credentials:
         return Shown(tls, key_fingerprint(self.key).hex(), secrets=self.secrets.number)
 
     def renewed(self, path: Path, answer: JoinAnswer) -> Credentials:
-        """With the secrets that another node has sent, if it has. They are in the data directory `path` then."""
+        """With the secrets that another node has sent, if it has. See `with_newer`."""
         secrets = read_newer(answer.secrets, answer.decisions.access.secrets) if answer.secrets else None
-        if secrets is None:
+        return self if secrets is None else self.with_newer(path, secrets)
+
+    def with_newer(self, path: Path, secrets: Secrets) -> Credentials:
+        """With these secrets, which are in the data directory `path` then. Without room there the node starts with its old
+        ones, and asks for the new ones later. If the old ones may be stolen, it must not: then this raises OSError.
+        """
+        try:
+            SecretsFolder(path).store(secrets)
+        except OSError as error:
+            own = self.secrets.authority.certificate_pem
+            if not any(each.authority == own and each.clients_until_s for each in secrets.former):
+                raise
+            _log.warning(
+                "this node goes on with its old secrets until it can write the new ones: %(why)s",
+                log_event("secrets_not_saved", why=error.strerror),
+            )
             return self
-        SecretsFolder(path).store(secrets)
         return replace(self, secrets=secrets)
 
 
@@ -93,15 +107,17 @@ def newest_credentials(config: NodeConfig, path: Path) -> Credentials | None:
     except ConfigurationInvalid as error:
         _log.info("this node goes on with the secrets that it has: %(why)s", log_event("secrets_kept", why=error.message))
         return found
-    known = [each.authority for each in secrets.former]
-    if secrets.number <= found.secrets.number or found.secrets.authority.certificate_pem not in known:
+    # If no other node got its own secrets, the newer ones were made from those before them.
+    own = {found.secrets.authority.certificate_pem, *(each.authority for each in found.secrets.former)}
+    if secrets.number <= found.secrets.number or own.isdisjoint(each.authority for each in secrets.former):
         return found
-    SecretsFolder(path).store(secrets)
-    _log.info(
-        "this node has the newer secrets (number %(number)d) of %(secrets_file)s",
-        log_event("secrets_renewed", number=secrets.number, secrets_file=config.secrets_file),
-    )
-    return replace(found, secrets=secrets)
+    newer = found.with_newer(path, secrets)
+    if newer is not found:
+        _log.info(
+            "this node has the newer secrets (number %(number)d) of %(secrets_file)s",
+            log_event("secrets_renewed", number=secrets.number, secrets_file=config.secrets_file),
+        )
+    return newer
 
 
 def first_credentials(config: NodeConfig, path: Path) -> Credentials:
