@@ -17,7 +17,7 @@ from cluster.errors import ClusterError, InvalidRequest
 from cluster.gossip.messages import State
 from cluster.ids import NodeId
 from cluster.node.admin.access import decide, known_access, security_of
-from cluster.node.admin.context import AdminContext, Row, wait_until
+from cluster.node.admin.context import AdminContext, OwnSecrets, Row, wait_until
 from cluster.node.admin.node_calls import call_node
 from cluster.node.admin.status import voters_by_shard
 from cluster.node.membership.shared_secrets import lacks_secrets
@@ -38,25 +38,26 @@ RECENT_MAX: Final = 100
 async def rotate_secrets(context: AdminContext, request: Row) -> Row:
     """AdminService.RotateSecrets."""
     number = await replace_secrets(context, int(time.time()), {"stolen": request["stolen"], "reason": request["reason"]})
-    own = security_of(context).secrets
-    assert own is not None, "it has made the new ones"
     return {
         "number": number,
-        "clients_until_ms": own.clients_until_s * 1000,
+        "clients_until_ms": _own_secrets(context).clients_until_s * 1000,
         "nodes_lacking": await _nodes_lacking(context, number),
     }
 
 
 async def distrust_node(context: AdminContext, request: Row) -> Row:
     """AdminService.DistrustNode."""
-    security_of(context)
+    own = _own_secrets(context)
     name = context.system_document.registered_node(request["node_id"]).node
     if name == context.pump.node:
         raise InvalidRequest(f"{name} itself cannot do this: name another node by --address")
     changed, now_s = name not in known_access(context).distrusted, int(time.time())
     if changed:
         _check_majorities(context, name)
-        await replace_secrets(context, now_s, {"stolen": True, "distrusted": name, "reason": request["reason"]})
+    await _wait_for_newest(context)
+    changed |= own.number < known_access(context).secrets.safe_from  # the node that was asked before is gone with the new ones
+    if changed:
+        await _replace(context, now_s, {"stolen": True, "distrusted": name, "reason": request["reason"]})
     return {
         "changed": changed,
         "nodes_lacking": await _nodes_lacking(context, known_access(context).secrets.number),
@@ -92,19 +93,41 @@ async def replace_secrets(context: AdminContext, now_s: int, request: Row) -> in
 
     Raises InvalidRequest in a plain cluster, if somebody else does the same, or if a node would be locked out.
     """
-    own = security_of(context).secrets
-    assert own is not None, "nodes have secrets"
+    security_of(context)
     if not request["stolen"]:
         await _check_all_known(context)
-    with suppress(TimeoutError):  # if nobody has those that were decided last, they are replaced too
+    await _wait_for_newest(context)
+    return await _replace(context, now_s, request)
+
+
+def _own_secrets(context: AdminContext) -> OwnSecrets:
+    """Raises InvalidRequest in a plain cluster."""
+    own = security_of(context).secrets
+    assert own is not None, "nodes have secrets"
+    return own
+
+
+async def _wait_for_newest(context: AdminContext) -> None:
+    """Wait a while for the secrets that were decided last. If nobody has those, they are replaced too."""
+    with suppress(TimeoutError):
         async with asyncio.timeout(NEWEST_S):
-            await wait_until(lambda: not lacks_secrets(own, known_access(context)))
-    made = own.make_next(known_access(context).secrets, now_s, stolen=request["stolen"])
-    wanted = {"number": made.number, "fingerprint": made.fingerprint, "made_by": made.made_by}
-    await decide(context, {"do": "replace_secrets", **wanted, **request})
+            await wait_until(lambda: not lacks_secrets(_own_secrets(context), known_access(context)))
+
+
+async def _replace(context: AdminContext, now_s: int, request: Row) -> int:
+    """Nodes take only secrets with a higher number than their own. A recovery of the system shard may have lost the decisions
+    about those, and then it takes several to get there.
+    """
+    own = _own_secrets(context)
+    had = number = own.number
+    while number <= had:
+        made = own.make_next(known_access(context).secrets, now_s, stolen=request["stolen"])
+        wanted = {"number": made.number, "fingerprint": made.fingerprint, "made_by": made.made_by}
+        await decide(context, {"do": "replace_secrets", **wanted, **request})
+        number = made.number
     if lacks_secrets(own, known_access(context)):
         own.take_own(known_access(context).secrets)
-    return made.number
+    return number
 
 
 async def _check_all_known(context: AdminContext) -> None:
