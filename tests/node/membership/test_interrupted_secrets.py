@@ -1,0 +1,144 @@
+"""A replacement of the secrets meets a crash, a recovery or a node that is away. It locks nobody out, and is no empty word."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from cluster.access import SecretsInForce
+from cluster.cli.ports import choose_ports
+from cluster.errors import Unavailable
+from cluster.node.admin import secrets as admin
+from cluster.node.membership import bootstrap
+from cluster.node.membership.credentials import newest_credentials
+from cluster.node.node import Node
+from cluster.pump import node_metadata
+from cluster.pump.deploy.decisions import read_decisions
+from cluster.security.secrets import Secrets, SecretsFolder
+from tests.node.membership.test_bootstrap import a_cluster, boot, comes, configured
+from tests.node.membership.test_credentials import invite, no_room, secrets_of
+
+
+def context_of(node: Node) -> Any:
+    return SimpleNamespace(pump=node.pump, security=secrets_of(node).admin, system_document=node._system_document, nodes=list)
+
+
+async def rotate(node: Node, *, stolen: bool) -> int:
+    return await admin.replace_secrets(context_of(node), 1_000, {"stolen": stolen, "reason": ""})
+
+
+async def test_the_decision_about_new_secrets_is_durable_before_they_are(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """After a power cut in between, their maker heard only who had them, and that was nobody."""
+    async with a_cluster(tmp_path, init="secure") as (node, _):
+        own, engine, now = secrets_of(node), node._engine, node.pump.directory.decisions
+        sync, store, steps = type(engine).sync, SecretsFolder.store, list[str]()
+
+        def noted_sync(self: Any) -> None:
+            steps.append(f"decision {read_decisions(node_metadata.directory(engine) or b'').access.secrets.number}")
+            sync(self)
+
+        def noted_store(self: SecretsFolder, secrets: Secrets) -> None:
+            steps.append(f"secrets {secrets.number}")
+            store(self, secrets)
+
+        monkeypatch.setattr(type(engine), "sync", noted_sync)
+        monkeypatch.setattr(SecretsFolder, "store", noted_store)
+        made = own.make_next(SecretsInForce(), 0, stolen=True)
+        node.pump.decision_sync.take(replace(now, version=now.version + 1, access=replace(now.access, secrets=made)))
+        own.take_own(made)
+        assert steps[-2:] == ["decision 1", "secrets 1"]
+
+
+async def test_a_node_that_knows_of_no_theft_but_by_its_secrets_hears_those_who_have_later_ones(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Nobody answered while it started. After that it refused all others for as long as it ran."""
+    async with a_cluster(tmp_path, init="secure", placement="off") as (n1, address):
+        config = configured(tmp_path / "n2", "n2", choose_ports(1, 3)[0], join=(address,), invitation=await invite(n1))
+        await boot(config)
+        await rotate(n1, stolen=True)
+        SecretsFolder(tmp_path / "n2").store(Secrets.decode(secrets_of(n1).text, ""))  # as from its `secrets_file`
+        await rotate(n1, stolen=False)
+
+        async def unanswered(*_: object, **__: object) -> None:
+            raise Unavailable("the network is not there yet")
+
+        monkeypatch.setattr(bootstrap, "introduce_to", unanswered)
+        n2 = Node(config)
+        await n2.start()
+        try:
+            await n2._introduce_to("127.0.0.1", n1.config.peer_port)
+            await comes(lambda: secrets_of(n2).number == 2)
+        finally:
+            await n2.stop()
+
+
+async def test_a_node_that_knows_of_no_theft_but_by_its_secrets_asks_nobody_who_has_the_stolen_ones(tmp_path: Path) -> None:
+    async with a_cluster(tmp_path, init="secure", placement="off") as (n1, address):
+        config = configured(tmp_path / "n2", "n2", choose_ports(1, 3)[0], join=(address,), invitation=await invite(n1))
+        await boot(config)
+        SecretsFolder(tmp_path / "n2").store(Secrets.decode(secrets_of(n1).text, "").successor(1, 0, stolen=True))
+        n2 = Node(config)
+        await n2.start()
+        try:
+            with pytest.raises(Unavailable):
+                await n2._introduce_to("127.0.0.1", n1.config.peer_port)
+        finally:
+            await n2.stop()
+
+
+def test_a_node_whose_secrets_nobody_else_got_takes_the_newer_ones_of_its_file(tmp_path: Path) -> None:
+    """It made them and stopped, so the others made theirs from the ones before. It went on believing the thief."""
+    first, data, file = Secrets.create(), tmp_path / "n2", tmp_path / "moot.secrets"
+    SecretsFolder(data).store(first.successor(1, 1_000))
+    file.write_text(first.successor(2, 2_000, stolen=True).encode())
+    found = newest_credentials(configured(data, "n2", secrets_file=str(file)), data)
+    assert found is not None
+    assert found.secrets.number == 2
+
+
+async def test_distrusting_a_node_again_replaces_secrets_that_nobody_got(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The node that was asked first is gone. The stolen secrets went on, and the command reported success."""
+    monkeypatch.setattr(admin, "NEWEST_S", 0.0)
+    async with a_cluster(tmp_path, init="secure", placement="off") as (n1, address):
+        await boot(configured(tmp_path / "n2", "n2", join=(address,), invitation=await invite(n1)))
+        lost = {"number": 1, "fingerprint": "ab" * 8, "made_by": "n9", "stolen": True, "distrusted": "n2"}
+        await n1._system_document.decide("access", {"do": "replace_secrets", **lost})
+        for changed in (True, False):
+            answer = await admin.distrust_node(context_of(n1), {"node_id": "n2", "reason": "a laptop"})
+            assert (secrets_of(n1).number, answer["changed"], answer["nodes_lacking"]) == (2, changed, [])
+
+
+async def test_secrets_are_replaced_after_a_recovery_has_lost_the_decision_about_the_present_ones(tmp_path: Path) -> None:
+    """The new ones got the number of the present ones. So no node took them, and the command reported success."""
+    async with a_cluster(tmp_path, init="secure") as (node, _):
+        own = secrets_of(node)
+        own.take_own(own.make_next(SecretsInForce(), 0, stolen=False))  # as if the survivor's log ended before the decision
+        stolen = own.text
+        number = await rotate(node, stolen=True)
+        assert own.text != stolen
+        assert node.pump.directory.decisions.access.secrets.safe_from == number == own.number
+
+
+@pytest.mark.parametrize("stolen", [False, True])
+async def test_a_node_that_comes_back_with_a_full_disk_starts_with_its_old_secrets_unless_they_were_stolen(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, stolen: bool
+) -> None:
+    async with a_cluster(tmp_path, init="secure", placement="off") as (n1, address):
+        config = configured(tmp_path / "n2", "n2", join=(address,), invitation=await invite(n1))
+        await boot(config)
+        await rotate(n1, stolen=stolen)
+        monkeypatch.setattr("cluster.security.secrets.replace_file", no_room)
+        if stolen:
+            with pytest.raises(OSError, match="No space left"):
+                await boot(config)
+        else:
+            await boot(config)
