@@ -310,10 +310,13 @@ class Totals:
         began_ms, lacked = clock(), count.lacking
         for key in list(islice(count.changed, CHANGED_AT_ONCE)):
             index, before = count.changed.pop(key)
+            was_outdated = count.more or key in count.outdated
             shown = self._look_at(space, count, key, before, self._stands(space, key))
-            for changes in count.followed.values() if shown != before else ():
+            # Those who follow have what older code has read of it, so nothing here says whether that has changed.
+            upgraded = was_outdated and key not in count.outdated
+            for changes in count.followed.values() if upgraded or shown != before else ():
                 given = changes.aggregate.given(shown)
-                if given != changes.aggregate.given(before):
+                if upgraded or given != changes.aggregate.given(before):
                     changes.place(key, index, takes_part=given is not None)
         if count.lacking != lacked:  # all answers say so
             self.due += count.standing.take_all()

@@ -25,7 +25,8 @@ from tests.pump.waiting import AnyLoader
 from tests.pump.world import Client, World, failure_of, tallies
 
 KEYS = [f"k{number}" for number in range(8)]
-CODE = bundle.from_path(Path(chaos.sim.documents.__file__).with_name("score.py")).encode()
+SOURCE = Path(chaos.sim.documents.__file__).with_name("score.py")
+CODE = bundle.from_path(SOURCE).encode()
 SCORE = {"space": "score"}
 
 
@@ -177,6 +178,27 @@ def test_a_shard_that_has_lost_what_a_follower_knows_is_told_again() -> None:
     follower.told.clear()
     assert follower.catch_up() == {key: number for number, key in enumerate(KEYS, 1)}
     assert sorted(follower.told) == KEYS
+
+
+@pytest.mark.parametrize("outdated_max", [100, 2])
+def test_documents_that_take_no_part_under_new_code_are_told(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, outdated_max: int
+) -> None:
+    """The new code reads nothing of what they gave before, so to it they seem unchanged."""
+    monkeypatch.setattr(totals, "OUTDATED_MAX", outdated_max)
+    world, client = started(shards=1, nodes=1)
+    follower = Follower(client)
+    follower.catch_up()
+    source = SOURCE.read_text().replace("version=1", "version=2").replace("if self.number else", "if self.number > 6 else")
+    (tmp_path / "score.py").write_text(source.replace("def given", "def high").replace("Score.given", "Score.high"))
+    code = bundle.from_path(tmp_path / "score.py").encode()
+    world.tell_system("deploy", {"space": "score", "bundle": base64.b64encode(code).decode()})
+    follower.catch_up()
+    assert client.insist(Kind.DELETE, "k5", **SCORE).failure is None
+    for _ in range(12):
+        world.run(1000)
+        follower.catch_up()
+    assert follower.copy == {"k6": 7, "k7": 8}
 
 
 def test_a_housekeeping_in_slices_of_time_is_one(monkeypatch: pytest.MonkeyPatch) -> None:
