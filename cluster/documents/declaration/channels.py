@@ -174,8 +174,15 @@ class Answering(Channel):
         """The handler's argument, from {"ask", "value"}. Without `value` the time was up."""
         given = _paid(payload)
         parameter = self.parameters[0]
-        came = "value" in given
-        return {parameter.name: Maybe(parameter.type.from_json(given["value"]), True) if came else NOTHING}
+        if "value" not in given:
+            return {parameter.name: NOTHING}
+        try:
+            value = parameter.type.from_json(given["value"])
+        except ValueError:
+            if METER.semantics < 3:
+                raise
+            value = parameter.type.from_json(without_unknown(parameter.type, given["value"]))  # a result of newer code
+        return {parameter.name: Maybe(value, True)}
 
 
 @dataclass(slots=True, frozen=True)

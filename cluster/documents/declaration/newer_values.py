@@ -5,6 +5,7 @@ Two spaces are never deployed at the same moment. So a new field with a default 
 - What a document exports is read without such fields. Nothing is lost: a link keeps the whole value, and newer code reads it.
 - What a document sends runs once. So a field is only left out if it has its default, as if the sender did not know it either.
   Any other value would be lost for good, and the message is refused.
+- The result of a message is read without such fields. The message has run, so its sender has to hear of it.
 """
 
 from __future__ import annotations

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from cluster.documents.runtime import Code, Invocation
+from cluster.documents.runtime import SENT_CHANNEL, Code, Invocation
 from cluster.errors import InvalidBundle
 from cluster.ids import DocumentId, Principal
 from tests.documents.conftest import loaded
@@ -189,3 +189,22 @@ class Book(Document):
     before = instance.dump()
     assert "StaleHandle" in instance.run(Invocation("tear", b"{}", ANN, 1_000, bytes(32), 3)).error
     assert instance.dump() == before
+
+
+@pytest.mark.parametrize(("format", "code"), [(2, Code.FAILED), (3, Code.OK)])
+def test_a_result_with_an_unknown_field_is_read_from_format_3_on(format: int, code: Code) -> None:
+    source = f"""from cluster import Maybe{TOP}
+    @on.message
+    def go(self, ctx: Command) -> Player:
+        ctx.send(Stage.go, "other", then=self.came)
+        return Player()
+
+    @on.answer
+    def came(self, ctx: Command, player: Maybe[Player]) -> None:
+        self.names.append("came")
+"""
+    instance = loaded(source, format=format).new(DocumentId("stage", "one"))
+    for index, channel in enumerate(("", "go"), 1):
+        assert instance.run(Invocation(channel, b"{}", ANN, 0, bytes(32), index, 1)).code is Code.OK
+    conclusion = b'{"item":[1,2,1],"code":0,"answer":{"hp":1,"luck":2}}'
+    assert instance.fire(Invocation(SENT_CHANNEL, conclusion, ANN, 0, bytes(32), 3, 1)).code is code
