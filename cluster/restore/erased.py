@@ -51,10 +51,16 @@ def erased_later(archive: Archive, pasts: Mapping[ShardId, Past]) -> Erased:
 
     Raises ArchiveDamaged if a note cannot be read: nobody knows then what must not come back.
     """
-    found = [(name, parse_erased_name(name)) for name in archive.names(ERASED)]
-    later = [name for name, erased in found if erased is None or not _is_restored(erased, pasts.get(erased.shard))]
-    notes = sound(archive.each(later, lambda name, body: decode_erased(name, body, archive.cluster)))
-    return Erased(archive.cluster, frozenset(hashed for _, hashed in notes))
+    found = {name: parse_erased_name(name) for name in archive.names(ERASED)}
+    restored = {name for name, erased in found.items() if erased is not None and _is_restored(erased, pasts.get(erased.shard))}
+    # A survivor ships entries again, in its new line. So one erasure can have several notes, and only the first is restored.
+    places = {name: None if erased is None else erased._replace(line=0) for name, erased in found.items()}
+    later = {place for name, place in places.items() if name not in restored}
+    wanted = [name for name, place in places.items() if place in later]
+    notes = dict(sound(archive.each(wanted, lambda name, body: decode_erased(name, body, archive.cluster))))
+    replayed = {(places[name], hashed) for name, hashed in notes.items() if name in restored}
+    left_out = [hashed for name, hashed in notes.items() if (places[name], hashed) not in replayed]
+    return Erased(archive.cluster, frozenset(left_out))
 
 
 def _is_restored(erased: ErasedName, past: Past | None) -> bool:

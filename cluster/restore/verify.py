@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from cluster.archive.bases import Records
+from cluster.archive.erased import decode_erased
 from cluster.archive.history import decode_history, parse_history_name
 from cluster.archive.names import BASES, CODE, ERASED, FILES, HISTORY, KEY, LOGS, NODES, PACKS, RESTORES, is_pack_name
 from cluster.errors import ArchiveDamaged
@@ -28,6 +29,7 @@ def verify(archive: Archive) -> Catalog:
     _note_wrong(catalog, archive.bundles())
     old = [name for name in archive.names(HISTORY) if parse_history_name(name) is not None]
     _note_wrong(catalog, archive.each(old, lambda name, body: decode_history(name, body, archive.cluster)))
+    _note_wrong(catalog, archive.each(archive.names(ERASED), lambda name, body: decode_erased(name, body, archive.cluster)))
     _verify_files(archive, catalog)
     try:
         planned(archive, catalog)

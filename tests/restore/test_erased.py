@@ -14,9 +14,10 @@ from cluster.restore.past import Past, Stretch
 from cluster.restore.verify import verify
 from cluster.session.operations import Kind
 from tests.pump.archiving.store import Store, started
+from tests.pump.recoveries import recover
 from tests.pump.tally import session_id
 from tests.pump.world import Client, World
-from tests.restore.restored import record, restored
+from tests.restore.restored import NODE, record, restored
 from tests.restore.test_catalog import CLUSTER, Bucket
 
 ORDER = {"reason": "she asked for it", "history": False}
@@ -86,3 +87,40 @@ def test_what_was_erased_before_a_recovery_can_be_used_again(ends: tuple[int, in
     entries = [Stretch(LogIndex(1), LogIndex(3), "", ShardId(1), 0), Stretch(LogIndex(4), LogIndex(last), "", ShardId(1), line)]
     past = Past(None, entries, (LogIndex(6),) * line, LogIndex(last))
     assert (a in erased_later(Archive(bucket, CLUSTER), {ShardId(1): past})) == is_left_out
+
+
+def test_an_erasure_that_a_survivor_ships_again_is_no_later_one() -> None:
+    """It has a note in each line. For a moment between it and the recovery, the second one left the document out."""
+    world, store, client = told(ArchiveConfig(every_ms=100))
+    assert client.insist(Kind.ERASE, "a", "", {**ORDER, "history": True}).failure is None
+    world.run(50)
+    client = world.go_on_without(world.nodes[NODE])
+    assert client.insist(Kind.SEND, "a", "add", {"amount": 1}).payload == b"37"
+    store.run(500)
+    at_ms = world.wall_ms
+    for name in ("n2", "n3"):
+        world.nodes[name].crash()
+    world.nodes[NODE].boot()
+    store.run(1_000)
+    recover(world, "n2", "n3")
+    store.run(500)
+    assert len(store.names(ERASED)) == 2
+    assert total(restored(store, at_ms=at_ms), "a") == b"37"
+
+
+def test_another_erasure_at_the_same_place_of_a_later_line_counts() -> None:
+    bucket, documents = Bucket(), [DocumentId("tally", key) for key in "ab"]
+    for line, document in enumerate(documents):
+        bucket.objects[str(ErasedName(ShardId(1), line, LogIndex(5), 0))] = encode_erased(CLUSTER, document)
+    past = Past(None, [Stretch(LogIndex(1), LogIndex(9), "", ShardId(1), 0)], (), LogIndex(9))
+    erased = erased_later(Archive(bucket, CLUSTER), {ShardId(1): past})
+    assert [document in erased for document in documents] == [False, True]
+
+
+def test_verify_reads_the_notes_that_only_earlier_moments_need() -> None:
+    _, store, client = started()
+    assert client.insist(Kind.ERASE, "a", "", ORDER).failure is None
+    store.run(500)
+    (note,) = store.names(ERASED)
+    store.objects[note] = store.objects[note][:-1]
+    assert list(verify(Archive(store, "")).problems) == [note]
