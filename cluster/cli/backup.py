@@ -7,7 +7,7 @@ import os
 import shlex
 import shutil
 import time
-from contextlib import closing
+from contextlib import closing, suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Annotated, Any
@@ -32,11 +32,11 @@ from cluster.cli.output import (
     wants_json,
 )
 from cluster.cli.reach import Cluster
-from cluster.errors import InvalidRequest
+from cluster.errors import ArchiveDamaged, InvalidRequest
 from cluster.ids import NodeId, check_node
 from cluster.overview.words import counted, moment, size
 from cluster.own_folders import ONLY_OWNER
-from cluster.restore.catalog import Catalog, read_catalog
+from cluster.restore.catalog import Archive, Catalog, read_catalog
 
 Store = Annotated[
     str,
@@ -58,7 +58,7 @@ def list_(store: Store, key_file: KeyFile = "", machine: MachineCredentials = Fa
     """
     place = ArchivePlace(store, machine, key_file)
     with progress("reading", None) as advance:
-        rows = [_row(cluster, read_catalog(place.archive(cluster, advance))) for cluster in place.clusters]
+        rows = [_row(cluster, _catalog(place.archive(cluster, advance))) for cluster in place.clusters]
     if_json({"clusters": rows})
     if not rows:
         say(f"no cluster has an archive in {store}")
@@ -191,6 +191,17 @@ def release(
     cluster.ask("ReleaseAlarms", per_second=per_second)
     if_json({"released": True, "per_second": per_second})
     say(f"asks are handed out, and alarms ring: those that were missed first, {per_second} a second")
+
+
+def _catalog(archive: Archive) -> Catalog:
+    """What the newest moment needs. If a shard seems to be missing, only the cluster's decisions say whether it has one."""
+    from cluster.restore.restore import planned
+
+    catalog = read_catalog(archive)
+    if catalog.pasts()[1]:
+        with suppress(ArchiveDamaged):
+            planned(archive, catalog)
+    return catalog
 
 
 def _moment_ms(text: str) -> float:

@@ -4,6 +4,7 @@ catalog     what an archive has of each shard, and which objects are wrong
 past        what one shard is restored from: a base, and the entries behind it
 decisions   the system document: replayed, and changed for a cluster of one node
 erased      what no restore may bring back
+code        what records and entries need of it
 restore     writes records, logs, code and decisions
 survivors   what an archive has, and the survivors of a shard lack
 history     old commands of a document, for nodes that have deleted them

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import lru_cache
@@ -156,6 +156,7 @@ class Catalog:
     files, file_bytes: how many large files are complete, if all objects were read.
 
     at_ms: the moment that is to be restored, Unix milliseconds; infinite for the newest one. cuts: where each line ends then.
+    mapped: the shards of that moment, when a plan has found them.
     """
 
     lines: dict[tuple[ShardId, int], Line] = field(default_factory=dict)
@@ -167,10 +168,15 @@ class Catalog:
     file_bytes: int = 0
     at_ms: float = math.inf
     cuts: dict[tuple[ShardId, int], LogIndex] = field(default_factory=dict)
+    mapped: list[ShardId] = field(default_factory=list)
 
     @property
-    def shards(self) -> range:
-        """All shards of the cluster, as far as the archive knows: their ids rise one by one, and none ever ends."""
+    def shards(self) -> Sequence[int]:
+        """All shards of the cluster. Without a plan that is a guess: their ids rise one by one, and none ever ends. But an
+        earlier moment lacks later ones, and a restore may have left out a split.
+        """
+        if self.mapped:
+            return self.mapped
         known = {shard for shard, _ in self.lines} | self.divisions.keys()
         return range(max(known) + 1 if known else 0)
 
@@ -402,6 +408,8 @@ def _note_divisions(catalog: Catalog, part: LogPart, run: Run) -> None:
     for place, payload in enumerate(run.payloads):
         if payload and payload[0] == SPLIT_MARK:
             entry = decode_split(payload)
+            if entry.split.shard != part.shard:
+                continue  # this shard was restored from the log of the one that was split
             at, interval = LogIndex(run.first_index + place), (entry.split.at, entry.end)
             found, known = Division(part.shard, part.line, at, interval, entry.split), catalog.divisions.get(entry.split.child)
             if known is None or known.line < found.line:

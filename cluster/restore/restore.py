@@ -31,6 +31,7 @@ from cluster.pump import node_metadata
 from cluster.raft.configuration import encode
 from cluster.raft.messages import Configuration, HardState, Run, SnapshotMeta
 from cluster.restore.catalog import Archive, Catalog, read_catalog, sound
+from cluster.restore.code import CodeCheck
 from cluster.restore.decisions import REPLICA, SystemDocument, replay_decisions, restored_decisions, restored_map
 from cluster.restore.erased import Erased, erased_later
 from cluster.restore.past import Past, Stretch, past_of
@@ -107,7 +108,7 @@ def plan_restore(archive: Archive, at_ms: float = math.inf) -> Plan:
 
 
 def planned(archive: Archive, catalog: Catalog) -> Plan:
-    """The plan that follows from a catalog. Raises ArchiveDamaged."""
+    """The plan that follows from a catalog, which learns which shards there are. Raises ArchiveDamaged."""
     newest = _newest_decisions(archive, catalog)
     for recovery in () if newest is None else newest.recoveries:
         for row in recovery.shards if recovery.at_ms > catalog.at_ms else ():
@@ -132,6 +133,7 @@ def planned(archive: Archive, catalog: Catalog) -> Plan:
     for code_hash in {deployed.code_hash for space in system.decisions.spaces for deployed in space.walked} - codes:
         raise ArchiveDamaged(f"{code_name(code_hash)} is missing", object=code_name(code_hash))
     decisions = replace(system.decisions, isolated=(newest or system.decisions).isolated)
+    catalog.mapped = sorted([each.shard for each in shard_map.shards])
     return Plan(
         catalog, system, decisions, shard_map, pasts, erased_later(archive, pasts), any(True for _ in archive.names(FILES))
     )
@@ -173,6 +175,7 @@ class Restore:
         self._pause = pause
         self._codes: set[bytes] = set()
         """The code that is written."""
+        self._code_check = CodeCheck(self._codes)
         self._packs: dict[str, tuple[dict[bytes, bytes], dict[bytes, LastRow]]] = {}
         """The records and last rows of some packs, by document."""
         self._logs = {
@@ -225,7 +228,7 @@ class Restore:
             for stored, body in pieces:
                 document = keys.document_of(stored)
                 if self._comes_back(shard, document):
-                    self._check_code(document, body)
+                    self._code_check.check_record(document, body)
                     whole, row = self._whole(stored, body)
                     self._write_rows(shard, [row] if row else [], batch)
                     records.put_named(batch, 0, stored, whole)
@@ -267,13 +270,6 @@ class Restore:
             what = f"{stub.pack} does not have {keys.document_of(stored)} as it was: {error.message}"
             raise ArchiveDamaged(what, object=stub.pack) from error
 
-    def _check_code(self, document: DocumentId, body: bytes) -> None:
-        """Raises ArchiveDamaged if a document could not run."""
-        head = decode_head(body)
-        if head.alive and head.code_hash not in self._codes:
-            name = code_name(head.code_hash)
-            raise ArchiveDamaged(f"{name} is missing, and {document} needs it", object=name)
-
     def _write_entries(self) -> Iterator[str]:
         """Read each object once, and give every shard what it needs of it. They come in any order."""
         wanted: dict[str, list[tuple[_Log, Stretch]]] = {}
@@ -283,10 +279,12 @@ class Restore:
         for name, pieces in sound(self._archive.logs(self._plan.logs)):
             batch = Batch()
             for log, stretch in wanted[name]:
-                for run in stretch.cut(pieces):
-                    log.add(self._plan.erased.without(run), batch)
+                for run in map(self._plan.erased.without, stretch.cut(pieces)):
+                    self._code_check.note(run)
+                    log.add(run, batch)
             self._write(batch)
             yield name
+        self._code_check.check_entries()
 
     def _write_decisions(self, now_ms: int, batch: Batch) -> None:
         """The system shard has no entries left to replay. Its record has the new decisions, as the node's own copy of them."""

@@ -14,9 +14,11 @@ from typer.testing import CliRunner, Result
 from cluster.archive.logs import decode_log
 from cluster.cli.app import app
 from cluster.errors import InvalidRequest, StorageFull, Unavailable
+from cluster.ids import ShardId
 from cluster.node.membership.cluster_file import load_cluster_file
 from cluster.node.membership.data_directory import load_directory_identity
 from cluster.node.object_store import Created, ObjectStore
+from cluster.restore.catalog import Archive, Catalog, read_catalog
 from cluster.restore.restore import Restore
 from cluster.security.archive_keys import ArchiveKeys
 from tests.cli.scripted import ScriptedNode, typed
@@ -58,6 +60,19 @@ def test_list_says_from_when_to_when_a_cluster_can_be_restored(archive: Path) ->
     (row,) = json.loads(moot("list", archive, "--json").output)["clusters"]
     assert (row["cluster"], row["shards"], row["missing"], row["problems"]) == (CLUSTER, 3, [], {})
     assert row["newest_ms"] - 60_000 < row["oldest_ms"] <= row["newest_ms"] + 1_000
+
+
+def test_list_misses_no_shard_that_the_cluster_does_not_have(archive: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A restored cluster may have a gap in the ids of its shards. Here the catalog guesses one more."""
+
+    def guessed(archive: Archive) -> Catalog:
+        catalog = read_catalog(archive)
+        catalog.line(ShardId(3), ())
+        return catalog
+
+    monkeypatch.setattr("cluster.cli.backup.read_catalog", guessed)
+    (row,) = json.loads(moot("list", archive, "--json").output)["clusters"]
+    assert (row["shards"], row["missing"]) == (3, [])
 
 
 def test_a_place_without_an_archive_is_said_to_be_one(tmp_path: Path) -> None:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import base64
+import math
+from datetime import datetime
 
 import msgspec
 import pytest
@@ -14,7 +16,7 @@ from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
 from cluster.pump import old_history
 from cluster.pump.archiving.config import ArchiveConfig
 from cluster.pump.config import PumpConfig
-from cluster.restore.catalog import Archive
+from cluster.restore.catalog import Archive, read_catalog
 from cluster.restore.restore import plan_restore
 from cluster.restore.verify import verify
 from cluster.session.operations import Kind
@@ -437,3 +439,61 @@ def test_a_moment_before_the_oldest_bases_is_refused() -> None:
     store.run(200)
     with pytest.raises(InvalidRequest, match="the archive reaches back to"):
         plan_restore(Archive(store, ""), at_ms)
+
+
+def archived_again(store: Store, at_ms: float = math.inf) -> tuple[Store, Archive]:
+    """The archive that the restored cluster writes."""
+    after = restored(store, at_ms=at_ms, pump=PumpConfig(archive=ArchiveConfig(every_ms=100)), cluster_id=b"second")
+    second = Store(after)
+    second.run(500)
+    return second, Archive(second, after.cluster_id.hex())
+
+
+def test_a_shard_that_was_restored_from_the_log_of_another_one_can_be_restored_again() -> None:
+    """It ships the entry that split it off. So it seemed to stem from itself, and reading that archive never ended."""
+    world, store, client = started()
+    fill(client, store, 1)
+    split(world, store)
+    store.run(300)
+    forget_bases(store, CHILD)
+    second, archive = archived_again(store)
+    assert read_catalog(archive).divisions[CHILD].shard == PARENT
+    check_equal(restored(second), world)
+
+
+def test_a_shard_that_the_restored_cluster_never_had_is_not_missed() -> None:
+    """The split of a shard that rested has no time, and comes back. That with the id before it does not."""
+    world, store, client = started()
+    fill(client, store, 1)
+    at_ms = world.wall_ms
+    store.run(300)
+    fill(client, store, 1, first=2, keys=next(key for key in KEYS if world.shard_of(key) == PARENT))
+    split(world, store)
+    world.tell_system("split", {"shard": 2, "at": 3 << 30})
+    store.run(1_000)
+    found, missing = plan_restore(Archive(store, ""), at_ms).catalog.pasts()
+    assert (sorted(found), missing) == ([0, 1, 2, 4], {}), "what `moot backup restore` says"
+    catalog = verify(archived_again(store, at_ms)[1])
+    assert (catalog.problems, catalog.pasts()[1]) == ({}, {})
+
+
+@pytest.mark.parametrize("base_commands", [3, 1_000_000], ids=["in a base", "in the log"])
+def test_code_that_only_documents_name_is_missed(base_commands: int) -> None:
+    """The log of the system shard, which has the deployment, did not arrive. The restored shards waited for ever."""
+    world, store, client = started(ArchiveConfig(every_ms=100, base_commands=base_commands))
+    store.run(300)
+    heard, codes = max(store.entries(SYSTEM_SHARD)), store.names(CODE)
+    world.tell_system("deploy", {"space": "tally", "bundle": base64.b64encode(b"tally 2").decode()})
+    store.run(1_000)
+    fill(client, store, 1)
+    store.run(300)
+    lose(store, SYSTEM_SHARD, heard)
+    forget_bases(store, SYSTEM_SHARD, heard)
+    for name in set(store.names(CODE)).difference(codes):
+        del store.objects[name]
+    with pytest.raises(ArchiveDamaged, match=r"code/\w+ is missing") as refused:
+        restored(store)
+    assert refused.value.details["object"] in verify(Archive(store, "")).problems
+    if base_commands > 3:
+        moment = datetime.fromisoformat(refused.value.message.split("'")[1] + "Z")
+        assert record(restored(store, at_ms=moment.timestamp() * 1000), "a").alive

@@ -1,0 +1,53 @@
+"""Finds code that records and entries need, and that a restored cluster would lack. Their shard would wait for it for ever.
+
+The code of a deployment is in the log of the system shard until a base brings it into the archive. Another node may ship that
+log, so commands that need the code can arrive without it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container
+from datetime import UTC, datetime
+
+from cluster.archive.names import code_name
+from cluster.errors import ArchiveDamaged
+from cluster.ids import DocumentId
+from cluster.raft.messages import Run
+from cluster.shard.apply.kinds import Trait, kinds_with
+from cluster.shard.model.document import decode_head
+from cluster.shard.model.entries import SPLIT_MARK, CommandKind, decode_entry
+
+_NAMES_CODE = kinds_with(Trait.NAMES_CODE) | {int(CommandKind.UNSHELVE)}
+
+
+class CodeCheck:
+    """there: the hashes of the code that is restored."""
+
+    def __init__(self, there: Container[bytes]) -> None:
+        self._there = there
+        self._lacking: tuple[int, bytes] | None = None
+        """The time of the earliest entry that lacks code, and the hash of that."""
+
+    def check_record(self, document: DocumentId, body: bytes) -> None:
+        """Raises ArchiveDamaged if a document could not run."""
+        head = decode_head(body)
+        if head.alive and head.code_hash not in self._there:
+            name = code_name(head.code_hash)
+            raise ArchiveDamaged(f"{name} is missing, and {document} needs it", object=name)
+
+    def note(self, run: Run) -> None:
+        """These entries are restored. They come in any order."""
+        for payload in run.payloads:
+            if payload and payload[0] != SPLIT_MARK:
+                entry = decode_entry(payload)
+                for command in entry.commands:
+                    if command.kind in _NAMES_CODE and command.code_hash not in self._there:
+                        found = (entry.now_ms, command.code_hash)
+                        self._lacking = min(self._lacking or found, found)
+
+    def check_entries(self) -> None:
+        """Raises ArchiveDamaged if one of the entries could not be replayed."""
+        if self._lacking is not None:
+            time_ms, code_hash = self._lacking
+            name, before = code_name(code_hash), f"{datetime.fromtimestamp((time_ms - 1) // 1000, UTC):%Y-%m-%d %H:%M:%S}"
+            raise ArchiveDamaged(f"{name} is missing, and commands need it; --at '{before}' ends before them", object=name)
