@@ -34,6 +34,15 @@ NO_REPLICA = ReplicaId(0)
 _WHOLE_STORE = "the node's store was damaged and all of it is lost"
 
 
+class _Report(msgspec.Struct, frozen=True):
+    """A `LossItem`, and when it came. A recovery looks up every shard in it."""
+
+    lost: frozenset[tuple[ShardId, ReplicaId]]
+    blank: bool
+    holds: dict[ShardId, ReplicaId]
+    at_ms: float
+
+
 class LostLogs:
     """blank: this node's store replaced one that was lost, so it does not know which replicas it had."""
 
@@ -47,8 +56,8 @@ class LostLogs:
         self._blank = blank
         self.found: dict[ShardId, str] = {}
         """Replicas that turned out in this turn to have lost their logs, and why. They are taken down at its end."""
-        self._reports: dict[NodeId, tuple[LossItem, float]] = {}
-        """The last report of losses from each node, and when it came."""
+        self._reports: dict[NodeId, _Report] = {}
+        """The last report of losses from each node."""
         self._liveness.excepts_unknown = blank
         for shard in held.lost:
             self._liveness.refuse(shard)
@@ -134,7 +143,8 @@ class LostLogs:
         """A node reports its losses: take the next step to replace each replica whose shard is led here. Tell a blank node
         which other replicas it had.
         """
-        self._reports[node] = (item, now_ms)
+        holds = dict(item.holds)
+        self._reports[node] = _Report(frozenset(item.lost), item.blank, holds, now_ms)
         reported = {shard for shard, _ in item.lost}
         for shard, lost in item.lost:
             replica = self._replicas.get(shard)
@@ -143,7 +153,6 @@ class LostLogs:
                 self._replace(replica, lost, node, now_ms)
         if not item.blank:
             return
-        holds = dict(item.holds)
         for shard, replica in self._replicas.items():
             member = replica.members.replica_on(node) if replica.leads and shard not in reported else None
             if member is not None and holds.get(shard) != member:
@@ -151,10 +160,10 @@ class LostLogs:
 
     def has_lost(self, node: NodeId, shard: ShardId, replica: ReplicaId, now_ms: float) -> bool:
         """Whether another node says that it has lost this replica, alone or with its store."""
-        item, told_ms = self._reports.get(node, (None, 0.0))
-        if item is None or now_ms - told_ms > REPLACING_MS:
+        report = self._reports.get(node)
+        if report is None or now_ms - report.at_ms > REPLACING_MS:
             return False
-        return (shard, replica) in item.lost or (item.blank and (shard, replica) not in item.holds)
+        return (shard, replica) in report.lost or (report.blank and report.holds.get(shard) != replica)
 
     def _replace(self, replica: ShardReplica, lost: ReplicaId, node: NodeId, now_ms: float) -> None:
         status = status_of(replica)
