@@ -117,7 +117,7 @@ def is_unconfirmed(replica: ShardReplica) -> bool:
     """Whether a replica has passed a split that the system shard's map does not show yet.
 
     The new shard may be on one node alone then. A majority has the entry, but those who have not applied it would skip it by a
-    snapshot. So the log is not cut meanwhile.
+    snapshot. So every log keeps the entry meanwhile: none is cut, and no snapshot makes one begin behind it.
     """
     decided, end = replica.cache.directory.decisions.shard_map, replica.cache.interval[1]
     if replica.id == SYSTEM_SHARD or end == HASH_SPACE:

@@ -31,6 +31,7 @@ from cluster.shard.messages.turn import (
 )
 from cluster.shard.persistence.snapshot import Lacking
 from cluster.shard.replica import ShardReplica
+from cluster.shard.split import is_unconfirmed
 from cluster.shardmap.hashing import HASH_SPACE
 
 _NEVER = float("inf")
@@ -169,6 +170,8 @@ class SnapshotSender:
         point = replica.applied
         if replica.archive is not None and not damaged:  # the receiver may lead next, and has to ship what the archive lacks
             point = max(replica.raft.snapshot.index, replica.archive.floor(point))
+        if is_unconfirmed(replica):  # the receiver may lead next, and other voters need the entry of the split from its log
+            point = max(replica.raft.snapshot.index, min(point, replica.raft.progress.get(peer, LogIndex(0))))
         self._outgoing[place] = _Outgoing(replica, peer, self._number, point, now_ms, doubted)
         resumed = replica.retention.interrupted.get(peer, point)
         replica.retention = replica.retention.keep(peer, max(replica.raft.snapshot.index, min(point, resumed)))

@@ -1,0 +1,76 @@
+"""Replicas that get past a split by a snapshot, before the split is reported."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.session.operations import Kind
+from cluster.shard.messages.turn import InviteItem
+from cluster.shard.split import is_unconfirmed
+from tests.pump.replicas.test_splits import AT, CHILD, KEYS, LEAVES, PARENT, STAYS, ignore, split_at_one_node
+from tests.pump.world import SHORT_LOGS, SimulatedNode, World, tallies
+
+
+def damage(node: SimulatedNode) -> None:
+    node.pump.replicas[PARENT].found_unreadable("a record is rotten", node.pump._turn)
+
+
+def skip(world: World, leader: SimulatedNode, late: SimulatedNode, *, damaged: bool = False) -> None:
+    """A voter comes back, and gets the old shard by snapshot. The state of the new one is slow to come."""
+    late.boot()
+    ignore(late, InviteItem, lambda item: leader.up)
+    if damaged:
+        damage(late)
+    world.run_until(lambda: late.pump.replicas[PARENT].cache.interval[1] == AT)
+    for _ in range(3):
+        world.client(leader.name).result(Kind.SEND, STAYS, "add", {"amount": 1})
+
+
+@pytest.mark.parametrize("damaged", [False, True])
+def test_a_new_shard_outlives_two_of_five_voters(damaged: bool) -> None:
+    """The next leader's log began behind the split. So the last voter with the entry skipped it by a snapshot."""
+    world, _ = tallies(*KEYS, nodes=5, replication_factor=5, shards=1, compaction=SHORT_LOGS)
+    leader = world.leader(STAYS)
+    acking, slow, late, successor = world.others(leader)
+    client = world.client(leader.name)
+    for node in (late, successor):
+        node.crash()
+    for _ in range(30):
+        client.result(Kind.SEND, LEAVES, "add", {"amount": 1})
+    written = client.result(Kind.READ, LEAVES)
+    for node in (acking, slow):
+        node.pump._splits._copy = lambda shard, now_ms: None  # type: ignore[method-assign]
+    world.tell_system_at(leader.name, "split", {"shard": PARENT, "at": AT})
+    world.run_until(lambda: CHILD in leader.pump.replicas)
+    skip(world, leader, late)
+    acking.crash(lose_unsynced=False)
+    client.result(Kind.SEND, STAYS, "add", {"amount": 1})
+    skip(world, leader, successor, damaged=damaged)
+    late.crash(lose_unsynced=False)
+    client.result(Kind.SEND, STAYS, "add", {"amount": 1})
+    assert world.holders(CHILD) == [leader]
+    for node in (leader, slow):
+        node.crash()
+    for node in (acking, late):
+        node.boot()
+    acking.pump._splits._copy = lambda shard, now_ms: None  # type: ignore[method-assign]
+    world.run_until(lambda: acking.pump.replicas[PARENT].raft.commit_index >= successor.pump.replicas[PARENT].applied)
+    del acking.pump._splits._copy
+    world.run_until(lambda: world.holders(CHILD), 5_000)
+    assert world.client(acking.name).result(Kind.READ, LEAVES) == written
+
+
+def test_a_damaged_voter_is_repaired_before_the_split_is_reported() -> None:
+    """It takes no snapshot that is older than what it has applied."""
+    world, _ = tallies(*KEYS, nodes=3, shards=1, compaction=SHORT_LOGS)
+    leader = world.leader(STAYS)
+    late, acking = world.others(leader)
+    late.crash()
+    split_at_one_node(world, leader, acking)
+    skip(world, leader, late)
+    replica = late.pump.replicas[PARENT]
+    begins = replica.raft.snapshot.index
+    damage(late)
+    world.run_until(lambda: not replica.health.damaged, 5_000)
+    assert is_unconfirmed(replica)
+    assert replica.raft.snapshot.index == begins
