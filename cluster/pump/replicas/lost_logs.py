@@ -15,6 +15,8 @@ no leader counts the node for a read that the lost replica would have refused. T
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+
 import msgspec
 
 from cluster.errors import ChangePending, InvalidRequest, LearnerBehind, NotLeader, Transferring
@@ -34,7 +36,8 @@ NO_REPLICA = ReplicaId(0)
 _WHOLE_STORE = "the node's store was damaged and all of it is lost"
 
 
-class _Report(msgspec.Struct, frozen=True):
+@dataclass(frozen=True, slots=True)
+class _Report:
     """A `LossItem`, and when it came. A recovery looks up every shard in it."""
 
     lost: frozenset[tuple[ShardId, ReplicaId]]
