@@ -24,7 +24,7 @@ from cluster.overview.calls import Place, ask_all, ask_one
 from cluster.overview.gateways import gateways
 from cluster.overview.rows import rows_of
 from cluster.overview.words import moment, numbers
-from cluster.placement.recovery import RecoveryPlan, ShardRecovery, Survey, SurvivingReplica, plan_recovery
+from cluster.placement.recovery import RecoveryPlan, ShardRecovery, ShardStart, Survey, SurvivingReplica, plan_recovery
 from cluster.restore.catalog import Archive, Catalog, read_catalog
 from cluster.restore.past import Stretch
 from cluster.restore.survivors import newer_entries, portions
@@ -235,7 +235,8 @@ class _Recovery:
             await self._go_on(system)
             fields = [_fields(each) for each in (plan.unrecorded, *plan.shards) if each is not None]
             any_address = next(iter(self._survivors.values()))
-            record = {"lost": plan.lost, "reason": self._reason, "shards": fields, "dead": plan.dead}
+            unreported = [{"shard_id": each.shard, "start": each.start} for each in plan.unreported]
+            record = {"lost": plan.lost, "reason": self._reason, "shards": fields, "dead": plan.dead, "unreported": unreported}
             await self._step(any_address, "RecordRecovery", "the cluster has removed them", **record)
             await self._go_on(each for each in plan.shards if each.shard)
         except StaleConfiguration:
@@ -290,6 +291,7 @@ def survey_of(answer: Any) -> Survey:
         {ShardId(each.shard_id): tuple(map(NodeId, each.node_ids)) for each in answer.shards},
         _names(answer.removed),
         LogIndex(answer.recorded),
+        tuple([ShardStart(ShardId(each.shard_id), each.start, each.reported) for each in answer.starts]),
     )
 
 
@@ -309,6 +311,7 @@ def _replica(each: Any) -> SurvivingReplica:
         ReplicaId(each.highest_replica_id),
         each.unwell,
         LogIndex(each.recovered),
+        each.end,
     )
 
 
@@ -351,6 +354,8 @@ def _row(plan: RecoveryPlan, newer: Mapping[ShardId, list[Stretch]], *, done: bo
 
 def _show(plan: RecoveryPlan, newer: Mapping[ShardId, list[Stretch]], *, offer: bool) -> None:
     """offer: say that there is an archive, which was not read."""
+    for each in plan.unreported:
+        say(f"shard {each.shard} had just been split off at {each.start:08x}, and no survivor has its documents", "red")
     if not plan.shards:
         say(
             "no shard is left to recover"

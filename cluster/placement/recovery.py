@@ -12,6 +12,8 @@ silent node must be named as lost.
 Each step may be repeated, and a plan follows from a new survey alone. So after a failure in between, the same command goes on.
 The other survivors are rebuilt like any missing replicas.
 
+A shard may be lost between its split and the report of it. Then step 3 reports it, and it is dead like any other.
+
 Invariant: the old replicas never form a quorum beside the recovered shard. All survivors bar the lost nodes, so none of them
 helps the lost nodes to a majority. If the lost nodes come back, the first survivor that they reach tells them that they were
 removed.
@@ -21,9 +23,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from itertools import count
 
 from cluster.errors import InvalidRequest, LossIncomplete, NodeAlive, NothingSurvives, QuorumStands, UnknownNode, UnknownShard
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, Term
+from cluster.raft.configuration import MEMBERS_MAX
+from cluster.shardmap.hashing import HASH_SPACE
+from cluster.shardmap.map import MapState, Placement
 
 IDS_SKIPPED = 1_000_000
 """The lost majority may have used further replica ids, so the id of a recovered replica is the next multiple of this."""
@@ -41,6 +47,7 @@ class SurvivingReplica:
         not.
     highest: the highest replica id that the shard has used, as far as it knows. unwell: why it cannot serve; empty if it can.
     recovered: the entry at which its shard was last recovered; 0 if it never was.
+    end: where its interval ends; 0 if its node does not say that.
     """
 
     shard: ShardId
@@ -53,11 +60,21 @@ class SurvivingReplica:
     highest: ReplicaId
     unwell: str
     recovered: LogIndex
+    end: int
 
     @property
     def newness(self) -> tuple[Term, LogIndex]:
         """Compares logs as elections do (paper 5.4.1)."""
         return self.last_term, self.last_index
+
+
+@dataclass(frozen=True, slots=True)
+class ShardStart:
+    """Where the interval of a shard begins. reported: whether the map of the system shard shows it."""
+
+    shard: ShardId
+    start: int
+    reported: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,6 +85,7 @@ class Survey:
     removed: those that the system shard has removed, as far as this node knows.
     holders: the nodes of every shard, by its shard map of `map_version`.
     recorded: the entry at which the system shard was last recovered, according to its own record.
+    starts: of the shards that it holds, routes to, or knows a plan for.
     """
 
     node: NodeId
@@ -79,6 +97,7 @@ class Survey:
     holders: Mapping[ShardId, tuple[NodeId, ...]]
     removed: frozenset[NodeId]
     recorded: LogIndex
+    starts: tuple[ShardStart, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,6 +134,7 @@ class RecoveryPlan:
     removed: whether the system shard has removed them all. shards: the shards to recover, the system shard first.
     dead: shards without any survivor; they cannot be recovered.
     unrecorded: a recovery of the system shard in an earlier attempt that ended before it was recorded.
+    unreported: the dead shards that the map does not show yet.
     """
 
     lost: tuple[NodeId, ...]
@@ -123,11 +143,12 @@ class RecoveryPlan:
     shards: tuple[ShardRecovery, ...]
     dead: tuple[ShardId, ...] = ()
     unrecorded: ShardRecovery | None = None
+    unreported: tuple[ShardStart, ...] = ()
 
     @property
     def done(self) -> bool:
         """Whether the recovery is complete."""
-        return self.removed and not self.shards and self.unrecorded is None
+        return self.removed and not self.shards and self.unrecorded is None and not self.unreported
 
     def record(self, by: str, reason: str) -> dict[str, object]:
         """The command for the system shard (channel `recover`). It comes before any other shard is recovered."""
@@ -143,6 +164,18 @@ class RecoveryPlan:
             for each in shards
         ]
         return {"by": by, "reason": reason, "lost": self.lost, "shards": rows, "dead": self.dead}
+
+    def split_reports(self, decided: MapState) -> list[dict[str, object]]:
+        """The commands (channel `divided`) that follow the record. They put the unreported shards on the lost nodes. The upper
+        ones come first, so that each is split off the shard that `decided` names.
+        """
+        replicas = [Placement(ReplicaId(number), node) for number, node in enumerate(self.lost[:MEMBERS_MAX], 1)]
+        return [
+            {"shard": parent.shard, "at": each.start, "child": each.shard, "configured": 1, "replicas": replicas}
+            for each in sorted(self.unreported, key=lambda each: -each.start)
+            for parent in decided.shards
+            if parent.start < each.start < parent.end
+        ]
 
 
 def has_quorum(there: frozenset[NodeId], voters: Sequence[NodeId | None], outgoing: Sequence[NodeId | None] = ()) -> bool:
@@ -162,6 +195,7 @@ def plan_recovery(surveys: Sequence[Survey], lost: frozenset[NodeId], only: froz
     _check_lost(surveys, survivors, lost, begun)
     newest = max(survivors, key=lambda survey: survey.map_version)
     found, dead, unrecorded = [], [], None
+    ends: set[int] = set()  # of the intervals with which shards go on
     shards = {
         *newest.holders,
         *[replica.shard for survey in survivors for replica in survey.replicas],
@@ -179,17 +213,36 @@ def plan_recovery(surveys: Sequence[Survey], lost: frozenset[NodeId], only: froz
         if not has_quorum(frozenset(replicas), newest_log.voters, newest_log.outgoing):
             _check_named(shard, (*newest_log.voters, *newest_log.outgoing), there, lost)
             found.append(_from_best(shard, replicas, newest_log))
+            ends.add(replicas[found[-1].source].end)
         elif only:
             raise QuorumStands(f"shard {shard} has a majority of its voters: {', '.join(sorted(replicas))}", shard=shard)
         elif shard == SYSTEM_SHARD and newest_log.recovered > max(survey.recorded for survey in survivors):
             unrecorded = _recovered_before(replicas, newest_log)
+        elif (there | lost).issuperset(newest_log.voters):  # else the silent voter may have what was split off
+            ends.add(max(each.end for each in replicas.values() if each.recovered == newest_log.recovered))
+    unreported = _lost_before_report(survivors, ends)
+    dead = sorted({*dead, *[each.shard for each in unreported]})
     removed = any(lost <= survey.removed for survey in survivors)
     if not (found or dead or begun & lost or removed):
         names = ", ".join(sorted(lost))
         raise QuorumStands(f"every shard has a majority of its voters without {names}: what it held is rebuilt by itself")
     if only and dead:
         raise NothingSurvives(f"every node with a replica of shard {dead[0]} is lost", shards=", ".join(map(str, dead)))
-    return RecoveryPlan(tuple(sorted(lost)), bool(begun & lost), removed, tuple(found), tuple(dead), unrecorded)
+    return RecoveryPlan(tuple(sorted(lost)), bool(begun & lost), removed, tuple(found), tuple(dead), unrecorded, unreported)
+
+
+def _lost_before_report(survivors: Sequence[Survey], ends: set[int]) -> tuple[ShardStart, ...]:
+    """The shards that begin at one of these ends, and that neither a survivor nor the map has. The survivors got past their
+    splits by snapshots. A shard whose plan is lost too gets the next id.
+    """
+    known = [each for survey in sorted(survivors, key=lambda survey: survey.map_version) for each in survey.starts]
+    ids = {each.shard for each in known}
+    held = {replica.shard for survey in survivors for replica in survey.replicas} - {SYSTEM_SHARD}
+    if not held <= ids:
+        return ()  # a node of an earlier release has a new shard, and does not say which part that is
+    missing = ends - {0, HASH_SPACE} - {each.start for each in known if each.reported or each.shard in held}
+    named, unused = {each.start: each.shard for each in known}, count(max(ids, default=SYSTEM_SHARD) + 1)
+    return tuple([ShardStart(named.get(start) or ShardId(next(unused)), start) for start in sorted(missing)])
 
 
 def _check_lost(

@@ -4980,6 +4980,7 @@ class SurveyReplicasResponse(_message.Message):
     SHARD_MAP_VERSION_FIELD_NUMBER: _builtins.int
     SHARDS_FIELD_NUMBER: _builtins.int
     RECORDED_FIELD_NUMBER: _builtins.int
+    STARTS_FIELD_NUMBER: _builtins.int
     node_id: _builtins.str
     """The node that answered."""
     shard_map_version: _builtins.int
@@ -5010,6 +5011,10 @@ class SurveyReplicasResponse(_message.Message):
     def shards(self) -> _containers.RepeatedCompositeFieldContainer[Global___ShardHolders]:
         """Every shard of that map."""
 
+    @_builtins.property
+    def starts(self) -> _containers.RepeatedCompositeFieldContainer[Global___ShardStart]:
+        """Where each shard begins that it knows of. Empty before release 0.3."""
+
     def __init__(
         self,
         *,
@@ -5022,14 +5027,45 @@ class SurveyReplicasResponse(_message.Message):
         shard_map_version: _builtins.int = ...,
         shards: _abc.Iterable[Global___ShardHolders] | None = ...,
         recorded: _builtins.int = ...,
+        starts: _abc.Iterable[Global___ShardStart] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["barred", b"barred", "heard", b"heard", "known", b"known", "node_id", b"node_id", "recorded", b"recorded", "removed", b"removed", "replicas", b"replicas", "shard_map_version", b"shard_map_version", "shards", b"shards"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["barred", b"barred", "heard", b"heard", "known", b"known", "node_id", b"node_id", "recorded", b"recorded", "removed", b"removed", "replicas", b"replicas", "shard_map_version", b"shard_map_version", "shards", b"shards", "starts", b"starts"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___SurveyReplicasResponse: _TypeAlias = SurveyReplicasResponse  # noqa: Y015
+
+@_typing.final
+class ShardStart(_message.Message):
+    """Where the interval of a shard begins."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SHARD_ID_FIELD_NUMBER: _builtins.int
+    START_FIELD_NUMBER: _builtins.int
+    REPORTED_FIELD_NUMBER: _builtins.int
+    shard_id: _builtins.int
+    """The shard."""
+    start: _builtins.int
+    """Its first key hash."""
+    reported: _builtins.bool
+    """Whether the map of the system shard shows it. If not, its split is still to be reported."""
+    def __init__(
+        self,
+        *,
+        shard_id: _builtins.int = ...,
+        start: _builtins.int = ...,
+        reported: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["reported", b"reported", "shard_id", b"shard_id", "start", b"start"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ShardStart: _TypeAlias = ShardStart  # noqa: Y015
 
 @_typing.final
 class SurvivingReplica(_message.Message):
@@ -5047,6 +5083,7 @@ class SurvivingReplica(_message.Message):
     HIGHEST_REPLICA_ID_FIELD_NUMBER: _builtins.int
     UNWELL_FIELD_NUMBER: _builtins.int
     RECOVERED_FIELD_NUMBER: _builtins.int
+    END_FIELD_NUMBER: _builtins.int
     shard_id: _builtins.int
     """The shard."""
     term: _builtins.int
@@ -5063,6 +5100,8 @@ class SurvivingReplica(_message.Message):
     """Why it could not serve; empty when it could."""
     recovered: _builtins.int
     """The entry at which the shard was last recovered; 0 if it never was."""
+    end: _builtins.int
+    """The first key hash behind its interval; 0 before release 0.3."""
     @_builtins.property
     def voters(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The nodes that vote by the newest configuration in its log."""
@@ -5084,10 +5123,11 @@ class SurvivingReplica(_message.Message):
         highest_replica_id: _builtins.int = ...,
         unwell: _builtins.str = ...,
         recovered: _builtins.int = ...,
+        end: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["commit_index", b"commit_index", "highest_replica_id", b"highest_replica_id", "last_index", b"last_index", "last_term", b"last_term", "outgoing", b"outgoing", "recovered", b"recovered", "shard_id", b"shard_id", "term", b"term", "unwell", b"unwell", "voters", b"voters"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["commit_index", b"commit_index", "end", b"end", "highest_replica_id", b"highest_replica_id", "last_index", b"last_index", "last_term", b"last_term", "outgoing", b"outgoing", "recovered", b"recovered", "shard_id", b"shard_id", "term", b"term", "unwell", b"unwell", "voters", b"voters"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -5218,6 +5258,7 @@ class RecordRecoveryRequest(_message.Message):
     REASON_FIELD_NUMBER: _builtins.int
     SHARDS_FIELD_NUMBER: _builtins.int
     DEAD_FIELD_NUMBER: _builtins.int
+    UNREPORTED_FIELD_NUMBER: _builtins.int
     reason: _builtins.str
     """Why, for those who ask later: 1 to 1000 characters."""
     @_builtins.property
@@ -5232,6 +5273,10 @@ class RecordRecoveryRequest(_message.Message):
     def dead(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """Shards of which nothing is left."""
 
+    @_builtins.property
+    def unreported(self) -> _containers.RepeatedCompositeFieldContainer[Global___ShardStart]:
+        """Those of them that were split off, and are not in the map yet."""
+
     def __init__(
         self,
         *,
@@ -5239,10 +5284,11 @@ class RecordRecoveryRequest(_message.Message):
         reason: _builtins.str = ...,
         shards: _abc.Iterable[Global___ShardRecovery] | None = ...,
         dead: _abc.Iterable[_builtins.int] | None = ...,
+        unreported: _abc.Iterable[Global___ShardStart] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["dead", b"dead", "lost", b"lost", "reason", b"reason", "shards", b"shards"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["dead", b"dead", "lost", b"lost", "reason", b"reason", "shards", b"shards", "unreported", b"unreported"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -44,6 +44,10 @@ def recover(world: World, *lost: str, steps: int = 100) -> RecoveryPlan:
                 go_on(world, each)
                 yield
         world.tell_system("recover", plan.record("alice@acme", REASON))
+        if plan.unreported:
+            world.run(100)  # the record reaches all survivors
+            for report in plan.split_reports(survivors(world, gone)[0].directory.decisions.shard_map):
+                world.tell_system("divided", report)
         yield
         for each in plan.shards:
             go_on(world, each)  # what went on before does not change

@@ -12,7 +12,7 @@ from cluster.gossip.messages import State
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.node.admin.context import AdminContext, Row, make_durable, wait_until
 from cluster.node.loop import monotonic_ms
-from cluster.placement.recovery import RecoveryPlan, ShardRecovery, SurvivingReplica
+from cluster.placement.recovery import RecoveryPlan, ShardRecovery, ShardStart, SurvivingReplica
 from cluster.raft.messages import Run
 
 
@@ -30,6 +30,7 @@ async def survey_replicas(context: AdminContext, request: Row) -> Row:
         "shard_map_version": survey.map_version,
         "shards": [{"shard_id": shard, "node_ids": nodes} for shard, nodes in survey.holders.items()],
         "recorded": survey.recorded,
+        "starts": [{"shard_id": each.shard, "start": each.start, "reported": each.reported} for each in survey.starts],
     }
 
 
@@ -48,9 +49,16 @@ async def record_recovery(context: AdminContext, request: Row, principal: str) -
     """AdminService.RecordRecovery: write the plan, and who decided it, to the system document."""
     shards = tuple([_recovery_of(row) for row in request["shards"]])
     dead = tuple(map(ShardId, request["dead"]))
-    plan = RecoveryPlan(tuple(sorted(_lost_nodes(request))), barred=True, removed=False, shards=shards, dead=dead)
+    starts = request.get("unreported", ())  # a gateway of release 0.2 passes no such field on
+    unreported = tuple([ShardStart(ShardId(row["shard_id"]), row["start"]) for row in starts])
+    lost = tuple(sorted(_lost_nodes(request)))
+    plan = RecoveryPlan(lost, barred=True, removed=False, shards=shards, dead=dead, unreported=unreported)
     answer = await context.system_document.send("recover", plan.record(principal, request["reason"]))
     await context.system_document.wait_for_version(answer["version"])
+    decided = context.pump.directory.decisions.shard_map
+    for report in plan.split_reports(decided) if decided is not None else ():
+        answer = await context.system_document.send("divided", report)
+        await context.system_document.wait_for_version(answer["version"])
     return {}
 
 
@@ -136,6 +144,7 @@ def _replica_row(replica: SurvivingReplica) -> Row:
         "highest_replica_id": replica.highest,
         "unwell": replica.unwell,
         "recovered": replica.recovered,
+        "end": replica.end,
     }
 
 

@@ -20,7 +20,7 @@ import msgspec
 
 from cluster.errors import InvalidRequest, NodeAlive, NoReplica, NothingSurvives, QuorumStands, StaleConfiguration
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
-from cluster.placement.recovery import ShardRecovery, Survey, SurvivingReplica, has_quorum
+from cluster.placement.recovery import ShardRecovery, ShardStart, Survey, SurvivingReplica, has_quorum
 from cluster.pump import node_metadata
 from cluster.pump.context import PumpContext
 from cluster.pump.outbox import Outbox
@@ -79,7 +79,16 @@ class QuorumRecovery:
             LogIndex(
                 max([row.last_index + 1 for each in decided.recoveries for row in each.shards if not row.shard], default=0)
             ),
+            self._starts(),
         )
+
+    def _starts(self) -> tuple[ShardStart, ...]:
+        decided = self._directory.decisions.shard_map
+        reported = {shard.shard: shard.start for shard in decided.shards} if decided is not None else {}
+        starts = {split.child: split.at for split in decided.splits} if decided is not None else {}
+        known = [*self._router.map.shards, *[replica.shard for replica in self._replicas.values()]]
+        starts |= {shard.shard: shard.start for shard in known} | reported
+        return tuple([ShardStart(shard, start, shard in reported) for shard, start in sorted(starts.items())])
 
     def bar(self, nodes: frozenset[NodeId]) -> None:
         """Take nothing from these nodes, from now on and for ever. Raises NodeAlive, and changes nothing, if this node hears
@@ -195,4 +204,5 @@ def surviving(replica: ShardReplica) -> SurvivingReplica:
         highest_of(now),
         "" if replica.health.may_lead else replica.health.cause,
         now.recovered[-1] if now.recovered else LogIndex(0),
+        replica.cache.interval[1],
     )

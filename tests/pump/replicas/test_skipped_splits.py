@@ -2,11 +2,23 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import AsyncMock
+
 import pytest
 
+from cluster.cli.shards_recover import _Recovery, survey_of
+from cluster.errors import QuorumStands
+from cluster.gateway.admin import to_dict
+from cluster.ids import SYSTEM_SHARD
+from cluster.node.admin.recovery import record_recovery, survey_replicas
+from cluster.placement.recovery import plan_recovery
 from cluster.session.operations import Kind
-from cluster.shard.messages.turn import InviteItem
+from cluster.shard.messages.turn import DecisionsReply, InviteItem, RaftItem, SnapshotOpening
 from cluster.shard.split import is_unconfirmed
+from cluster.v1 import admin_pb2
+from tests.pump.recoveries import names, planned, recover
 from tests.pump.replicas.test_splits import AT, CHILD, KEYS, LEAVES, PARENT, STAYS, ignore, split_at_one_node
 from tests.pump.world import SHORT_LOGS, SimulatedNode, World, tallies
 
@@ -74,3 +86,87 @@ def test_a_damaged_voter_is_repaired_before_the_split_is_reported() -> None:
     world.run_until(lambda: not replica.health.damaged, 5_000)
     assert is_unconfirmed(replica)
     assert replica.raft.snapshot.index == begins
+
+
+def bereft_behind_a_split(*, planned_there: bool = True) -> tuple[World, SimulatedNode, list[str]]:
+    """The survivor has skipped a split, and the nodes that could have the new shard are lost. Also returns these."""
+    world, _ = tallies(*KEYS, nodes=3, shards=1, compaction=SHORT_LOGS, registry=True)
+    leader = world.leader(STAYS)
+    late, acking = world.others(leader)
+    late.crash()
+    split_at_one_node(world, leader, acking)
+    late.boot()
+    ignore(late, InviteItem, lambda item: leader.up)
+    if planned_there:
+        world.run_until(lambda: late.directory.decisions.shard_map.splits)
+    else:
+        ignore(late, DecisionsReply, lambda item: leader.up)
+        for kind in (SnapshotOpening, RaftItem):
+            ignore(late, kind, lambda item: leader.up and item.shard == SYSTEM_SHARD)
+    world.run_until(lambda: late.pump.replicas[PARENT].cache.interval[1] == AT)
+    leader.crash()
+    world.run(2_000)
+    assert bool(late.directory.decisions.shard_map.splits) == planned_there
+    return world, late, [leader.name, acking.name]
+
+
+@pytest.mark.parametrize("planned_there", [True, False])
+def test_a_recovery_names_the_shard_that_its_survivor_has_skipped(planned_there: bool) -> None:
+    """The operator was not told of the loss."""
+    world, _, lost = bereft_behind_a_split(planned_there=planned_there)
+    assert planned(world, *lost).dead == (CHILD,)
+
+
+@pytest.mark.parametrize("planned_there", [True, False])
+def test_the_log_is_cut_again_when_a_new_shard_is_given_up(planned_there: bool) -> None:
+    """Nobody was left to report the split."""
+    world, survivor, lost = bereft_behind_a_split(planned_there=planned_there)
+    recover(world, *lost)
+    replica = survivor.pump.replicas[PARENT]
+    recovered = replica.applied
+    for _ in range(30):
+        world.client(survivor.name).result(Kind.SEND, STAYS, "add", {"amount": 1})
+    assert replica.raft.snapshot.index > recovered
+    assert not survivor.directory.decisions.shard_map.splits
+    again = planned(world, *lost)
+    assert (again.done, again.dead) == (True, (CHILD,))
+
+
+def test_a_new_shard_that_a_survivor_has_or_will_create_is_not_dead() -> None:
+    world, _ = tallies(*KEYS, nodes=3, shards=1, compaction=SHORT_LOGS, registry=True)
+    leader = world.leader(STAYS)
+    late, acking = world.others(leader)
+    late.crash()
+    split_at_one_node(world, leader, acking)
+    skip(world, leader, late)
+    world.run(2_000)
+    assert planned(world, acking.name).dead == ()
+    leader.crash()
+    acking.boot()
+    acking.pump._splits._copy = lambda shard, now_ms: None  # type: ignore[method-assign]
+    world.run(2_000)
+    with pytest.raises(QuorumStands):
+        planned(world, leader.name)
+
+
+async def test_the_command_and_the_node_tell_each_other_of_a_skipped_split() -> None:
+    world, survivor, lost = bereft_behind_a_split()
+
+    async def send(channel: str, payload: dict[str, object]) -> dict[str, int]:
+        world.tell_system(channel, payload)
+        return {"version": 0}
+
+    system = SimpleNamespace(send=send, wait_for_version=AsyncMock())
+    context: Any = SimpleNamespace(pump=survivor.pump, nodes=list, system_document=system)
+
+    async def step(address: object, method: str, what: str, **fields: Any) -> None:
+        if method == "RecordRecovery":
+            await record_recovery(context, to_dict(admin_pb2.RecordRecoveryRequest(**fields)), "alice@acme")
+
+    answer = admin_pb2.SurveyReplicasResponse(**await survey_replicas(context, {"lost": lost}))
+    plan = plan_recovery([survey_of(answer)], names(*lost))
+    recover(world, *lost, steps=2)  # the system shard goes on
+    command: Any = _Recovery([], names(*lost), frozenset(), "they burnt down")
+    command._survivors, command._step = {survivor.name: None}, step
+    await command._carry_out(plan)
+    assert not is_unconfirmed(survivor.pump.replicas[PARENT])
