@@ -53,6 +53,7 @@ from cluster.shard.messages.files import (
     FileArchived,
     FilesQuery,
     FilesReply,
+    HoldOverdue,
     HoldQuery,
     HoldReply,
     HoldRequest,
@@ -158,6 +159,7 @@ class Inbox:
             HoldRequest: Row(files.promises.on_request, identified=True, check=check_hold),
             HoldQuery: Row(files.promises.on_query, identified=True),
             HoldReply: Row(files.promises.on_reply, identified=True, check=check_hold),
+            HoldOverdue: Row(files.keeping.on_overdue, identified=True),  # its number is only compared with the time
             FilesQuery: Row(files.newcomers.on_query, identified=True),
             FilesReply: Row(files.newcomers.on_reply, identified=True),
             PartRequest: Row(files.receipts.on_request, identified=True, check=check_part),

@@ -58,7 +58,7 @@ _SINCE_3: Mapping[str, str] = {
     "Kind.UPLOAD": "0.3.0: an older leader answers that it knows no such operation",
     "Hold": "0.3.0: only about large files, which only documents of code of format 3 have: older releases are refused then",
     **dict.fromkeys(("HoldRequest", "HoldQuery", "HoldReply", "PartRequest", "PartReply"), "0.3.0: likewise"),
-    **dict.fromkeys(("FilesQuery", "FilesReply", "FileArchived"), "0.3.0: likewise"),
+    **dict.fromkeys(("FilesQuery", "FilesReply", "FileArchived", "HoldOverdue"), "0.3.0: likewise"),
     "large file *": "0.3.0: likewise",
     "Heartbeat.lacks_code": "0.3.0: no removal of a node waits for an older one, and an older one waits for nobody",
     "Load.files_short": "0.3.0: unknown of an older node, which is then taken to have enough",

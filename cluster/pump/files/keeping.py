@@ -2,7 +2,7 @@
 
 A file is needed while a stored record here names it, or a promise for it lasts. A promise lasts until a command that is later
 than it was applied: then it is certain that no command in the log names the file for the first time. If no such command comes,
-the leader appends an entry without any. It may not have the same promise, so a follower shows it one that is overdue.
+the leader appends an entry without any. It may not have the same promise, so a follower tells it of one that is overdue.
 
 What a replica named that left this node stays for an hour: the one that replaces it may still be fetching it. Nobody notes
 which replica that was. So while more of them leave, a file goes when two looks, an hour apart, have found no name for it.
@@ -22,8 +22,9 @@ from contextlib import suppress
 from typing import Final
 
 from cluster.errors import StorageDamaged
+from cluster.ids import NodeId
 from cluster.pump.context import PumpContext
-from cluster.shard.messages.files import Hold, HoldRequest
+from cluster.shard.messages.files import Hold, HoldOverdue
 from cluster.shard.replica import ShardReplica
 
 LOOK_MS: Final = 10_000.0
@@ -102,7 +103,16 @@ class Keeping:
             if replica.leads:
                 replica.intake.propose_time(now_ms, self._clocks.time_of(replica, now_ms), self._turn)
             elif replica.leader_node in self._connected and _has_applied_all(replica):
-                self._turn.send_now(replica.leader_node, HoldRequest(replica.id, hold))
+                self._turn.send_now(replica.leader_node, HoldOverdue(replica.id, hold.until_ms))
+
+    def on_overdue(self, node: NodeId, item: HoldOverdue, now_ms: float) -> None:
+        """A follower needs a later entry to end a promise. If none comes, it says so again."""
+        replica = self._replicas.get(item.shard)
+        if replica is None or not replica.leads or self._files.no_room:
+            return
+        time_ms = self._clocks.time_of(replica, now_ms)
+        if time_ms >= item.until_ms:  # the clock of the follower may be ahead
+            replica.intake.propose_time(now_ms, time_ms, self._turn)
 
     def _all(self) -> Iterator[str]:
         """All files here."""

@@ -21,24 +21,24 @@ class FilesPart:
         self.receipts = Receipts(context, bytes_per_second, now_ms)
         self.promises = Promises(context, self.receipts)
         self.newcomers = Newcomers(context)
-        self._keeping = Keeping(context, now_ms)
+        self.keeping = Keeping(context, now_ms)
 
     @property
     def busy(self) -> bool:
         """See Part."""
-        return self._keeping.busy
+        return self.keeping.busy
 
     @property
     def deadline_ms(self) -> float:
         """See Part."""
         uploads_ms = self._uploads.deadline_ms if len(self._uploads) else math.inf
-        return min(self._keeping.deadline_ms, self.receipts.deadline_ms, self.promises.deadline_ms, uploads_ms)
+        return min(self.keeping.deadline_ms, self.receipts.deadline_ms, self.promises.deadline_ms, uploads_ms)
 
     def tick(self, now_ms: float) -> None:
         """See Part."""
         if now_ms < self.deadline_ms and not self.busy:
             return
-        self._keeping.tick(now_ms)
+        self.keeping.tick(now_ms)
         self._uploads.end_silent(self._turn.batch, now_ms)
         self.promises.tick(now_ms)
         self.receipts.tick(now_ms)

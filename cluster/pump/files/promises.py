@@ -27,7 +27,6 @@ class Promises:
 
     def __init__(self, context: PumpContext, receipts: Receipts) -> None:
         self._node = context.node
-        self._clocks = context.clocks
         self._connected = context.connected
         self._liveness = context.liveness
         self._replicas = context.replicas
@@ -109,20 +108,12 @@ class Promises:
     # -- the other voters --------------------------------------------------------------------------------------------
 
     def on_request(self, node: NodeId, item: HoldRequest, now_ms: float) -> None:
-        """A leader wants this node to keep a file, or a follower wants its promise to end. Raises InvalidRequest if it is of
-        another shard.
-        """
+        """A leader wants this node to keep a file. Raises InvalidRequest if it is of another shard."""
         hold = item.hold
         if self._router.shard_of(hold.space, hold.key) != item.shard:
             raise InvalidRequest(f"{hold.space}/{hold.key} is not of shard {item.shard}")
-        replica = self._replicas.get(item.shard)
-        if replica is None or self._files.no_room:
+        if item.shard not in self._replicas or self._files.no_room:
             return  # the leader asks again, and mostly goes on without this node
-        if replica.leads:
-            time_ms = self._clocks.time_of(replica, now_ms)
-            if time_ms >= hold.until_ms:  # the clock of the follower may be ahead
-                replica.intake.propose_time(now_ms, time_ms, self._turn)
-            return
         before = self._files.find((hold.space, hold.key), hold.upload)
         if before is None:
             self._files.keep(hold, self._turn.batch)

@@ -25,10 +25,7 @@ class Hold(Struct, frozen=True, array_like=True):
 
 
 class HoldRequest(Struct, frozen=True, array_like=True, tag=60):
-    """The leader of a shard wants a voter to have an uploaded file. The leader has its bytes.
-
-    Sent to the leader: this promise of a follower is overdue, and needs a later entry.
-    """
+    """The leader of a shard wants a voter to have an uploaded file. The leader has its bytes."""
 
     shard: ShardId
     hold: Hold
@@ -86,4 +83,11 @@ class FileArchived(Struct, frozen=True, array_like=True, tag=67):
     hash: str
 
 
-FileItem = HoldRequest | HoldQuery | HoldReply | PartRequest | FilesQuery | FilesReply | FileArchived
+class HoldOverdue(Struct, frozen=True, array_like=True, tag=68):
+    """A follower tells its leader that a promise has run out. It ends only with an entry that is later than `until_ms`."""
+
+    shard: ShardId
+    until_ms: int
+
+
+FileItem = HoldRequest | HoldQuery | HoldReply | HoldOverdue | PartRequest | FilesQuery | FilesReply | FileArchived

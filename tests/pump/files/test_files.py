@@ -403,7 +403,7 @@ def test_names_are_read_from_the_first_one_after_a_snapshot(monkeypatch: pytest.
     for _ in range(40):  # so that no later entry has the album loaded
         client.insist(Kind.SEND, other, "take_down", {"name": "nothing"}, **ALBUM)
     away.boot()
-    keeping, files = away.pump._files._keeping, away.directory.files
+    keeping, files = away.pump._files.keeping, away.directory.files
     files.unread = {shard: None}
     keeping._read_names()
     assert shard in files.unread, "the slice of time ends here"
@@ -421,7 +421,7 @@ def test_a_node_with_many_replicas_looks_at_one_after_the_other() -> None:
     assert hang(client, "wall", "first", sent).failure is None
     assert client.insist(Kind.SEND, "wall", "take_down", {"name": "first"}, **ALBUM).failure is None
     for node in world.nodes.values():
-        node.pump._files._keeping._slice = lambda: lambda: True
+        node.pump._files.keeping._slice = lambda: lambda: True
     later(world, HOLD_MS + MINUTE_MS)
     assert not any(has(node, sent["hash"]) for node in world.nodes.values())
 
@@ -429,7 +429,7 @@ def test_a_node_with_many_replicas_looks_at_one_after_the_other() -> None:
 def test_a_file_that_gets_a_name_while_it_is_looked_for_stays() -> None:
     world, _, sent = with_upload()
     node = world.nodes[NodeId("n1")]
-    files, keeping = node.directory.files, node.pump._files._keeping
+    files, keeping = node.directory.files, node.pump._files.keeping
     world.run_until(lambda: has(node, sent["hash"]))
     files.held.clear()
     looks = keeping._look_at([sent["hash"]])
