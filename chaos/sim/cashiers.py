@@ -335,4 +335,5 @@ class _PartStream(_NodeStream):
     """A stream that asks shards."""
 
     def submit_to(self, part: int, operation: Operation) -> None:
+        self._owed[operation.id] += 1
         self._node.submit_to(self._number, ShardId(part), operation)

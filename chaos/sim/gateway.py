@@ -9,11 +9,13 @@ from __future__ import annotations
 
 import random
 from abc import abstractmethod
+from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
+from chaos.checkers.violation import Violation
 from cluster.client.codec import encode_frame
 from cluster.errors import ClusterError
 from cluster.gateway.backend import Deliver, Follow
@@ -190,15 +192,26 @@ class _Backend:
 
 
 class _NodeStream:
-    """See `cluster.gateway.backend.Stream`."""
+    """See `cluster.gateway.backend.Stream`. Sees to it that no id gets more replies than it had operations."""
 
     follow: Follow | None = None
 
     def __init__(self, node: SimulatedNode, deliver: Deliver) -> None:
         self._node = node
-        self._number = node.open_stream(deliver)
+        self._deliver = deliver
+        self._owed: Counter[int] = Counter()
+        self._number = node.open_stream(self._checked)
+
+    def _checked(self, events: list[Reply | Delta]) -> None:
+        for event in events:
+            if isinstance(event, Reply):
+                self._owed[event.id] -= 1
+                if self._owed[event.id] < 0:
+                    raise Violation("answers", f"{self._node.name} answers operation {event.id} once more: {event}")
+        self._deliver(events)
 
     def submit(self, operations: list[Operation]) -> None:
+        self._owed.update(operation.id for operation in operations)
         self._node.submit(self._number, operations, [])
 
     def submit_to(self, part: int, operation: Operation) -> None:
