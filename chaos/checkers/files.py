@@ -1,6 +1,6 @@
 """A large file is on the disks of a majority before a command names it, and stays on a disk for as long as a stored record
-there names it. In the end every replica has the files of its documents, and nobody has others. The archive has all of them, and
-they come out of it letter by letter.
+there names it. In the end every replica has the files of its documents, and nobody has others: every promise has ended. The
+archive has all of them, and they come out of it letter by letter.
 """
 
 from __future__ import annotations
@@ -77,8 +77,8 @@ class Files(Checker):
                     raise Violation("files", f"{node.name} erases {hash[:8]}, which {key[8:]!r} names")
 
     def behind(self) -> list[str]:
-        """Nodes that still fetch a file that a document of theirs names, or have one that none names."""
-        found = []
+        """Nodes that still fetch a file that a document of theirs names, have one that none names, or still promise one."""
+        found = self._promises()
         for node in self.world.running():
             files, named = node.pump.directory.files, set()
             for replica in node.pump.replicas.values():
@@ -92,6 +92,17 @@ class Files(Checker):
                 found.append(f"{node.name} still ships files")
             found += [f"{node.name} still has file {hash[:8]}" for hash in sorted(here - named - files.held.keys())]
         return found
+
+    def _promises(self) -> list[str]:
+        """The promises that have to end. One that was given while clocks were far ahead lasts until they get there."""
+        nodes = self.world.running()
+        wall_ms = min((node.pump.clocks.wall_ms(node.clock_ms) for node in nodes), default=0)
+        return [
+            f"{node.name} still promises file {hold.hash[:8]}"
+            for node in nodes
+            for hold in node.pump.directory.files.holds.values()
+            if hold.until_ms <= wall_ms + 2 * node.pump.directory.files.hold_ms
+        ]
 
     def finished(self) -> None:
         """The run is over and the cluster has converged."""

@@ -7,6 +7,7 @@ from chaos.mutants.reach import ARCHIVED_UPLOADS, RESTORED_UPLOADS, UPLOADS
 from cluster.pump.archiving.files import FileShipper, _Shipment
 from cluster.pump.archiving.lost_files import LostFiles
 from cluster.shard.assembly import _Voters
+from cluster.shard.intake import Intake
 from cluster.shard.persistence.snapshot import StoredShard
 from cluster.shard.replica import ShardReplica
 
@@ -25,6 +26,11 @@ def erased_before_the_record_is_replaced(patch: Patch) -> None:
         return any(blobs is not None and hash in blobs.files for blobs in documents)
 
     patch.set(StoredShard, "names_file", names_file)
+
+
+@mutant("a promise for a file never ends in a shard that gets no more commands", UPLOADS)
+def promise_waits_for_a_command(patch: Patch) -> None:
+    patch.set(Intake, "propose_time", lambda intake, now_ms, wall_ms, turn: None)
 
 
 @mutant("a large file counts as archived when its first piece is", ARCHIVED_UPLOADS)

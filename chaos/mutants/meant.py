@@ -29,7 +29,7 @@ MEANT: Final[dict[str, tuple[str, ...]]] = {
     "sleeping": ("elections", "assertions", "liveness"),
     "archive": ("archive", "restore", "old history", "erasures", "liveness"),
     "shelving": (*_STATE, "shelving", "old history"),
-    "files": ("files",),
+    "files": ("files", "liveness"),
     "storage": (*_RAFT, *_STATE, "storage", "power", "full disks", "answers"),
     "documents": (*_STATE, *_VIEWS, "order", "answers", "time", "counted work", "processes", "liveness"),
     "healing": ("divergence", "equal replicas", "liveness"),
