@@ -280,6 +280,8 @@ class NodeLoop:
             self._sync_first = False
             if pump.needs_sync and not self._syncing:
                 self._sync_now()
+        if pump.has_unwritten:
+            self._carry_out(self._compute(pump.flush))
         if not pump.peers and not self._syncing and self._sync_inline:
             self._run_alone(now_ms + CHAIN_MS)
         else:

@@ -96,6 +96,8 @@ class PumpDriver:
     def turn(self) -> None:
         """Run one turn."""
         pump = self.pump
+        if pump.has_unwritten:
+            self.carry_out(pump.flush(self._now_ms()))
         if not pump.peers and self.syncing is None and self._start_sync == self.finish_sync:
             self._turn_alone()
             return

@@ -34,6 +34,7 @@ def quiet_pump(**more: object) -> MagicMock:
     pump = MagicMock(busy=False, needs_sync=False, control=[], leader_changes=[], fenced="", deadline_ms=math.inf, **more)
     pump.liveness.round = pump.directory.decisions.version = 0
     pump.divergences.reports.news = []
+    pump.has_unwritten = False
     return pump
 
 
@@ -131,6 +132,21 @@ async def test_the_pump_knows_at_once_that_a_write_has_filled_the_disk() -> None
     told = [name for name, *_ in pump.method_calls if name in ("step", "set_room", "apply")]
     assert told[:4] == ["set_room", "step", "set_room", "apply"]
     assert [bool(call.args[0]) for call in pump.set_room.call_args_list[:2]] == [False, True]
+
+
+async def test_what_was_saved_between_two_turns_is_written_before_the_step() -> None:
+    over, pump, engine, batch = asyncio.Event(), quiet_pump(), MagicMock(), Batch()
+    batch.put(Family.RECORDS, b"k", b"v")
+    written: list[int] = []
+    pump.has_unwritten, pump.flush.return_value = True, Output(write=1, batch=batch)
+    pump.step.side_effect = lambda *_: written.append(engine.write.call_count) or Output()
+    pump.apply.side_effect = lambda _now_ms: over.set() or Output()
+    loop = NodeLoop(pump, engine, MagicMock(), MagicMock(), "inline", ROOMY, MagicMock(), MagicMock())
+    loop.wake()
+    async with asyncio.timeout(10):
+        await over.wait()
+    loop.stop()
+    assert written[0] == 1
 
 
 async def test_a_sync_in_the_thread_is_measured_too(monkeypatch: pytest.MonkeyPatch) -> None:

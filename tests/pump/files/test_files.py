@@ -607,6 +607,23 @@ def test_a_file_goes_that_only_a_replaced_record_named(monkeypatch: pytest.Monke
     world.run_until(lambda: not has(node, hash), within_ms=5_000)
 
 
+def test_a_file_stays_that_a_record_names_which_was_taken_over_just_before_a_look(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The name was in the batch of the turn, and the look read the disk."""
+    world, _, hash = with_saved_name(monkeypatch)
+    node = world.others(world.leader("wall", "album"))[0]
+    cache, wall = node.pump.replicas[world.shard_of("wall", "album")].cache, DocumentId("album", "wall")
+    world.client().insist(Kind.CREATE, "bare", **ALBUM)
+    world.run(200)
+    right, keeping = cache.get("album", "wall").record(), node.pump._files.keeping
+    cache.adopt(wall, cache.get("album", "bare").record(), node.pump._turn.batch)  # this replica goes wrong
+    world.run_until(lambda: hash in keeping._doubted)
+    keeping._look_ms = world.now_ms
+    cache.adopt(wall, right, node.pump._turn.batch)
+    node.pump._schedule.parts_called = True  # as by the verdict that brings the record
+    world.run(3_000)
+    assert has(node, hash)
+
+
 def test_a_file_goes_that_loses_its_name_soon_after_a_split(monkeypatch: pytest.MonkeyPatch) -> None:
     """Only what the old shard had not cleared away named it. When that was gone, nobody looked at the file again."""
     world, client, hash = with_saved_name(monkeypatch)
