@@ -162,6 +162,10 @@ def test_a_node_that_was_away_fetches_what_it_missed() -> None:
     assert hang(client, "wall", "a", sent).failure is None
     away.boot()
     world.run_until(lambda: has(away, sent["hash"]))
+    world.run(100)
+    away.crash(lose_unsynced=True)
+    away.boot()
+    assert has(away, sent["hash"]), "it tells others that it has the file, so that is durable"
 
 
 @pytest.mark.parametrize("damaged", [b"\0files\x02", keys.file_whole("")], ids=["part", "note"])
