@@ -1,7 +1,7 @@
 """Finds code that records and entries need, and that a restored cluster would lack. Their shard would wait for it for ever.
 
-The code of a deployment is in the log of the system shard until a base brings it into the archive. Another node may ship that
-log, so commands that need the code can arrive without it.
+Nodes ship code before the commands that name it. But these do not wait for ever, and earlier releases left the code to the log
+of the system shard, which another node may ship.
 """
 
 from __future__ import annotations
@@ -13,11 +13,9 @@ from cluster.archive.names import code_name
 from cluster.errors import ArchiveDamaged
 from cluster.ids import DocumentId
 from cluster.raft.messages import Run
-from cluster.shard.apply.kinds import Trait, kinds_with
+from cluster.shard.apply.kinds import NEED_CODE
 from cluster.shard.model.document import decode_head
-from cluster.shard.model.entries import SPLIT_MARK, CommandKind, decode_entry
-
-_NAMES_CODE = kinds_with(Trait.NAMES_CODE) | {int(CommandKind.UNSHELVE)}
+from cluster.shard.model.entries import SPLIT_MARK, decode_entry
 
 
 class CodeCheck:
@@ -41,7 +39,7 @@ class CodeCheck:
             if payload and payload[0] != SPLIT_MARK:
                 entry = decode_entry(payload)
                 for command in entry.commands:
-                    if command.kind in _NAMES_CODE and command.code_hash not in self._there:
+                    if command.kind in NEED_CODE and command.code_hash not in self._there:
                         found = (entry.now_ms, command.code_hash)
                         self._lacking = min(self._lacking or found, found)
 

@@ -497,3 +497,22 @@ def test_code_that_only_documents_name_is_missed(base_commands: int) -> None:
     if base_commands > 3:
         moment = datetime.fromisoformat(refused.value.message.split("'")[1] + "Z")
         assert record(restored(store, at_ms=moment.timestamp() * 1000), "a").alive
+
+
+def test_commands_come_into_the_archive_behind_their_code() -> None:
+    """The log of the system shard, which has the deployment, may come from another node, and later."""
+    world, store, client = started(ArchiveConfig(every_ms=100))
+    store.run(300)
+    heard = max(store.entries(SYSTEM_SHARD))
+    store.refuses = lambda name: name.startswith(CODE)
+    world.tell_system("deploy", {"space": "tally", "bundle": base64.b64encode(b"tally 2").decode()})
+    fill(client, store, 1)
+    store.run(500)
+    lose(store, SYSTEM_SHARD, heard)
+    assert not verify(Archive(store, "")).problems
+    store.refuses = lambda name: False
+    store.run(4_000)
+    lose(store, SYSTEM_SHARD, heard)
+    after = restored(store)
+    assert {key: record(after, key) for key in KEYS} == {key: record(world, key) for key in KEYS}
+    assert after.client().insist(Kind.SEND, "a", "add", {"amount": 1}).failure is None

@@ -24,6 +24,7 @@ from cluster.errors import StorageDamaged
 from cluster.ids import LogIndex, NodeId, ShardId
 from cluster.placement.recovery import has_quorum
 from cluster.pump.archiving.bases import Base, BaseWriter
+from cluster.pump.archiving.code import CodeShipper
 from cluster.pump.archiving.config import ArchiveConfig
 from cluster.pump.archiving.downloads import Downloads
 from cluster.pump.archiving.fetching import Fetcher
@@ -58,6 +59,7 @@ class Archiver:
         self.gaps = 0
         own = partial(seal, context.directory.cluster_id.hex(), 0, context.liveness.store_id, [])
         self.uploads = Uploads(Upload(node_name(context.node), own))
+        code = CodeShipper(context.directory.cluster_id.hex(), bundle, context.directory.missing, self.uploads)
         self._logs = LogShipper(
             context.node,
             boot,
@@ -69,8 +71,9 @@ class Archiver:
             config.every_ms,
             config.object_bytes,
             context.clocks.stamp,
+            code.ship,
         )
-        self._bases = BaseWriter(context, config, boot, bundle, self.uploads, self._written)
+        self._bases = BaseWriter(context, config, boot, code, self.uploads, self._written)
         self.history = HistoryShipper(context.directory, context.node, boot, self.uploads, config.kept_ms)
         self.downloads = Downloads()
         self.files = FileShipper(context, self.uploads, config.file_bytes_per_second)

@@ -106,14 +106,14 @@ class Base:
 
 
 class BaseWriter:
-    """boot: how often this node has started. bundle: see `CodeShipper`. written: called when a base is complete."""
+    """boot: how often this node has started. written: called when a base is complete."""
 
     def __init__(
         self,
         context: PumpContext,
         config: ArchiveConfig,
         boot: int,
-        bundle: Callable[[bytes], bytes | None],
+        code: CodeShipper,
         uploads: Uploads,
         written: Callable[[Base, float], None],
     ) -> None:
@@ -126,7 +126,8 @@ class BaseWriter:
         self._read_bytes = min(READ_BYTES, config.object_bytes)
         self._bucket = TokenBucket(config.base_bytes_per_second, self._read_bytes, 0.0)
         self._queue = BaseQueue(context.clocks, config.base_commands, config.base_every_ms)
-        self._code = CodeShipper(self._cluster, bundle, context.directory.missing, uploads, self._code_arrived)
+        self._code = code
+        code.arrived = self._code_arrived
         self._base: Base | None = None
         self._number = 0
         self._due_ms = 0.0

@@ -1,4 +1,4 @@
-"""Ships bundles of code. Documents cannot run without theirs, so a base ends when its bundles are in the archive."""
+"""Ships bundles of code. Documents cannot run without theirs, so bases and log entries wait for the bundles that they name."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ AT_ONCE_MAX = 4
 
 class CodeShipper:
     """bundle: a bundle by its hash; None if this node does not have it. missing: where to note that it must be fetched from
-    other nodes. arrived: called when the archive has one more.
+    other nodes.
     """
 
     def __init__(
@@ -27,13 +27,13 @@ class CodeShipper:
         bundle: Callable[[bytes], bytes | None],
         missing: set[bytes],
         uploads: Uploads,
-        arrived: Callable[[], None],
     ) -> None:
         self._cluster = cluster
         self._bundle = bundle
         self._missing = missing
         self._uploads = uploads
-        self._arrived = arrived
+        self.arrived: Callable[[], None] = lambda: None
+        """Called when the archive has one more."""
         self._there = {SYSTEM_CODE}
         """What the archive has, as far as this process knows. The system's own code is part of each release."""
         self._on_its_way: set[bytes] = set()
@@ -70,4 +70,4 @@ class CodeShipper:
     def _stored(self, code_hash: bytes, now_ms: float) -> None:
         self._on_its_way.discard(code_hash)
         self._there.add(code_hash)
-        self._arrived()
+        self.arrived()

@@ -2,13 +2,16 @@
 leads. Idle shards cost nothing.
 
 One object is on its way at a time. So what a shard ships next follows from what has arrived, and nothing else is remembered.
+
+An object waits for the code that its commands name. The deployment is in the log of the system shard, but that may lag.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Set
 from functools import partial
+from typing import NamedTuple
 
 from cluster.archive.logs import LogPart, Piece, encode_log
 from cluster.archive.names import log_name
@@ -18,7 +21,9 @@ from cluster.ids import LogIndex, NodeId, ShardId
 from cluster.pump.archiving.erasures import notes_of
 from cluster.pump.archiving.uploads import Uploads
 from cluster.raft.messages import Run
+from cluster.shard.apply.kinds import NEED_CODE
 from cluster.shard.model.directory import Directory
+from cluster.shard.model.entries import SPLIT_MARK, decode_entry
 from cluster.shard.replica import ShardReplica
 
 ROLL_CALL_MS = 6 * 3600 * 1000.0
@@ -26,6 +31,9 @@ ROLL_CALL_MS = 6 * 3600 * 1000.0
 missed it, and keeps its log until it hears."""
 READ_BYTES = 256 * 1024
 """Entries read at a time, between two looks at the clock."""
+LOOK_FOR_CODE_MS = 20.0
+CODE_PATIENCE_MS = 10_000.0
+"""An object waits no longer for code. One bundle that is lost, or damaged in the store, must not hold back all shards."""
 
 Arrived = Callable[[list[LogPart], float, float], None]
 """Called with the parts that have arrived, when their object was begun, and the present time."""
@@ -33,9 +41,18 @@ Unreadable = Callable[[ShardReplica, StorageDamaged, float], None]
 """Called with a replica whose log cannot be read, why, and the present time."""
 
 
+class _Held(NamedTuple):
+    """An object that waits for these bundles. stored: see `Uploads.add`."""
+
+    upload: Upload
+    stored: Callable[[float], None]
+    codes: Set[bytes]
+    until_ms: float
+
+
 class LogShipper:
     """boot: how often this node has started. every_ms: between two objects. object_bytes: an object ends at this size.
-    stamp: see `Clocks.stamp`.
+    stamp: see `Clocks.stamp`. ship_code: see `CodeShipper.ship`.
     """
 
     def __init__(
@@ -50,6 +67,7 @@ class LogShipper:
         every_ms: float,
         object_bytes: int,
         stamp: Callable[[ShardReplica, int], int],
+        ship_code: Callable[[Set[bytes]], bool],
     ) -> None:
         self._node = node
         self._boot = boot
@@ -61,6 +79,7 @@ class LogShipper:
         self._every_ms = every_ms
         self._object_bytes = object_bytes
         self._stamp = stamp
+        self._ship_code = ship_code
         self.behind: dict[ShardId, None] = {}
         """Shards led here with entries that the archive lacks, for the next object."""
         self._due: dict[ShardId, None] = {}
@@ -78,6 +97,8 @@ class LogShipper:
         self._began_ms = 0.0
         self._pieces: list[Piece] = []
         self._bytes = 0
+        self._codes: set[bytes] = set()
+        self._held: _Held | None = None
 
     def look_at(self, replica: ShardReplica, now_ms: float) -> None:
         """A shard that is led here may have applied something."""
@@ -88,6 +109,10 @@ class LogShipper:
 
     def tick(self, now_ms: float, wall_ms: int, expired: Callable[[], bool]) -> None:
         """Read what is due, for one slice of time, and ship it when it is complete."""
+        if self._held is not None:
+            if now_ms >= self.deadline_ms:
+                self._hand_out(self._held, now_ms)
+            return
         if self.behind and not (self.busy or self._on_its_way):
             self.deadline_ms = min(self.deadline_ms, now_ms + self._every_ms)
         if now_ms >= self.deadline_ms:
@@ -115,6 +140,7 @@ class LogShipper:
         runs: list[Run] = []
         try:
             runs = self._entries(self._replicas.get(shard), begun)
+            self._codes.update(_codes_in(runs))
         except StorageDamaged as error:
             self._unreadable(self._replicas[shard], error, now_ms)
         if not runs:
@@ -170,7 +196,18 @@ class LogShipper:
         encode = partial(encode_log, cluster, self._directory.semantics, pieces)
         notes = list(notes_of(cluster, pieces, self._replicas))
         stored = partial(self._stored, [part for part, _ in pieces], self._began_ms, next_ms)
-        self._uploads.add(Upload(name, encode), partial(self._note, notes, stored))
+        codes, self._codes = self._codes, set()
+        self._hand_out(
+            _Held(Upload(name, encode), partial(self._note, notes, stored), codes, now_ms + CODE_PATIENCE_MS), now_ms
+        )
+
+    def _hand_out(self, held: _Held, now_ms: float) -> None:
+        """Have an object stored, unless it is to wait for code."""
+        if self._ship_code(held.codes) or now_ms >= held.until_ms:
+            self._held, self.deadline_ms = None, math.inf
+            self._uploads.add(held.upload, held.stored)
+        else:
+            self._held, self.deadline_ms = held, now_ms + LOOK_FOR_CODE_MS
 
     def _note(self, notes: list[Upload], stored: Callable[[float], None], now_ms: float) -> None:
         """An object has arrived. It counts only when there is a note of everything that its entries have erased."""
@@ -193,3 +230,11 @@ class LogShipper:
         self._on_its_way = False
         self._arrived(parts, began_ms, now_ms)
         self.deadline_ms = max(now_ms, next_ms if self.behind else self._called_ms + ROLL_CALL_MS)
+
+
+def _codes_in(runs: list[Run]) -> Iterator[bytes]:
+    """The hashes of the code that these entries need. Raises StorageDamaged."""
+    for run in runs:
+        for payload in run.payloads:
+            if payload and payload[0] != SPLIT_MARK:
+                yield from [command.code_hash for command in decode_entry(payload).commands if command.kind in NEED_CODE]

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.archive.logs import LogPart, decode_log
-from cluster.archive.names import DAY_MS, LOGS, day_of
+from cluster.archive.names import CODE, DAY_MS, LOGS, day_of
 from cluster.archive.objects import semantics_of
 from cluster.ids import NodeId, ShardId
 from cluster.pump.archiving import logs
@@ -146,7 +146,7 @@ def test_a_part_ends_where_the_log_does_not_go_on(change: dict[str, object], shi
     calls = (lambda parts, *_: arrived.extend(parts), lambda *_: None)
     directory = SimpleNamespace(cluster_id=b"", semantics=1)
     shipper = logs.LogShipper(
-        NodeId("n1"), 1, directory, {SHARD: replica}, uploads, *calls, 0, 1000, lambda _, wall_ms: wall_ms
+        NodeId("n1"), 1, directory, {SHARD: replica}, uploads, *calls, 0, 1000, lambda _, wall_ms: wall_ms, lambda codes: True
     )
     shipper.look_at(replica, 0)
     for step in range(10):
@@ -427,3 +427,12 @@ def test_a_leader_with_a_wrong_clock_ships_under_the_day_of_the_other_voters() -
     store.run(300)
     assert world.leader("a") is leader
     assert {name.split("/")[1] for name in store.names(LOGS)} == {day_of(world.wall_ms)}
+
+
+def test_entries_do_not_wait_long_for_code_that_the_store_does_not_take() -> None:
+    """Their object has the entries of other shards, too."""
+    _, store, client = started()
+    store.refuses = lambda name: name.startswith(CODE)
+    add(client, store, 3)
+    store.run(logs.CODE_PATIENCE_MS + 500)
+    check_no_gap(store)
