@@ -7,7 +7,7 @@ A pack is kept while a base that is kept needs it. So are packs that shards may 
 bases.
 
 A large file is kept while a base names it that is still there, and for a while after it was stored: a document may have named
-it only between two bases.
+it only between two bases. If a shard has had no base for long, that lasts as long as the log of those days is needed.
 
 Everything is kept while those bases lack documents. A shard that was split off or recovered without a majority has its past in
 older objects, some of them of other shards, until it has a base that is old enough itself.
@@ -19,6 +19,7 @@ nodes delete it.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
+from datetime import date, timedelta
 from typing import Final, NamedTuple
 
 from cluster.archive.bases import BaseEnd
@@ -32,7 +33,7 @@ from cluster.shardmap.hashing import HASH_SPACE
 CLEAR_AFTER_DAYS: Final = 5
 """Something that was erased is outdated this long after `archive_days` at the latest: behind it are two bases, written within
 a day each, outdated objects are deleted once a day, and large files a day after the last base that names them. If nothing at
-all is written to the cluster, it takes longer."""
+all is written to the cluster, or a shard that changes gets no base, it takes longer."""
 
 
 class Needed(NamedTuple):
@@ -69,6 +70,11 @@ class Needed(NamedTuple):
         document that named a file until then may have given it to another one, which is in no base yet.
         """
         return name.hash in named or name.day >= self.files_day
+
+    def with_log_of(self, day: str) -> Needed:
+        """Entries that were shipped on this day are needed. So are the files that they may name, which no base may know of."""
+        before = date.fromisoformat(day) - timedelta(days=1)
+        return self._replace(files_day=min(self.files_day, before.isoformat()))
 
     def _has_entry(self, shard: ShardId, line: int, index: LogIndex) -> bool:
         oldest = self.oldest.get(shard)

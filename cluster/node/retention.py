@@ -20,7 +20,7 @@ from cluster.archive.bases import BaseEnd, decode_end, decode_files
 from cluster.archive.files import parse_file_name
 from cluster.archive.history import parse_history_name
 from cluster.archive.logs import LogPart, decode_parts
-from cluster.archive.names import BASES, FILES, HISTORY, LOGS, PACKS, BaseName, parse_base_name
+from cluster.archive.names import BASES, FILES, HISTORY, LOGS, PACKS, BaseName, parse_base_name, parse_log_name
 from cluster.archive.retention import needed_for
 from cluster.errors import ArchiveDamaged, ClusterError
 from cluster.logs import log_event
@@ -96,7 +96,10 @@ def judged(store: ObjectStore, cluster: str, days: int, now_ms: int) -> Iterator
             for page in store.pages(day):
                 for name in page:
                     parts = _parts(store, cluster, name)
-                    yield name, parts is not None and not needed.has_log(parts)
+                    is_needed = parts is not None and needed.has_log(parts)
+                    if is_needed and (log := parse_log_name(name)) is not None:
+                        needed = needed.with_log_of(log.day)
+                    yield name, parts is not None and not is_needed
     for page in store.pages(HISTORY):
         old = [(name, parse_history_name(name)) for name in page]
         yield from [(name, parsed is not None and not needed.has_history(parsed)) for name, parsed in old]

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from cluster.archive.history import HistoryName, encode_history
-from cluster.archive.names import BASES, DAY_MS, FILES, LOGS, PACKS, day_of
+from cluster.archive.names import BASES, DAY_MS, FILES, LOGS, PACKS, day_of, parse_base_name
 from cluster.errors import InvalidRequest, Unavailable
 from cluster.node import retention
 from cluster.node.object_store import ObjectStore
@@ -247,3 +247,28 @@ def test_a_store_that_refuses_is_named_in_the_log(run, monkeypatch, caplog) -> N
     run(threading.Event())
     [told] = caplog.records
     assert (told.levelname, "403 Forbidden" in told.message, told.exc_info) == ("WARNING", True, None)
+
+
+def test_a_large_file_stays_while_its_shard_gets_no_base(tmp_path: Path) -> None:
+    """Only the log says that a document names it, and no node would ship it again."""
+    world, store, client = archived()
+    hung(client, 1)
+    store.run(1_000)
+    shard = world.shard_of("wall", ALBUM["space"])
+    before = set(store.objects)
+    hash, _ = hung(client, 2)
+    for _ in range(KEPT + 4):
+        store.run(500)
+        for node in world.nodes.values():
+            node.clock_ahead_ms += DAY_MS
+        world.tell_system("isolate", {"shard": 9, "index": len(store.objects), "offset": 0, "reason": "time passes"})
+    store.run(500)
+    for name, body in store.objects.items():
+        base = parse_base_name(name)
+        if name in before or base is None or base.shard != shard:
+            path = tmp_path / CLUSTER / name
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_bytes(body)
+    now_ms = world.wall_ms + world.nodes[NODE].clock_ahead_ms
+    verdicts = judged(ObjectStore(str(tmp_path), CLUSTER), CLUSTER, KEPT, now_ms)
+    assert [is_outdated for name, is_outdated in verdicts if name.startswith(FILES + hash)] == [False]
