@@ -92,6 +92,8 @@ def on_liveness_changed(state: State, _: LivenessChanged, now_ms: float) -> None
             state.deadline_ms = min(state.deadline_ms, due_ms)
     elif state.lost_leader is not None and _heard_since_lost(state, state.lost_leader):
         _follow_listed(state, state.lost_leader, now_ms)
+    elif state.may_campaign and (leader := _listed_leader(state, now_ms)) is not None:
+        _follow_listed(state, leader, now_ms)  # with too few voters for an election it would fall asleep before its deadline
 
 
 def could_win(state: State, now_ms: float) -> bool:

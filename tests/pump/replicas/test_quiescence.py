@@ -16,7 +16,7 @@ from cluster.pump.lanes import Lane
 from cluster.pump.replicas import unquiesce as waking
 from cluster.raft.core import Raft
 from cluster.raft.effects import Effects
-from cluster.raft.events import Event
+from cluster.raft.events import Campaign, Event
 from cluster.session.operations import Kind
 from cluster.shard.replica import ShardReplica
 from tests.pump.world import Client, SimulatedNode, World, tallies
@@ -244,3 +244,20 @@ def test_watches_do_not_keep_a_group_awake_and_follow_it_to_another_leader() -> 
     assert writer.insist(Kind.SEND, "a", "add", {"amount": 4}).failure is None
     world.run_until(lambda: len(watcher.deltas) > seen, 1_000)
     assert world.now_ms - began_ms <= ELECTION_MS + 700
+
+
+def test_a_follower_that_gave_up_standing_follows_its_leader_when_it_hears_only_that_one() -> None:
+    """Two of five voters cannot elect anybody, so it would sleep on. The leader has nothing to send."""
+    world, _ = tallies("a", nodes=5, shards=1, replication_factor=5)
+    leader = world.leader("a")
+    node = world.others(leader)[-1]
+    leading, raft = (each.pump.replicas[world.shard_of("a")].raft for each in (leader, node))
+    world.run_until(lambda: leading.asleep)
+    node.pump.replicas[world.shard_of("a")].handle(Campaign(), world.now_ms, node.pump._turn)
+    world.cut_off(node.name)
+    world.run(6 * ELECTION_MS)
+    assert (raft.asleep, raft.leader) == (True, None)
+    world.cut -= {(node.name, leader.name), (leader.name, node.name)}
+    world.mend()
+    world.run(3 * ELECTION_MS)
+    assert raft.leader == leading.leader
