@@ -157,8 +157,12 @@ class IssuerKeys:
         issuer = authority.issuer
         assert issuer is not None
         try:
-            keys = await self._fetch(issuer.url, issuer.ca)
-            if keys != issuer.keys:
+            known = issuer.keys
+            for _ in range(2):  # once more after a change: it may have come behind newer keys that another node has fetched
+                keys = await self._fetch(issuer.url, issuer.ca)
+                if keys == known:
+                    break
+                known = keys
                 await self._decide({"do": "replace_keys", "name": authority.name, "url": issuer.url, "keys": keys})
                 _log.info(
                     "%(authority)s has new keys: %(keys)s",

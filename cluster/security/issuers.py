@@ -62,6 +62,7 @@ class IssuedTokens:
     def __init__(self, keys: KeySource) -> None:
         self._keys = keys
         self._authorities: tuple[Authority, ...] = ()
+        self._by_name: dict[str, Authority] = {}
         self._by_issuer: dict[str, list[tuple[Authority, Issuer]]] = {}
         self._known: dict[bytes, Token] = {}
         """Valid tokens by their SHA-256, the oldest first. They are long, and their users are many."""
@@ -73,6 +74,7 @@ class IssuedTokens:
         if authorities == self._authorities:
             return
         self._authorities, self._known, self._by_issuer = authorities, {}, {}
+        self._by_name = {each.name: each for each in authorities}
         self._published = set()
         for each in authorities:
             if each.issuer is not None:
@@ -90,7 +92,10 @@ class IssuedTokens:
     def remembered(self, token: str, now_s: float) -> Token | None:
         """What a token proves, if it was checked before."""
         known = self._known.get(_digest(token)) if self._known else None
-        return known if known is not None and now_s < known.expires_s else None
+        if known is None or now_s >= known.expires_s:
+            return None
+        self._keys.refresh(self._by_name[known.principal.authority], CONFIRMED_S)
+        return known
 
     def verify(
         self,

@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
+from cluster.access import SigningKey
 from cluster.errors import InvalidRequest, PermissionDenied, Unauthenticated, Unavailable
 from cluster.gateway.identity import Caller
 from cluster.gateway.stream_proof import StreamProof
@@ -101,7 +102,7 @@ async def test_the_node_that_meets_a_new_key_brings_it_to_all() -> None:
             with pytest.raises(Unavailable, match="being fetched"):
                 gateway.caller(new)
         await gateway.fetched()
-        assert issuer.asked.count(certs) == 2, "when it was added, and once for both calls"
+        assert issuer.asked.count(certs) == 3, "when it was added, once for both calls, and to confirm the change"
         issuer.pages = {}
         for each in (gateway, offline):
             assert each.caller(new).principal == f"{provider.agent}@acme"
@@ -241,3 +242,21 @@ async def test_wrong_issuers_are_refused_by_their_cause_and_change_nothing(monke
             await fetch_keys(f"{issuer.base}/", issuer.ca)
         assert elsewhere.asked == []
     assert node.cluster.access.authorities == ()
+
+
+async def test_keys_that_are_decided_late_do_not_bring_a_withdrawn_one_back() -> None:
+    node = Node()
+    first, withdrawn, newest = [(SigningKey(name, "RS256", b"key"),) for name in ("k1", "k2", "k3")]
+    issuer = {"name": "acme", "url": "https://login.example"}
+    await node.send("access", {"do": "add_issuer", **issuer, "audience": "chat", "keys": first})
+    published = [withdrawn]
+
+    async def fetch(url: str, ca: str) -> tuple[SigningKey, ...]:
+        answer, published[0] = published[0], newest
+        await node.send("access", {"do": "replace_keys", **issuer, "keys": newest})  # another node is faster
+        return answer
+
+    keys = IssuerKeys(lambda request: node.send("access", request), fetch)
+    keys.refresh(node.cluster.access.authorities[0], CONFIRMED_S)
+    await keys._attempts["acme"].task
+    assert node.cluster.access.authorities[0].issuer.keys == newest

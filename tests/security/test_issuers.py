@@ -221,3 +221,12 @@ def test_short_and_strange_keys_are_left_out_and_a_missing_algorithm_follows_fro
     strange = [long | {"kid": "3", "alg": algorithm} for algorithm in ("none", "RSA-OAEP", ["RS256"])]
     del long["alg"]
     assert [(key.id, key.algorithm) for key in read_key_set(json.dumps({"keys": [short, long, *strange]}))] == [("2", "RS256")]
+
+
+def test_an_issuer_is_asked_now_and_then_also_if_all_tokens_were_checked_before() -> None:
+    """One that was signed with a stolen key may be the only one in use, for a year."""
+    keys = Keys()
+    checking, token = verifier(keys=keys), KEYCLOAK.token(NOW_S)
+    checking.verify(token, HERE, NOW_S)
+    checking.verify(token, HERE, NOW_S + 1)
+    assert keys.asked == [issuers.CONFIRMED_S] * 2
