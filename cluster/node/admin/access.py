@@ -6,6 +6,7 @@ nowhere.
 
 from __future__ import annotations
 
+import asyncio
 import time
 from typing import TYPE_CHECKING, Final
 
@@ -17,7 +18,7 @@ from cluster.ids import Principal, check_space
 from cluster.node.admin import spaces
 from cluster.node.admin.context import AdminContext, Row
 from cluster.node.membership.membership import NodeStatus
-from cluster.shard.system.access import INVITATIONS_MAX, LIMITS_PROTOCOL_VERSION
+from cluster.shard.system.access import INVITATIONS_MAX, LIMITS_PROTOCOL_VERSION, invitations_in_force
 
 if TYPE_CHECKING:
     from cluster.node.admin.context import Security
@@ -106,8 +107,17 @@ async def create_token(context: AdminContext, request: Row) -> Row:
 
 
 async def revoke_tokens(context: AdminContext, request: Row) -> Row:
-    """AdminService.RevokeTokens."""
-    await decide(context, {"do": "revoke_tokens", "principal": request["principal"], "reason": request["reason"]})
+    """AdminService.RevokeTokens. A token that is made right after a revocation is dated a second behind it, so that it counts.
+    Another revocation in the same second does not reach that token, and is repeated.
+    """
+    security_of(context)
+    order = {"do": "revoke_tokens", "principal": request["principal"], "reason": request["reason"]}
+    await context.system_document.catch_up()
+    before_s = known_access(context).revoked_until_s(request["principal"])
+    await decide(context, order)
+    if known_access(context).revoked_until_s(request["principal"]) == before_s:
+        await asyncio.sleep(1)
+        await decide(context, order)
     authority = known_access(context).authority(Principal.parse(request["principal"]).authority)
     return {"issuer": authority.issuer.url if authority is not None and authority.issuer is not None else ""}
 
@@ -156,7 +166,7 @@ async def list_access(context: AdminContext, request: Row) -> Row:
         ],
         "invitations": [
             {"by": each.by, "expires_at_ms": _by_the_clocks(context, each.expires_ms)}
-            for each in access.invitations
+            for each in invitations_in_force(access)
             if not each.used_by and each.expires_ms > now_ms
         ],
         "changes": [{"at_ms": each.at_ms, "by": each.by, "what": each.what, "reason": each.reason} for each in access.changes],

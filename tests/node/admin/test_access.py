@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 from types import SimpleNamespace
 from typing import Any, cast
@@ -87,6 +88,9 @@ class Node:
         if outcome.code is not Code.OK:
             raise HandlerRefused(answer["message"], name=answer["name"])
         return answer
+
+    async def catch_up(self) -> None:
+        pass
 
     async def wait_for_version(self, version: int) -> None:
         assert self.cluster.instance.decisions.version == version
@@ -347,3 +351,34 @@ async def test_invitations_that_have_ended_make_room_after_a_clock_was_far_ahead
     context.versions = dict
     await access.create_invitation(context, {"duration_ms": DAY_MS})
     assert (len(node.decisions.access.invitations), required_version(node.decisions)) == (1, 3)
+
+
+async def test_a_token_that_was_made_between_two_revocations_of_one_second_is_revoked(monkeypatch: pytest.MonkeyPatch) -> None:
+    node = Node()
+    await node.add()
+
+    async def sleep(seconds: float) -> None:
+        node.cluster.now_ms += round(1000 * seconds)
+
+    monkeypatch.setattr(asyncio, "sleep", sleep)
+    identity = TokenIdentity(
+        TokenVerifier([KEY.public_key()], "c1"), lambda: node.cluster.access, signer=TokenSigner(KEY, "c1")
+    )
+    for _ in range(3):
+        shown = [("authorization", f"Bearer {(await node.token('alice@staff'))['token']}")]
+        identity.authenticate("", shown)
+        await access.revoke_tokens(node.context, {"principal": "alice@staff", "reason": "lost"})
+        with pytest.raises(Unauthenticated, match="revoked"):
+            identity.authenticate("", shown)
+
+
+@pytest.mark.parametrize("more", [{}, {"stolen": True, "distrusted": "n2"}])
+async def test_invitations_that_new_secrets_have_ended_are_not_listed(more: Row) -> None:
+    node = Node()
+    assert node.cluster.join("n2", key="cd" * 32).code is Code.OK
+    await access.create_invitation(node.context, {"duration_ms": DAY_MS})
+    await node.decide("access", {"do": "replace_secrets", "number": 1, "fingerprint": "ab" * 8, "made_by": "n1", **more})
+    assert (await access.list_access(node.context, {}))["invitations"] == []
+    made = await access.create_invitation(node.context, {"duration_ms": 60_000})
+    listed = await access.list_access(node.context, {})
+    assert listed["invitations"] == [{"by": "n1@node", "expires_at_ms": made["expires_at_ms"]}]
