@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 import cluster.node.admin.account
 from cluster.documents.deploy.bundle import from_path, from_source
@@ -322,3 +323,18 @@ def test_a_space_without_limit_is_counted_and_never_refused() -> None:
     shops.fund(0, limited=False)
     for _ in range(2 * LEASE // shops.cost):
         assert shops.send("sell").failure is None
+
+
+def test_a_quota_that_is_set_while_the_account_is_asked_counts_at_once() -> None:
+    shops = Shops(nodes=1, shards=1)
+    shops.fund(5 * shops.cost)
+    shops.sell_out()
+    (node,) = shops.running
+    usage = node.directory.usage
+    (balance,) = node.directory.decisions.balances
+    shops.world.sync_ms = lambda: 20.0
+    usage.wanting[SPACE] = None
+    shops.world.run_until(lambda: usage.leases[SPACE].asked)
+    usage.decided([replace(balance, daily=1_000 * shops.cost)])
+    shops.world.run(500)
+    assert shops.send("sell").failure is None
