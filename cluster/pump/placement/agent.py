@@ -64,7 +64,7 @@ class PlacementAgent:
         """Called at the housekeeping of each shard that did something. Returns whether to call it again at the next one."""
         if self.automatic:
             self.reporter.look_at(replica.id)
-            self.load.look_at(replica, now_ms)
+            self.load.look_at(replica)
         return self.map_sync.look_at(replica, now_ms)
 
     def ran(self, shard: ShardId, for_ms: float) -> None:

@@ -89,7 +89,7 @@ class LoadMeter:
         """Commands of a shard were applied."""
         self._ran_ms[shard] = self._ran_ms.get(shard, 0.0) + for_ms
 
-    def look_at(self, replica: ShardReplica, now_ms: float) -> None:
+    def look_at(self, replica: ShardReplica) -> None:
         """Start, go on, or stop measuring a shard. Called at the housekeeping of each shard that did something."""
         owned = self._router.map.get(replica.id)
         interval = (owned.start, owned.end) if owned is not None and replica.serves else (0, 0)
@@ -97,7 +97,7 @@ class LoadMeter:
             self.forget(replica.id)
         if interval != (0, 0):
             self._intervals[replica.id] = interval
-            self._sizes.look_at(replica, now_ms)
+            self._sizes.look_at(replica)
 
     def forget(self, shard: ShardId) -> None:
         """The shard has another leader, or was split: drop what was measured."""
@@ -206,7 +206,7 @@ def _sample(replica: ShardReplica, sampled: Counter[tuple[str, str]]) -> None:
 
 
 class SizeCounter:
-    """Counts the documents and bytes of the shards of one node, one shard after the other."""
+    """Counts the documents and bytes of the shards of one node, one shard after the other. Each stays queued meanwhile."""
 
     def __init__(self, rules: PlacementRules) -> None:
         self._rules = rules
@@ -215,13 +215,13 @@ class SizeCounter:
         self._running: _RunningCount | None = None
         self._due_ms = 0.0
 
-    def look_at(self, replica: ShardReplica, now_ms: float) -> None:
-        """Queue a shard if enough commands ran since it was last counted."""
+    def look_at(self, replica: ShardReplica) -> None:
+        """Queue a shard if enough commands ran since it was last counted. It may be idle when its rest ends."""
         last = self._last.get(replica.id)
         if last is None:
             last = self._last[replica.id] = _Count()
         needed = max(COMMANDS_MIN, last.documents * COMMANDS_SHARE)
-        if replica.commands_run - last.commands >= needed and now_ms >= last.rest_ends_ms:
+        if replica.commands_run - last.commands >= needed:
             self._waiting[replica.id] = replica
 
     def forget(self, shard: ShardId) -> None:
@@ -233,11 +233,14 @@ class SizeCounter:
 
     def tick(self, now_ms: float) -> tuple[ShardId, SizeEstimate] | None:
         """Count the next records, if it is time. Returns the result when a shard's count is finished."""
-        if now_ms < self._due_ms or not (self._waiting or self._running):
+        if now_ms < self._due_ms or not self._waiting:
             return None
         self._due_ms = now_ms + COUNT_EVERY_MS
         if self._running is None:
-            self._running = _RunningCount(self._waiting.pop(next(iter(self._waiting))), now_ms)
+            rested = next((shard for shard in self._waiting if now_ms >= self._last[shard].rest_ends_ms), None)
+            if rested is None:
+                return None
+            self._running = _RunningCount(self._waiting[rested], now_ms)
         replica = self._running.replica
         estimate = self._running.estimate
         records = []
@@ -249,6 +252,7 @@ class SizeCounter:
             return None
         rest_ms = max(REST_MS, 2 * (now_ms - self._running.began_ms))
         self._last[replica.id] = _Count(replica.commands_run, estimate.documents, now_ms + rest_ms)
+        del self._waiting[replica.id]
         self._running = None
         return replica.id, estimate
 

@@ -161,3 +161,12 @@ def test_a_shard_is_not_split_again_and_again_for_one_large_document() -> None:
     assert not cuts(world)
     create(world, [f"e{number}" for number in range(COMMANDS_MIN)])
     world.run_until(lambda: bool(cuts(world)), within_ms=10_000)
+
+
+def test_a_shard_that_grew_right_after_a_count_is_counted_again_although_nobody_uses_it() -> None:
+    world = grown(80)
+    world.run(5_000)
+    create(world, [f"e{number}" for number in range(COMMANDS_MIN)])
+    world.run(REST_MS - 10_000)
+    assert not cuts(world), "it rests"
+    world.run_until(lambda: bool(cuts(world)), within_ms=20_000)
