@@ -196,6 +196,7 @@ class SplitExecutor:
                 self._copies_due = True
         except StorageDamaged as error:
             replica.found_unreadable(error.message, self._turn)
+            self._replica_changed(replica, now_ms)
             return
         if staging.copied and not replica.stored.clears and replica.retry_apply():
             self._replica_changed(replica, now_ms)
@@ -221,6 +222,7 @@ class SplitExecutor:
             replica.stored.clear_away(self._turn.batch, partial(self._heir_of, replica))
         except StorageDamaged as error:
             replica.found_unreadable(error.message, self._turn)
+            self._replica_changed(replica, now_ms)
             return
         if leaving.waits:
             self._waiting.add(shard)

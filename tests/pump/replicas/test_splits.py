@@ -312,6 +312,24 @@ def test_history_that_cannot_be_handed_over_comes_from_another_replica() -> None
     assert [set(histories(node).values()) for node in world.nodes.values()] == [{1}, {1}, {1}]
 
 
+@pytest.mark.parametrize("when", ["it copies", "it erases"])
+def test_damage_that_a_split_finds_in_an_idle_shard_is_repaired(when: str) -> None:
+    """After a copy, nothing looked at the replica until a client came. So it went on leading, and the split stood still."""
+    world, _ = started()
+    world.run(10_000)
+    leader = world.leader_of(PARENT)
+    replica = leader.pump.replicas[PARENT]
+    key = keys.record(keys.records_prefix(PARENT, replica.cache.generation), DocumentId("tally", STAYS))
+    if when == "it copies":
+        leader.engine.corrupt(Family.RECORDS, key, b"rotten")
+    world.tell_system("split", {"shard": PARENT, "at": AT})
+    if when == "it erases":
+        world.run_until(lambda: replica.stored.leaving is not None)
+        leader.engine.corrupt(Family.RECORDS, key, b"rotten")
+    world.run_until(lambda: replica.health.damaged)
+    world.run_until(lambda: not replica.health.damaged and divided(world), 20_000)
+
+
 def test_a_single_node_hands_over_what_it_can_read_of_the_history() -> None:
     world, client = tallies(*KEYS, nodes=1, shards=1)
     (node,) = world.nodes.values()
