@@ -56,7 +56,7 @@ class Newcomers:
             hash for hash in files.lacking if hash not in files.gone and not asked.issubset(files.lacked_by.get(hash, ()))
         )
         if not any(map(replica.stored.names_file, may_come)):
-            self._turn.send_after_sync(node, FilesReply(item.shard))
+            self._turn.send_when_durable(node, FilesReply(item.shard))
 
     def on_reply(self, node: NodeId, item: FilesReply, now_ms: float) -> None:
         """The node has them all."""

@@ -132,7 +132,7 @@ class Promises:
     def _promise(self, node: NodeId, hold: Hold) -> None:
         """Answer once the bytes are on the disk."""
         if self._files.has(hold.hash):
-            self._turn.send_after_sync(node, HoldReply(hold.space, hold.key, hold.upload, hold))
+            self._turn.send_when_durable(node, HoldReply(hold.space, hold.key, hold.upload, hold))
         else:
             self._receipts.fetch(hold, node)
 

@@ -343,13 +343,13 @@ class Turn(Struct):
     """Everything that one turn wants done.
 
     batch: one atomic write. persisted: (shard, term, sequence) of each Raft state that becomes durable with it.
-    raft_now: messages that may be sent before the sync. raft_after_sync: messages that may be sent only when everything written
-        so far is durable. Both are per node, like `bulk`.
+    raft_now: messages that may be sent before the sync. raft_after_sync: messages that may be sent only when this batch, and all
+        that a sync was asked for, are durable. Both are per node, like `bulk`.
     replies, deltas: per client stream. A stream's deltas are delivered before its replies, so a delta that contains position p
         never comes after the answer at p. earlier: deltas that leave before `deltas`, in this order.
     round_needed: start a round of heartbeats at once, because a read waits for it.
     files_kept: uploads whose bytes are durable on this node with everything that was written so far.
-    sync_needed: make the batch durable, although nothing waits for it.
+    sync_needed: make everything durable that was written so far, also if this batch is empty or nothing waits for it.
     """
 
     batch: Batch = field(default_factory=Batch)
@@ -417,6 +417,11 @@ class Turn(Struct):
 
     def send_after_sync(self, node: NodeId, item: RaftLaneItem) -> None:
         self.raft_after_sync.setdefault(node, []).append(item)
+
+    def send_when_durable(self, node: NodeId, item: RaftLaneItem) -> None:
+        """For rare items that rest on writes of earlier turns for which nobody has asked for a sync. Each turn costs one."""
+        self.sync_needed = True
+        self.send_after_sync(node, item)
 
     def send_bulk(self, node: NodeId, item: BulkLaneItem) -> None:
         self.bulk.setdefault(node, []).append(item)

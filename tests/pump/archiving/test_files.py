@@ -15,7 +15,7 @@ from cluster.restore.catalog import Archive
 from cluster.restore.verify import verify
 from cluster.session.operations import Kind, Reply
 from cluster.shard.health import HealthEvent
-from cluster.shard.messages.files import PartReply
+from cluster.shard.messages.files import FilesQuery, HoldRequest, PartReply
 from cluster.shard.replica import ShardReplica
 from cluster.storage.files import PART_BYTES, StoredFile
 from tests.pump.archiving.films import CLUSTER, EVERY_MS, archived, hung, names
@@ -112,6 +112,26 @@ def test_a_file_that_no_node_has_comes_from_the_archive() -> None:
     store.run(10_000)
     assert all(has(node, hash) for node in world.nodes.values())
     assert read(client, "wall", hash, len(data)) == data
+
+
+@pytest.mark.parametrize("asked", ["for all files", "for a promise"])
+def test_a_node_says_that_it_has_a_file_from_the_archive_only_when_that_is_durable(asked: str) -> None:
+    world, store, client = archived()
+    hash, _ = hung(client)
+    store.run(1_000)
+    leader = world.leader("wall", "album")
+    node, shard = world.others(leader)[0], world.shard_of("wall", "album")
+    for each in world.nodes.values():
+        each.directory.files.found_damaged(hash, each.pump._turn.batch)
+    node.pump._turn.sync_needed = True
+    store.run(1_000)
+    assert has(node, hash)
+    (hold,) = node.directory.files.holds.values()
+    node.receive(leader.name, Lane.RAFT, FilesQuery(shard) if asked == "for all files" else HoldRequest(shard, hold))
+    world.run(10)
+    node.crash(lose_unsynced=True)
+    node.boot()
+    assert has(node, hash)
 
 
 def test_a_node_that_comes_back_with_a_file_is_asked_while_the_archive_is_away() -> None:
