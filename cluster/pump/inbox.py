@@ -10,14 +10,13 @@ of range) is counted or refused. It never ends the node.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence, Set
-from contextlib import suppress
 from typing import Any, Final, NamedTuple, get_args
 
 from msgspec.structs import astuple
 
 from cluster.config import SHARDS_MAX
 from cluster.documents.state.blob import BLOB_BYTES_MAX, FILE_BYTES_MAX, is_blob_hash
-from cluster.errors import ClusterError, InvalidRequest, RejectedError, StaleRoute, StorageDamaged
+from cluster.errors import ClusterError, InvalidRequest, RejectedError, StaleRoute
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId, check_key, check_space
 from cluster.pump import frames
 from cluster.pump.archiving.archiver import Archiver
@@ -332,9 +331,7 @@ class Inbox:
         self._context.schedule.close_node(self._context.replicas, node)
 
     def _on_bundle_request(self, node: NodeId, item: BundleRequest, now_ms: float) -> None:
-        bundle = None
-        with suppress(StorageDamaged):  # the peer asks the next one
-            bundle = self._bundles.get(item.code_hash)
+        bundle = self._bundles.get(item.code_hash)
         self._context.turn.send_bulk(node, BundleReply(item.code_hash, bundle or b""))
 
     def _on_bundle(self, node: NodeId, item: BundleReply, now_ms: float) -> None:

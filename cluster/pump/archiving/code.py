@@ -8,7 +8,6 @@ from functools import partial
 from cluster.archive.bases import encode_code
 from cluster.archive.names import code_name
 from cluster.archive.objects import Upload
-from cluster.errors import StorageDamaged
 from cluster.pump.archiving.uploads import Uploads
 from cluster.shard.system.program import SYSTEM_CODE
 
@@ -48,7 +47,7 @@ class CodeShipper:
         for code_hash in sorted(codes - self._there - self._on_its_way):
             if len(self._on_its_way) >= AT_ONCE_MAX:
                 break
-            bundle = self._read(code_hash)
+            bundle = self._bundle(code_hash)
             if bundle is None:
                 self._missing.add(code_hash)
             else:
@@ -59,13 +58,7 @@ class CodeShipper:
 
     def at_hand(self, codes: Iterable[bytes]) -> set[bytes]:
         """Those of these bundles that need not be fetched."""
-        return {code_hash for code_hash in codes if code_hash in self._there or self._read(code_hash) is not None}
-
-    def _read(self, code_hash: bytes) -> bytes | None:
-        try:
-            return self._bundle(code_hash)
-        except StorageDamaged:
-            return None  # the copy of another node replaces it
+        return {code_hash for code_hash in codes if code_hash in self._there or self._bundle(code_hash) is not None}
 
     def _stored(self, code_hash: bytes, now_ms: float) -> None:
         self._on_its_way.discard(code_hash)

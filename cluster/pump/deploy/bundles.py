@@ -10,7 +10,6 @@ entries that it has not applied, and a snapshot brings no code.
 from __future__ import annotations
 
 from collections.abc import Set
-from contextlib import suppress
 from dataclasses import dataclass, field
 
 from cluster.errors import InvalidRequest, StorageDamaged
@@ -53,7 +52,11 @@ class BundleFetch:
         self._collecting_ms = float("-inf")
 
     def get(self, code_hash: bytes) -> bytes | None:
-        return self._storage.get(code_hash)
+        """A bundle; None if it is not here. A damaged one is as good as none: it comes again when it is needed."""
+        try:
+            return self._storage.get(code_hash)
+        except StorageDamaged:
+            return None
 
     def ask(self, missing: set[bytes], peers: list[NodeId], now_ms: float, turn: Turn) -> None:
         """Ask the next peer for all missing bundles, at most every ASK_EVERY_MS."""
@@ -80,10 +83,9 @@ class BundleFetch:
         if not (self._wanted and peers):
             return
         code_hash, search = next(iter(self._wanted.items()))
-        with suppress(StorageDamaged):
-            if self._storage.get(code_hash) is not None:
-                self._found(code_hash)
-                return
+        if self.get(code_hash) is not None:
+            self._found(code_hash)
+            return
         self._collected, self._collecting_ms = code_hash, now_ms
         search.requests += 1
         likely = [peer for peer in peers if peer not in search.lacking] or peers

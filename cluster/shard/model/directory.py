@@ -16,7 +16,7 @@ from msgspec.structs import astuple
 from cluster.access import NO_ACCESS, Access, Authority, Login
 from cluster.documents.runtime import Loader, Program
 from cluster.empty import NO_ENTRIES
-from cluster.errors import ApplyHalted, CodeMissing, InvalidBundle, UnknownSpace
+from cluster.errors import ApplyHalted, CodeMissing, InvalidBundle, StorageDamaged, UnknownSpace
 from cluster.shard.model.compilations import Compilations
 from cluster.shard.model.deployments import Space
 from cluster.shard.model.entries import SEMANTICS, SEMANTICS_MIN
@@ -264,8 +264,8 @@ class Directory:
             note_named(batch, code_hash)
 
     def program(self, code_hash: bytes) -> Program:
-        """Compiled code. Raises CodeMissing if the bundle is not on this node, and notes that it must be fetched, or if the
-        loader cannot compile it yet. Raises ApplyHalted if this release cannot run the code.
+        """Compiled code. Raises CodeMissing if the bundle is not on this node or is damaged, and notes that it must be
+        fetched, or if the loader cannot compile it yet. Raises ApplyHalted if this release cannot run the code.
         """
         program = self._builtin.get(code_hash)
         if program is not None:
@@ -274,7 +274,10 @@ class Directory:
         if program is not None:
             self._programs.move_to_end(code_hash)
             return program
-        bundle = self._bundles.get(code_hash)
+        try:
+            bundle = self._bundles.get(code_hash)
+        except StorageDamaged:  # it is no part of a replica, and no snapshot brings it
+            bundle = None
         if bundle is None:
             self.missing.add(code_hash)
             raise CodeMissing(f"the bundle {code_hash.hex()[:12]} is not on this node yet", retry_after_ms=50)

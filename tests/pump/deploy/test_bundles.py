@@ -9,8 +9,10 @@ from typing import Any
 from cluster.ids import SYSTEM_SHARD, NodeId
 from cluster.pump.config import PumpConfig
 from cluster.pump.deploy.bundles import COLLECT_AGAIN_MS, BundleFetch
+from cluster.session.operations import Kind
 from cluster.shard.messages.turn import BundleReply, Turn
 from cluster.storage.bundles import BundleStore, bundle_hash
+from cluster.storage.engine import Family
 from cluster.storage.memory import MemoryEngine
 from tests.pump.replicas.test_splits import ignore
 from tests.pump.tally import BUNDLE
@@ -57,3 +59,35 @@ def test_code_outlives_the_only_node_that_has_applied_its_deployment() -> None:
     acking.boot()
     world.run_until(lambda: late.pump.bundle(bundle_hash(code)) == code)
     world.run_until(lambda: late.pump.replicas[SYSTEM_SHARD].raft.snapshot.index > last)
+
+
+def test_damaged_code_comes_again_from_a_peer_and_harms_no_replica() -> None:
+    """Each replica that needed it counted as damaged, and took one snapshot after the other. None of these brings code."""
+    world, client = tallies("a")
+    world.run(2_000)
+    node, code_hash = world.others(world.leader("a"))[0], bundle_hash(BUNDLE)
+    node.crash(lose_unsynced=False)
+    node.boot()
+    world.run(2_000)
+    assert code_hash not in node.directory._programs, "nothing has needed it since the start"
+    node.engine.corrupt(Family.BUNDLES, code_hash, b"rotten")
+    world.client(world.leader("a").name).result(Kind.SEND, "a", "add", {"amount": 1})
+    world.run(5_000)
+    assert node.engine.get(Family.BUNDLES, code_hash) == BUNDLE
+    assert not node.pump._transfers.installed
+    assert len(set(world.records("a"))) == 1
+
+
+def test_a_single_node_with_damaged_code_goes_on_when_that_is_deployed_again() -> None:
+    """Its replicas stayed damaged for good, and operators could neither list spaces nor deploy."""
+    world, client = tallies("a", nodes=1, pump=PumpConfig(log_kept_ms=2_000))
+    world.run(8_000)  # old logs are cut, so that no start brings the code back
+    node, code_hash = client.node, bundle_hash(BUNDLE)
+    node.engine.corrupt(Family.BUNDLES, code_hash, b"rotten")
+    world.restart_all(lose_unsynced=False)
+    world.run_until(world.settled)
+    client = world.client()
+    assert client.call(Kind.READ, "a").failure is not None
+    assert node.pump.bundle(code_hash) is None
+    client.deploy("tally", BUNDLE)
+    client.result(Kind.SEND, "a", "add", {"amount": 1})
