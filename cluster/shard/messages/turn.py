@@ -343,8 +343,8 @@ class Turn(Struct):
     """Everything that one turn wants done.
 
     batch: one atomic write. persisted: (shard, term, sequence) of each Raft state that becomes durable with it.
-    raft_now: messages that may be sent before the sync. raft_after_sync: messages that may be sent only when this batch, and all
-        that a sync was asked for, are durable. Both are per node, like `bulk`.
+    raft_now: messages that may be sent before the sync. raft_after_sync: messages that may be sent only when this batch, and
+        all that a sync was asked for, are durable. Both are per node, like `bulk`.
     replies, deltas: per client stream. A stream's deltas are delivered before its replies, so a delta that contains position p
         never comes after the answer at p. earlier: deltas that leave before `deltas`, in this order.
     round_needed: start a round of heartbeats at once, because a read waits for it.

@@ -63,7 +63,7 @@ def test_code_outlives_the_only_node_that_has_applied_its_deployment() -> None:
 
 def test_damaged_code_comes_again_from_a_peer_and_harms_no_replica() -> None:
     """Each replica that needed it counted as damaged, and took one snapshot after the other. None of these brings code."""
-    world, client = tallies("a")
+    world, _ = tallies("a")
     world.run(2_000)
     node, code_hash = world.others(world.leader("a"))[0], bundle_hash(BUNDLE)
     node.crash(lose_unsynced=False)
