@@ -26,7 +26,7 @@ import msgspec
 from cluster.access import NodeAccess
 from cluster.archive.names import DAY_MS
 from cluster.config import NodeConfig, disclosed
-from cluster.errors import ClusterError, StorageFull
+from cluster.errors import ClusterError, StorageDamaged, StorageFull
 from cluster.gateway.identity import is_loopback_host
 from cluster.gateway.limits import Limits
 from cluster.gateway.logins import providers
@@ -59,6 +59,7 @@ from cluster.node.membership.bootstrap import (
     save_peers,
 )
 from cluster.node.membership.copies import process_id, replaced
+from cluster.node.membership.data_directory import note_failure
 from cluster.node.membership.gossip import NodeGossip
 from cluster.node.membership.join_server import (
     JoinServer,
@@ -136,8 +137,16 @@ class Node:
         """Open the data directory, join a cluster first if the configuration says so, and serve.
 
         Raises OperatorError with the directory as it was found, and OSError for a taken port. A damaged store is an error only
-        if other nodes cannot replace it: see `cluster.node.membership.data_directory`.
+        if other nodes cannot replace it: see `cluster.node.membership.data_directory`. Damage that shows only when it is
+        read fails this start, and the next one replaces the store.
         """
+        try:
+            await self._start()
+        except StorageDamaged as error:
+            note_failure(Path(self.config.data_dir), error)
+            raise
+
+    async def _start(self) -> None:
         config = self.config
         raise_limit()
         files = open_files()
@@ -719,6 +728,7 @@ class Node:
             log_event("node_failed", reason=reason, node=self.node, why=error),
             exc_info=error,
         )
+        note_failure(Path(self.config.data_dir), error)
         self._ended.set_exception(error)
 
 

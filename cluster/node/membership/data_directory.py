@@ -1,6 +1,7 @@
 """Opens a node's data directory. A store that is damaged as a whole is replaced by an empty one.
 
     store/          everything that the node stores
+    store/CORRUPT   damage in a table file has ended the node: the next start takes the store for damaged as a whole
     IDENTITY        the node and its boot generation: a copy outside the store, written at each boot before anything is sent
     CLUSTER         how the cluster began and which nodes it had last: see `cluster.node.membership.cluster_file`
     secrets/        in a secure cluster, what the node proves itself with: see `cluster.security.secrets`
@@ -20,6 +21,7 @@ from __future__ import annotations
 import json
 import logging
 import os
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -37,6 +39,7 @@ from cluster.storage.rocks import RocksEngine, RocksSettings
 STORE = "store"
 SECRETS = "secrets"
 DAMAGED = "store.damaged"
+CORRUPT_FILE = "CORRUPT"
 IDENTITY_FILE = "IDENTITY"
 NAMES = (STORE, SECRETS, DAMAGED, IDENTITY_FILE, CLUSTER_FILE, "native", "running.page", "suspects.json", "*.draft")
 """All that a node has in its directory."""
@@ -69,10 +72,13 @@ def open_directory(
     known = _own_identity(path, cluster_id, node)
     if known is not None and known.boot_generation and not replaceable:
         _check_present(path / STORE)
+    replaceable = replaceable and known is not None
+    if not replaceable:
+        (path / STORE / CORRUPT_FILE).unlink(missing_ok=True)  # what can still be read is all there is
     try:
         engine = _open(path, settings)
     except StorageDamaged as error:
-        if known is None or not replaceable:
+        if not replaceable:
             raise
         _set_aside(path, error)
         engine = RocksEngine.open(path / STORE, settings)
@@ -92,6 +98,17 @@ def open_directory(
         engine.close()
         raise
     return engine, identity
+
+
+def note_failure(path: Path, error: BaseException) -> None:
+    """An error ends the node. If the storage engine has found damage, note that for the next start.
+
+    A store with a damaged block opens, and the node would end at that block again and again. To delete the keys does not help:
+    a compaction reads them, and the engine takes no writes once one has failed.
+    """
+    if isinstance(error, StorageDamaged) and "engine" in error.details:
+        with suppress(OSError):  # then the damage is found once more
+            replace_file(path / STORE / CORRUPT_FILE, error.message.encode())
 
 
 def identity_for_joining(path: Path, node: NodeId) -> DirectoryIdentity:
@@ -121,7 +138,10 @@ def _check_present(store: Path) -> None:
 
 
 def _open(path: Path, settings: RocksSettings) -> RocksEngine:
-    """Raises StorageDamaged also when the node's own metadata cannot be read."""
+    """Raises StorageDamaged also when the node's own metadata cannot be read, and after `note_failure`."""
+    noted = path / STORE / CORRUPT_FILE
+    if noted.exists():
+        raise StorageDamaged(noted.read_text("utf-8", errors="replace"), path=str(noted))
     engine = RocksEngine.open(path / STORE, settings)
     try:
         node_metadata.verify(engine)
@@ -141,6 +161,7 @@ def _set_aside(path: Path, error: StorageDamaged) -> None:
         log_event("storage_damaged", path=path / STORE, moved_to=DAMAGED, why=error.message),
     )
     (path / STORE / RESERVE_FILE).unlink(missing_ok=True)
+    (path / STORE / CORRUPT_FILE).unlink(missing_ok=True)  # people may need what can be read, and move the store back
     (path / STORE).rename(path / DAMAGED)
     sync_directory(path)
 

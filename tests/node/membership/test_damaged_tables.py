@@ -1,0 +1,87 @@
+"""A damaged block in a table file. The store opens all the same, so the node ended at the same block after each start."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import hashlib
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+
+from cluster.cli.ports import choose_ports
+from cluster.config import InitialNode, NodeConfig
+from cluster.errors import StorageDamaged
+from cluster.ids import NodeId
+from cluster.node.membership.data_directory import CORRUPT_FILE, DAMAGED, STORE
+from cluster.node.node import Node
+from cluster.pump import node_metadata
+from cluster.storage.bundles import note_named
+from cluster.storage.engine import Batch, Family
+from cluster.storage.rocks import RocksEngine
+from tests.node.membership.test_bootstrap import boot, configured
+
+
+async def with_damaged_table(path: Path, family: Family, nodes: int) -> NodeConfig:
+    """The first of so many nodes. One bit is wrong in a table file of this family."""
+    ports = choose_ports(nodes, 3)
+    listed = tuple(InitialNode(NodeId(f"n{number}"), "127.0.0.1", *each) for number, each in enumerate(ports, 1))
+    config = configured(path, "n1", ports[0], initial_nodes=listed, replication_factor=3 if nodes == 3 else 1)
+    await boot(config)
+    engine, batch = RocksEngine.open(path / STORE), Batch()
+    for number in range(2_000):
+        name = hashlib.sha256(b"%d" % number).digest()
+        if family is Family.BUNDLES:
+            note_named(batch, name)
+        else:
+            batch.put(family, b"\xff" + name, name)
+    engine.write(batch)
+    engine.flush()
+    engine.close()
+    table = max((path / STORE).glob("*.sst"), key=lambda file: file.stat().st_size)
+    data = bytearray(table.read_bytes())
+    data[len(data) // 2] ^= 1
+    table.write_bytes(data)
+    return config
+
+
+async def begins_blank(config: NodeConfig) -> bool:
+    await boot(config)
+    engine = RocksEngine.open(Path(config.data_dir) / STORE)
+    blank = node_metadata.is_blank(engine)
+    engine.close()
+    return blank
+
+
+@pytest.mark.parametrize("nodes", [3, 1])
+async def test_a_store_that_fails_a_start_is_replaced_at_the_next_if_others_have_copies(tmp_path: Path, nodes: int) -> None:
+    config = await with_damaged_table(tmp_path / "d", Family.BUNDLES, nodes)
+    node = Node(config)
+    with pytest.raises(StorageDamaged):
+        await node.start()
+    node._engine.close()
+    assert await begins_blank(config) == (tmp_path / "d" / DAMAGED).exists() == (nodes == 3)
+    notes = [tmp_path / "d" / store / CORRUPT_FILE for store in (STORE, DAMAGED)]
+    assert not any(note.exists() for note in notes), "it counts for one start, also if somebody moves the store back"
+
+
+async def test_a_store_whose_compaction_meets_damage_is_replaced_at_the_next_start(tmp_path: Path) -> None:
+    """RocksDB takes no write after that. It tries the same compaction when it is opened again."""
+    config = await with_damaged_table(tmp_path / "d", Family.HISTORY, 3)
+    node = Node(config)
+    await node.start()
+    batch = Batch()
+    batch.delete_range(Family.HISTORY, b"\xff", b"\xff\xff")  # as when the replica is replaced
+    node._engine.write(batch)
+    node._engine._compact(Family.HISTORY, [(b"\xff", b"\xff\xff")])
+    node.pump.save_records(None)
+    node.loop.wake()
+    with pytest.raises(StorageDamaged):
+        await asyncio.wait_for(node.wait(), 20)
+    with suppress(StorageDamaged):
+        await node.stop()
+    with suppress(StorageDamaged):
+        node._engine.close()
+    gc.enable()
+    assert await begins_blank(config)
