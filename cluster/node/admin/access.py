@@ -18,7 +18,7 @@ from cluster.ids import Principal, check_space
 from cluster.node.admin import spaces
 from cluster.node.admin.context import AdminContext, Row
 from cluster.node.membership.membership import NodeStatus
-from cluster.shard.system.access import INVITATIONS_MAX, LIMITS_PROTOCOL_VERSION, invitations_in_force
+from cluster.shard.system.access import INVITATIONS_MAX, LIMITS_PROTOCOL_VERSION
 
 if TYPE_CHECKING:
     from cluster.node.admin.context import Security
@@ -166,7 +166,7 @@ async def list_access(context: AdminContext, request: Row) -> Row:
         ],
         "invitations": [
             {"by": each.by, "expires_at_ms": _by_the_clocks(context, each.expires_ms)}
-            for each in invitations_in_force(access)
+            for each in access.invitations
             if not each.used_by and each.expires_ms > now_ms
         ],
         "changes": [{"at_ms": each.at_ms, "by": each.by, "what": each.what, "reason": each.reason} for each in access.changes],

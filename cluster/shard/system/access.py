@@ -73,8 +73,6 @@ _ORIGIN = re.compile(r"(https?|wss?)://(\*\.)?[A-Za-z0-9.-]+(:[0-9]{1,5})?")
 """As the policy of a page names it. `*.` stands for any name before the rest."""
 TOKEN_S_MAX = 366 * 86_400
 """No token is valid for longer. After that nobody has to know that one was revoked."""
-_INVITED, _REPLACED = "invited a node", "replaced the secrets"
-"""As the changes have it."""
 
 Digest = Annotated[str, Meta(pattern="^([0-9a-f]{64})?$")]
 Reason = Annotated[str, Meta(max_length=1_000)]
@@ -452,27 +450,17 @@ def decide(request: AccessRequest, before: Access, by: str, now_ms: int) -> Acce
             open_ones = tuple(each for each in before.invitations if each.expires_ms > max(now_ms, request.cluster_ms))
             _check_room(open_ones, INVITATIONS_MAX, "invitations")
             invitation = Invitation(bytes.fromhex(request.secret), request.expires_ms, by)
-            return noted(replace(before, invitations=(*open_ones, invitation)), Change(now_ms, by, _INVITED))
+            return noted(replace(before, invitations=(*open_ones, invitation)), Change(now_ms, by, "invited a node"))
         case ReplaceSecrets(number=number):
             if number != before.secrets.number + 1:
                 raise InvalidRequest("the secrets were replaced by somebody else at the same moment; look: moot access changes")
             safe_from = number if request.stolen else before.secrets.safe_from
             secrets = SecretsInForce(number, request.fingerprint, request.made_by, safe_from)
             after = replace(before, secrets=secrets)
-            what = f"distrusted {request.distrusted}, and {_REPLACED}" if request.distrusted else _REPLACED
+            what = (
+                f"distrusted {request.distrusted}, and replaced the secrets" if request.distrusted else "replaced the secrets"
+            )
     return noted(after, Change(now_ms, by, what, request.reason))
-
-
-def invitations_in_force(access: Access) -> tuple[Invitation, ...]:
-    """Without those that a replacement of the secrets has ended. Only the changes tell how many were made since. So for each of
-    these that has expired and is forgotten, one that has ended may be among them.
-    """
-    since = 0
-    for each in reversed(access.changes):
-        if each.what.endswith(_REPLACED):
-            return access.invitations[-since:] if since else ()
-        since += each.what == _INVITED
-    return access.invitations
 
 
 def _without_tokens(request: RevokeTokens, before: Access, now_s: int) -> Access:

@@ -370,15 +370,3 @@ async def test_a_token_that_was_made_between_two_revocations_of_one_second_is_re
         await access.revoke_tokens(node.context, {"principal": "alice@staff", "reason": "lost"})
         with pytest.raises(Unauthenticated, match="revoked"):
             identity.authenticate("", shown)
-
-
-@pytest.mark.parametrize("more", [{}, {"stolen": True, "distrusted": "n2"}])
-async def test_invitations_that_new_secrets_have_ended_are_not_listed(more: Row) -> None:
-    node = Node()
-    assert node.cluster.join("n2", key="cd" * 32).code is Code.OK
-    await access.create_invitation(node.context, {"duration_ms": DAY_MS})
-    await node.decide("access", {"do": "replace_secrets", "number": 1, "fingerprint": "ab" * 8, "made_by": "n1", **more})
-    assert (await access.list_access(node.context, {}))["invitations"] == []
-    made = await access.create_invitation(node.context, {"duration_ms": 60_000})
-    listed = await access.list_access(node.context, {})
-    assert listed["invitations"] == [{"by": "n1@node", "expires_at_ms": made["expires_at_ms"]}]
