@@ -806,7 +806,9 @@ class connect:
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        if self._users is not None:
-            await self._users.stop()
-        if self._connection is not None:
-            await self._connection.stop()
+        try:
+            if self._users is not None:
+                await self._users.stop()
+        finally:
+            if self._connection is not None:
+                await self._connection.stop()

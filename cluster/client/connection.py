@@ -188,11 +188,23 @@ class Connection:
             return  # the session goes on in the process that opened it
         self.check_use()
         self._closed = True
-        await self._redirects.stop()
-        await self._second.stop()
+        try:
+            await self._redirects.stop()
+            await self._second.stop()
+            if self._serving is not None:
+                self._serving.cancel()
+                await asyncio.gather(self._serving, return_exceptions=True)
+        finally:
+            self.stop_nowait()
+
+    def stop_nowait(self) -> None:
+        """The same for a task that is cancelled, and cannot wait. The connection closes soon afterwards."""
+        if self._own_loop.is_forked:
+            return
+        self.check_use()
+        self._closed = True
         if self._serving is not None:
             self._serving.cancel()
-            await asyncio.gather(self._serving, return_exceptions=True)
         self._stop_timer()
         self._over = self._over or failure_of(Unavailable("the client was closed"))
         self._answer_all(self._over, "the client was closed before the answer came")
@@ -556,19 +568,25 @@ class Connection:
             return self._refused(why)
         finally:
             self._turn.over()
-            if writer is not None:
-                writer.cancel()
-                await asyncio.gather(writer, return_exceptions=True)
-            if call is not None and self._call is call:
-                self.renewal.stop()
-                self._line = self._call = None
-                self.address = ""
-                self._step(Disconnected())
-                for end in list(self.on_end):
-                    end()
-            if call is not None:
-                call.cancel()
-            await self.lines.leave(line)
+            try:
+                if writer is not None:
+                    writer.cancel()
+                    await asyncio.gather(writer, return_exceptions=True)
+            finally:  # this task may be cancelled while it waits for the writer
+                if call is not None:
+                    self._end_stream(call)
+                await self.lines.leave(line)
+
+    def _end_stream(self, call: SessionCall) -> None:
+        """End a stream, whether it was opened or not."""
+        if self._call is call:
+            self.renewal.stop()
+            self._line = self._call = None
+            self.address = ""
+            self._step(Disconnected())
+            for end in list(self.on_end):
+                end()
+        call.cancel()
 
     def _is_strange(self, address: str, cluster: str) -> bool:
         """Whether an address that the cluster has named leads to another cluster from here, for example at the end of a tunnel.

@@ -134,4 +134,10 @@ class Users:
     async def stop(self) -> None:
         """End all sessions."""
         self._closed = True
-        await asyncio.gather(*(user.stop() for user in {*self._known.values(), *self._awake}))
+        users = {*self._known.values(), *self._awake}
+        try:
+            await asyncio.gather(*(user.stop() for user in users))
+        except asyncio.CancelledError:
+            for user in users:  # some may not have begun to stop
+                user.stop_nowait()
+            raise
