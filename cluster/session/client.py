@@ -285,6 +285,9 @@ class ClientSession:
     def _forget_idle_documents(self) -> None:
         """Forget the numbers of idle documents. The numbers could be used again, so new documents get a new session id."""
         self._documents = {name: document for name, document in self._documents.items() if not document.idle}
+        # Only sending takes a document out of these, and there may be no connection for long.
+        self._busy = {document: None for document in self._busy if not document.idle}
+        self._ready = {document: None for document in self._ready if not document.idle}
         # If most are busy, the next new document would look at all of them again.
         self._forget_at = max(self._settings.documents_max, 2 * len(self._documents))
         self.session = self._make_session()
@@ -483,6 +486,8 @@ class ClientSession:
             pending = deadlines.popleft()
             if not pending.settled:
                 self._give_up(pending)
+        while self._reads and self._reads[0].settled:  # they would pile up while there is no connection
+            self._reads.popleft()
         if self._in_flight and self._connected:
             self._look_at_gateway()
 

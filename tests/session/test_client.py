@@ -394,6 +394,20 @@ def test_an_operation_that_stays_unanswered_keeps_no_memory_of_those_after_it() 
     assert len(bench.client._deadlines) < 10_000
 
 
+def test_what_has_timed_out_without_a_connection_is_not_kept_until_there_is_one() -> None:
+    """A server goes on asking all through a long outage."""
+    bench = Bench(Settings(operation_timeout_ms=1_000, documents_max=4))
+    for number in range(100):
+        bench.read(key=f"read{number}")
+        bench.send(b"1", key=f"written{number}")
+        assert len(answers(bench.after(1_000))) == 2
+    client = bench.client
+    assert not client._reads
+    assert max(len(client._busy), len(client._ready)) <= 4
+    bench.send(b"2")
+    assert numbers(bench.connect()) == [(1, b"2")]
+
+
 def test_idle_documents_are_forgotten_and_their_numbers_never_come_again() -> None:
     bench = connected(Settings(documents_max=2))
     for key in ("a", "b"):
