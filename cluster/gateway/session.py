@@ -119,6 +119,8 @@ class Session:
         self._stream: Stream | None = None
         self._open: set[int] = set()
         self._watches: dict[int, _Watch] = {}
+        self._ending = 0
+        """How many of the watches are ending. They count as open operations, and leave their place to other watches."""
         self.left: set[int] = set()
         """Operations and watches of a connection that was lost. A watch leaves this set when it is opened again."""
         self._outgoing: list[Reply | Delta] = []
@@ -315,7 +317,7 @@ class Session:
 
     def _watch(self, request: wire.Operation) -> Operation:
         before = self._watches.get(request.id)
-        if before is None and len(self._watches) >= self._limits.watches_max:
+        if before is None and len(self._watches) - self._ending >= self._limits.watches_max:
             raise TooLarge(
                 f"a session has at most {self._limits.watches_max} watches: end one, or open another session",
                 limit="watches_max",
@@ -356,9 +358,16 @@ class Session:
     def _end(self, identifier: int) -> Operation:
         """What ends an open watch."""
         watch = self._watches[identifier]
+        self._ending += not watch.ending
         watch.ending = True
         self._open.add(identifier)
         return unwatch_operation(identifier, watch.space, watch.key, self._principal)
+
+    def _forget(self, identifier: int) -> None:
+        """A watch has ended, if this is one."""
+        watch = self._watches.pop(identifier, None)
+        if watch is not None and watch.ending:
+            self._ending -= 1
 
     def _grant(self, identifier: int, credit_bytes: int) -> None:
         watch = self._watches.get(identifier)
@@ -417,13 +426,13 @@ class Session:
                 open_operations.discard(event.id)
                 if watches and (watch := watches.get(event.id)) is not None:
                     if watch.ending or event.failure is not None:
-                        del watches[event.id]
+                        self._forget(event.id)
                     elif self._stream is not None:
                         event.payload = _encode(self._stream.connection(self._principal, event.id))
             elif (watch := watches.get(event.watch)) is not None:
                 watch.credit -= event.credit_bytes
                 if event.failure is not None:
-                    del watches[event.watch]
+                    self._forget(event.watch)
             size += event_size
             end += 1
         events = self._outgoing
@@ -456,7 +465,7 @@ class Session:
             self._open.discard(identifier)
         if watch is None or event.failure is not None or (watch.ending and isinstance(event, Reply)):
             self.left.discard(identifier)
-            self._watches.pop(identifier, None)
+            self._forget(identifier)
         return True
 
     def _put(self, batch: list[Reply | Delta]) -> None:

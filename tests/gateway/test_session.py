@@ -279,6 +279,16 @@ async def test_watches_beyond_their_bound_are_refused() -> None:
         assert not (await ask(call, [operation(5, "a", watch=WATCH)]))[5].HasField("error")
 
 
+async def test_a_watch_makes_room_for_one_other_as_soon_as_it_is_ended() -> None:
+    async with serving(limits=Limits(watches_max=1)) as caller:
+        call = await created(caller)
+        await ask(call, [operation(2, "a", watch=WATCH)])
+        for old in (2, 4, 6):
+            others = [operation(old + step, "a", watch=WATCH) for step in (2, 3)]
+            replies = await ask(call, [operation(old, unwatch=wire.Unwatch()), *others])
+            assert [replies[old + step].HasField("error") for step in (2, 3)] == [False, True]
+
+
 async def test_the_delta_of_a_position_is_not_after_the_reply_at_it(caller: Caller) -> None:
     call = await created(caller)
     await call.write(wire.SessionRequest(operations=[operation(2, "a", watch=WATCH), echo(3, 2), echo(4, 3)]))
