@@ -9,6 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from cluster.errors import ConfigurationInvalid
+from cluster.session.operations import CREDIT_BYTES_MAX
 
 IDEMPOTENCY_KEY_BYTES_MAX = 64
 CLIENT_NAME_BYTES_MAX = 128
@@ -55,7 +56,7 @@ class Limits:
     watches_max: int = 1024
     payload_bytes_max: int = 1024 * 1024
     watch_credit_bytes: int = 256 * 1024
-    watch_credit_bytes_max: int = 4 * 1024 * 1024
+    watch_credit_bytes_max: int = CREDIT_BYTES_MAX
     response_frame_bytes: int = 1024 * 1024
     outgoing_bytes_pause: int = 2 * 1024 * 1024
     outgoing_bytes_max: int = 32 * 1024 * 1024

@@ -54,7 +54,7 @@ class Settings:
         three times `reply_timeout_ms`.
     backoff_min_ms, backoff_max_ms: the pause between attempts. It doubles, with jitter, and is longer if the server asks for
         it.
-    watch_credit_bytes: how many bytes of deltas of a watch may be in flight or not consumed.
+    watch_credit_bytes: how many bytes of deltas of a watch may be in flight or not consumed. More than 4 MiB count as 4 MiB.
     lost_reply_ms: a connection is closed when one reply is missing for this long, although the gateway is there. It counts as
         lost then. `reply_timeout_ms` is meant instead if that is longer.
     overloaded_ms: an operation that the cluster has no room for is not sent again after this time, and gets OVERLOADED.

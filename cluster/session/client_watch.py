@@ -11,7 +11,7 @@ import enum
 from cluster.errors import HistoryTrimmed, OutcomeUnknown, PositionRewound
 from cluster.session.client_events import Asked, Presented, Watched
 from cluster.session.client_writes import DocumentWrites
-from cluster.session.operations import Delta, Failure, Kind, Operation
+from cluster.session.operations import CREDIT_BYTES_MAX, Delta, Failure, Kind, Operation
 
 _START_OVER = frozenset((PositionRewound.reason, HistoryTrimmed.reason))
 
@@ -75,7 +75,7 @@ class WatchState:
         self.epoch = wanted.epoch
         self.index = wanted.index
         self.shown = (0, -1)
-        self.credit_max = credit_max
+        self.credit_max = min(credit_max, CREDIT_BYTES_MAX)  # or `grant` would wait for more than can come
         self.wire_id = self.lost_id = 0
         self.outstanding = 0
         self.granted_late = 0

@@ -53,6 +53,8 @@ TAKES_CROWDS = 1
 DELTA_OVERHEAD_BYTES = 32
 EMITTED_OVERHEAD_BYTES = 16
 """A delta and an emitted event cost so much of a watch's credit, beside their contents (documents.proto)."""
+CREDIT_BYTES_MAX = 4 * 1024 * 1024
+"""Gateways give a watch no more credit, and do not say so if it has asked for more."""
 
 
 class Consistency(enum.IntEnum):

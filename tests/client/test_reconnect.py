@@ -186,6 +186,31 @@ async def test_an_application_that_does_not_read_gets_fewer_and_larger_steps() -
             assert watch.view == {"count": 501, "last": 2}
 
 
+async def test_a_watch_that_asks_for_more_credit_than_gateways_give_goes_on() -> None:
+    """It collected half of what it had asked for before it gave any back, and so much never came."""
+    settings = Settings(watch_credit_bytes=16 * 1024 * 1024)
+    async with gateways() as cluster, connect(cluster.addresses[0], principal=ALICE, settings=settings) as client:
+        await client.create("text", "a")
+        async with client.watch("text", "a") as watch:
+            await anext(watch)
+            for number in range(8):
+                await client.send("text", "a", "echo", b'"%b"' % (b"%d" % number * 1_000_000))
+                assert watch.behind, "the change comes before the answer"
+                await anext(watch)
+
+
+async def test_watches_that_were_closed_make_room_for_others_at_once() -> None:
+    """As when a program turns to the next page of a list. Together they are more than a session may have."""
+    async with gateways() as cluster, connect(cluster.addresses[0], principal=ALICE) as client:
+        await client.create("text", "a")
+        for _ in range(2):
+            watches = [client.watch("text", "a") for _ in range(600)]
+            for watch in watches:
+                await anext(watch)
+            for watch in watches:
+                watch.close()
+
+
 async def test_a_watch_of_a_missing_document_raises_the_error_of_the_cluster() -> None:
     async with gateways() as cluster, connect(cluster.addresses[0], principal=ALICE) as client:
         with pytest.raises(UnknownDocument):
