@@ -20,7 +20,7 @@ import msgspec
 from cluster.client.connection import Connection
 from cluster.client.credentials import Metadata
 from cluster.client.failures import error_of_rpc
-from cluster.errors import AskClosed, RetryableError, Unavailable
+from cluster.errors import AskClosed, DocumentDeleted, RetryableError, Unavailable
 from cluster.http2.client import Http2Channel
 from cluster.http2.client_call import StreamCall
 from cluster.http2.status import RpcError
@@ -94,6 +94,9 @@ class Ask:
         except AskClosed:
             self._finish(self, 0)
             return False
+        except DocumentDeleted:
+            self._finish(self, 0)  # or it would take the place of another ask for good
+            raise
         self._finish(self, 0)
         return True
 

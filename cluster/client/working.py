@@ -29,6 +29,7 @@ from cluster.errors import (
     Applied,
     AskClosed,
     ClusterError,
+    DocumentDeleted,
     HandlerRefused,
     OutcomeUnknown,
     RetryableError,
@@ -43,6 +44,8 @@ RETRY_S: Final = 0.2
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 AGAIN_S: Final = 5.0
 """Pause after a stream of questions was refused, and the longest one before an answer is repeated."""
+_CLOSED: Final = (AskClosed, DocumentDeleted)
+"""The questions of a document end with it."""
 
 
 def _unix_ms() -> int:
@@ -153,7 +156,7 @@ class _Desk:
         try:
             if not await self._answer(ask, answer):  # undoing it might take back what the document counts on
                 self.told(f"nobody knows any more whether {ask.document} took the answer to question {ask.id}: look there")
-        except AskClosed:
+        except _CLOSED:
             why = "the question was closed"
         except HandlerRefused as refused:  # the question is open still
             why = refused.details.get("name") or refused.message
@@ -174,7 +177,7 @@ class _Desk:
         # If it was refused, the question is open still, and each attempt would meet the same forgotten key.
         try:
             return await self._insist(partial(give, idempotency_key=key_of(ask, self._working.source.randbytes(16))))
-        except AskClosed:
+        except _CLOSED:
             return False
 
     async def refuse(self, ask: Ask, reason: str) -> bool:
@@ -184,7 +187,7 @@ class _Desk:
         ended = True
         try:
             ended = await self._insist(partial(self._client.refuse, *place, reason, idempotency_key=key))
-        except AskClosed:
+        except _CLOSED:
             ended = False
         except AnsweredError:
             pass  # the handler failed, and the question is over
@@ -203,7 +206,7 @@ class _Desk:
             try:
                 await call()
                 return True
-            except AskClosed:
+            except _CLOSED:
                 if self._working.clock_ms() >= protected_until_ms:
                     return False  # the key may be new again, and an earlier call may have closed the question
                 raise

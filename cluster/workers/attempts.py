@@ -168,6 +168,11 @@ async def call(function: Callable[..., Any], arguments: tuple[Any, ...], limit: 
             raise
     except SystemExit as error:
         raise RuntimeError(f"the function wanted to end the process: {error!r}") from error
+    except asyncio.CancelledError as error:
+        task = asyncio.current_task()
+        if task is None or task.cancelling():
+            raise
+        raise RuntimeError("something that the function waited for was cancelled") from error
 
 
 async def _in_thread(call: Callable[[], Any]) -> Any:

@@ -1,15 +1,19 @@
-"""What a worker does when the document has forgotten how its answer ended."""
+"""What a worker does when the document is gone or has forgotten how its answer ended, and when a function is cancelled."""
 
 from __future__ import annotations
 
-from datetime import UTC, datetime
+import asyncio
+from datetime import UTC, datetime, timedelta
+from typing import Any
 
 import pytest
 
+from cluster.client.asks import Ask as LeasedAsk
 from cluster.client.working import Working, _Desk
-from cluster.errors import Applied, AskClosed, ClusterError, HandlerRefused, OutcomeUnknown, Unavailable
+from cluster.errors import Applied, AskClosed, ClusterError, DocumentDeleted, HandlerRefused, OutcomeUnknown, Unavailable
 from cluster.ids import DocumentId
-from cluster.workers.functions import Ask
+from cluster.v1 import documents_pb2 as wire
+from cluster.workers.functions import Ask, Function, worker
 
 ASK = Ask("7", DocumentId("shop", "main"), datetime(2030, 1, 1, tzinfo=UTC), 1)
 FORGOTTEN = OutcomeUnknown("the answer is forgotten", key="k")
@@ -35,7 +39,12 @@ class Forgetful:
 
 @pytest.mark.parametrize(
     ("then", "why", "unknown"),
-    [(None, "", False), (HandlerRefused("no", name="SoldOut"), "SoldOut", False), (AskClosed("over"), "", True)],
+    [
+        (None, "", False),
+        (HandlerRefused("no", name="SoldOut"), "SoldOut", False),
+        (AskClosed("over"), "", True),
+        (DocumentDeleted("erased"), "", True),
+    ],
 )
 async def test_a_question_that_is_open_still_is_answered_under_another_key(
     then: ClusterError | None, why: str, unknown: bool
@@ -80,3 +89,69 @@ async def test_an_answer_that_may_count_is_not_undone_when_its_key_is_too_old(
     why = await _Desk(Working(1, told.append, lambda: client.now_ms), client, "shop", []).answer(ASK, b'"receipt"')
     assert why == ("the question was closed" if undone else "")
     assert ["nobody knows" in text for text in told] == ([] if undone else [True])
+
+
+class Deleted:
+    """A client of a document that was deleted, with one question of it. finished: after how long others may have that."""
+
+    def __init__(self) -> None:
+        self.finished: list[int] = []
+        leased = wire.LeasedAsk(ask="7", request=b"5", deadline_ms=3_600_000, attempt=1)
+        self.ask = LeasedAsk(leased, self.answer, self.answer, lambda ask, after_ms: self.finished.append(after_ms))
+
+    async def answer(self, *place_and_value: Any, idempotency_key: str = "") -> None:
+        raise DocumentDeleted("shop/main was deleted")
+
+    async def worked_on_by(self, function: Function[..., Any]) -> None:
+        desk = _Desk(Working(1, print, lambda: 0), self, "shop", [function])
+        desk._leased[self.ask.id] = self.ask
+        await desk._work(self.ask, desk.now() + timedelta(seconds=1))
+
+
+async def test_an_answer_to_a_deleted_document_is_undone() -> None:
+    undone: list[str] = []
+
+    @worker("payments@acme")
+    async def charge(cents: int) -> str:
+        return "receipt"
+
+    @charge.undo
+    async def refund(receipt: str, cents: int, ask: Ask) -> None:
+        undone.append(receipt)
+
+    client = Deleted()
+    await client.worked_on_by(charge)
+    assert (undone, client.finished) == (["receipt"], [0])
+
+
+async def test_an_ask_of_a_deleted_document_makes_room_for_the_next() -> None:
+    client = Deleted()
+    with pytest.raises(DocumentDeleted):
+        await client.ask.answer("receipt")
+    assert client.finished == [0]
+
+
+async def test_a_function_that_awaits_something_cancelled_has_failed() -> None:
+    """Nothing was told, and the question was never given back. So the worker had room for one question less, for good."""
+
+    @worker("payments@acme")
+    async def charge(cents: int) -> None:
+        connected = asyncio.get_running_loop().create_future()
+        connected.cancel()
+        await connected
+
+    client = Deleted()
+    await asyncio.wait([asyncio.ensure_future(client.worked_on_by(charge))])
+    assert [500 <= after_ms <= 1_000 for after_ms in client.finished] == [True]
+
+
+async def test_a_function_that_is_stopped_has_not_failed() -> None:
+    @worker("payments@acme")
+    async def charge(cents: int) -> None:
+        working.cancel()
+        await asyncio.Event().wait()
+
+    client = Deleted()
+    working = asyncio.ensure_future(client.worked_on_by(charge))
+    await asyncio.wait([working])
+    assert (working.cancelled(), client.finished) == (True, [])
