@@ -91,6 +91,8 @@ class Worker:
         self._outgoing: list[wire.LeasedAsk] = []
         self._arrived = asyncio.Event()
         self._done = False
+        self._closing = False
+        """Whether the worker is gone, and only the asks that are being taken for it are still to be given back."""
 
     async def run(self) -> None:
         """Serve the stream until the worker ends it. Raises ClusterError to end it with that error's status."""
@@ -108,8 +110,7 @@ class Worker:
             self._done = True
             for task in tasks:
                 task.cancel()
-            self._release_all()
-            self._stream.close()
+            self._close()
         for task in tasks:
             if task.done() and not task.cancelled() and (error := task.exception()) is not None:
                 raise error
@@ -211,7 +212,9 @@ class Worker:
         for reply in batch:
             if isinstance(reply, Reply):
                 self._answered(reply)
-        if not self._done:
+        if self._closing:
+            self._close()
+        else:
             self._request_work()
 
     def _answered(self, reply: Reply) -> None:
@@ -249,9 +252,14 @@ class Worker:
         self._waiting.pop(-part - 1, None)
         self._request_work()
 
-    def _release_all(self) -> None:
-        """Give back all unfinished asks, so that other workers get them."""
+    def _close(self) -> None:
+        """Give back all unfinished asks, so that other workers get them. Called again for those that are being taken."""
         for ask, part in self._held.items():
             self._released.setdefault(part, []).append(ask)
+        self._held = {}
+        self._closing = self._taking is not None
         for part in list(self._released):
             self._order(part)
+        if not self._closing:
+            assert self._stream is not None
+            self._stream.close()

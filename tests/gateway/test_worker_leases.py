@@ -141,6 +141,32 @@ async def test_what_a_worker_had_is_handed_back_when_its_stream_ends() -> None:
         assert (backend.given[2], sorted(backend.free[2])) == ([], ["a", "b"])
 
 
+async def test_what_was_on_its_way_to_a_worker_is_handed_back_too() -> None:
+    """A worker that ends after an answer has just made room for the next ask. That one waited until its lease had ended."""
+    late: asyncio.Future[tuple[EchoStream, int, Operation]] = asyncio.get_running_loop().create_future()
+    released = asyncio.Event()
+
+    class Slow(Parts):
+        def order(self, stream: EchoStream, part: int, operation: Operation) -> None:
+            if b"take" in operation.payload:
+                late.set_result((stream, part, operation))
+                return
+            super().order(stream, part, operation)
+            if b"release" in operation.payload:
+                released.set()
+
+    backend = Slow()
+    async with serving(backend) as caller:
+        call = await opened(caller)
+        backend.add(2, "a")
+        taking = await asyncio.wait_for(late, PATIENCE_S)
+        await call.done_writing()
+        assert await asyncio.wait_for(call.read(), PATIENCE_S) is EOF
+        Parts.order(backend, *taking)
+        await asyncio.wait_for(released.wait(), PATIENCE_S)
+        assert (backend.given[2], backend.free[2], taking[0].closed) == ([], ["a"], True)
+
+
 async def test_a_worker_is_sent_elsewhere_when_the_gateway_stops() -> None:
     async with serving(Parts()) as caller:
         call = await opened(caller)
