@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.errors import CodeMissing
 from cluster.ids import ShardId
+from cluster.shard.model.directory import Directory
 from cluster.shard.persistence import cache
 from cluster.shard.proposals import asks
 from tests.pump.tally import session_id
@@ -246,3 +248,36 @@ def test_the_first_worker_gets_an_ask_although_an_operator_has_records_saved_in_
     worker.order(wait=True)
     world.run(5_000)
     assert worker.take(5) == [("a", "why", 1)]
+
+
+def test_a_worker_that_waits_is_told_of_an_ask_when_the_code_of_its_document_has_come(monkeypatch: pytest.MonkeyPatch) -> None:
+    def missing(directory: Directory, code_hash: bytes) -> None:
+        raise CodeMissing("it is being fetched")
+
+    world, client = with_clock(nodes=1, shards=1, cache_bytes_max=1)
+    asked(world, client, "a")
+    world.run(7_000)
+    worker = Worker(world, client)
+    with monkeypatch.context() as patch:
+        patch.setattr(Directory, "program", missing)
+        waits = worker.order(wait=True)
+        world.run(1_500)
+    assert waits not in client.replies
+    world.run(1_500)
+    assert waits in client.replies
+    assert worker.take(1) == [("a", "why", 1)]
+
+
+@pytest.mark.parametrize("postpones", [False, True])
+def test_an_ask_is_taken_back_while_the_disk_is_full(postpones: bool) -> None:
+    """Gateways say it only once. So nobody got the ask until its lease had ended, which may take an hour."""
+    world, client = with_clock(nodes=1, shards=1)
+    ask = asked(world, client, "a")
+    worker = Worker(world, client)
+    worker.take(1, lease_ms=60_000)
+    client.node.pump.set_room("full", world.now_ms)
+    worker.reply(worker.order(postpone=[("a", ask, 10)]) if postpones else worker.order(release=[("a", ask)]))
+    world.run(50)
+    assert failure_of(worker.reply(worker.order(take=1))).reason == "STORAGE_FULL"
+    client.node.pump.set_room("", world.now_ms)
+    assert worker.take(1) == [("a", "why", 2)]

@@ -25,14 +25,15 @@ from cluster.ids import ShardId
 from cluster.pump.clients.balances import ACCOUNTS, NEW_DAY_MS
 from cluster.session.operations import Kind, Reply
 from cluster.shard.model.usage import MESSAGE_STEPS, Lease
+from cluster.shard.proposals import alarms
 from tests.pump.tally import session_id
-from tests.pump.waiting import AnyLoader
+from tests.pump.waiting import AnyLoader, Worker
 from tests.pump.world import SimulatedNode, World, failure_of
 
 SPACE = "shop"
 SOURCE = """
 from datetime import timedelta
-from cluster import Command, Document, Principal, Refused, field, on, read
+from cluster import Command, Document, Maybe, Principal, Refused, field, on, read
 
 class Closed(Refused):
     pass
@@ -76,6 +77,14 @@ class Shop(Document, on_missing="create"):
     @on.alarm
     def deliver(self, ctx: Command) -> None:
         self.sold += 100
+
+    @on.message
+    def bill(self, ctx: Command) -> None:
+        ctx.ask(Principal("bob", "acme"), "pay", self.paid, timedelta(hours=1))
+
+    @on.answer
+    def paid(self, ctx: Command, receipt: Maybe[str]) -> None:
+        pass
 """
 LEASE = 500
 STEPS = Settings().steps_max
@@ -252,6 +261,43 @@ def test_alarms_wait_for_a_payment() -> None:
     assert shops.sold() == sold
     shops.fund(100 * shops.cost)
     shops.world.run_until(lambda: shops.sold() == sold + 100)
+
+
+def test_asks_wait_for_a_payment() -> None:
+    """No answer is taken without a balance. So workers did their work in vain, again and again, also after the time was up."""
+    shops = Shops(nodes=1, shards=1)
+    shops.fund(10 * shops.cost)
+    assert shops.send("bill").failure is None
+    shops.sell_out()
+    worker = Worker(shops.world, shops.client, space=SPACE)
+    assert worker.take(1) == []
+    waits = worker.order(wait=True)
+    shops.world.run(3_000)
+    assert waits not in shops.client.replies
+    shops.fund(100 * shops.cost)
+    shops.world.run(1_500)
+    assert waits in shops.client.replies
+    assert worker.take(1) == [("a", "pay", 1)]
+
+
+def test_many_alarms_that_wait_for_a_payment_hold_up_no_other_space(monkeypatch: pytest.MonkeyPatch) -> None:
+    """They filled the heap. Then the index was read from its beginning again, without end."""
+    monkeypatch.setattr(alarms, "HEAP_MAX", 4)
+    monkeypatch.setattr(alarms, "FIRINGS_MAX", 2)
+    shops = Shops(nodes=1, shards=1)
+    shops.client.deploy("other", from_source(SOURCE).encode())
+    shops.fund(40 * shops.cost)
+    keys = "abcdefgh"
+    for key in keys:
+        assert shops.send("order", key).failure is None
+    shops.client.result(Kind.SEND, "a", "order", {}, space="other")
+    shops.sell_out()
+    shops.client.node.pump.save_records(None)
+    shops.world.run(1_500)
+    assert shops.client.result(Kind.READ, "a", "", None, space="other")["sold"] == 100
+    shops.fund(100 * shops.cost)
+    shops.world.run(2_500)
+    assert [shops.client.result(Kind.READ, key, "", None, space=SPACE)["sold"] // 100 for key in keys] == [1] * 8
 
 
 def test_a_restart_gives_nothing_away_and_loses_one_lease_of_each_node() -> None:
