@@ -121,7 +121,7 @@ class TcpPeerTransport:
         if link is not None:
             link.move(host, port)
             return
-        link = self._links[node] = Link(self._local, node, host, port)
+        link = self._links[node] = Link(self._local, node, host, port, self._inbound.close_peer)
         if self._local.running:
             link.start()
 

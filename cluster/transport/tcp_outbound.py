@@ -12,6 +12,7 @@ import asyncio
 import logging
 import random
 import ssl
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, cast
 
 from cluster.ids import NodeId
@@ -89,13 +90,27 @@ class Backoff:
 class Link:
     """The outbound connections to one peer, and what was reported to the node about it.
 
+    close_inbound: closes the connections that a peer has dialled.
+
     Invariant: between two reports that it is connected there is at most one `on_disconnected` of each kind.
     """
 
-    __slots__ = ("_connected", "_reported_refused", "host", "lanes", "local", "node", "peer_version", "port", "refusal")
+    __slots__ = (
+        "_connected",
+        "_reported_refused",
+        "close_inbound",
+        "host",
+        "lanes",
+        "local",
+        "node",
+        "peer_version",
+        "port",
+        "refusal",
+    )
 
-    def __init__(self, local: LocalEnd, node: NodeId, host: str, port: int) -> None:
+    def __init__(self, local: LocalEnd, node: NodeId, host: str, port: int, close_inbound: Callable[[NodeId], None]) -> None:
         self.local = local
+        self.close_inbound = close_inbound
         self.node = node
         self.host = host
         self.port = port
@@ -396,6 +411,7 @@ class Outbound(asyncio.Protocol):
             self._fail(Refusal.COPY)
         else:
             if link.local.learn(link.node, answer.boot_generation, answer.process):
+                link.close_inbound(link.node)
                 link.drop_former_processes()
             self.peer_generation = answer.boot_generation
             self.peer_process = answer.process

@@ -444,6 +444,16 @@ async def test_a_newer_process_silences_the_former_one_on_every_lane() -> None:
         writer.close()
 
 
+async def test_a_newer_process_silences_the_former_one_also_if_it_was_dialled_first() -> None:
+    async with Peer("n1") as n1, Peer("n2") as former, Peer("n2", boot_generation=2) as newer:
+        former.connect(n1)
+        await former.events.until(lambda: bool(former.events.connected))
+        n1.connect(newer)
+        await n1.events.until(lambda: bool(n1.events.connected))
+        assert n1.transport._inbound.connected() == set()
+        await former.events.until(lambda: "replaced, says n1" in former.events.order)
+
+
 async def test_a_node_of_another_cluster_is_refused_on_both_sides_and_keeps_running() -> None:
     async with Peer("n1") as n1, Peer("n2", cluster_id="cluster-two") as n2:
         n1.connect(n2)
