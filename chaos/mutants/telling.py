@@ -8,6 +8,7 @@ from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import (
+    BREAKS_AND_CREDIT,
     COUNTED_WORK,
     CROWDS,
     GATEWAY_PARTITION,
@@ -20,7 +21,7 @@ from chaos.mutants.reach import (
     SMALL_CROWDS_AND_CREDIT,
 )
 from cluster.documents.views.evaluator import Evaluator
-from cluster.ids import DocumentId
+from cluster.ids import DocumentId, NodeId
 from cluster.pump.clients.crowds import Crowds
 from cluster.pump.clients.streams import Streams
 from cluster.pump.clients.unreachable_leaders import UnreachableLeaders
@@ -28,6 +29,7 @@ from cluster.pump.clients.watch_failover import WatchFailover
 from cluster.pump.clients.watches import Watch
 from cluster.pump.inbox import Inbox
 from cluster.pump.liveness import NodeLiveness
+from cluster.pump.pump import Pump
 from cluster.raft import core, reads
 from cluster.raft.state import State
 from cluster.session import spreading
@@ -299,3 +301,12 @@ def pages_read_to_the_end(patch: Patch) -> None:
 @mutant("a watch is opened at the next leader with arguments that its document has refused")
 def refused_arguments_kept(patch: Patch) -> None:
     patch.set(Watch, "restore", lambda watch, change: None)
+
+
+@mutant("a gateway hears that its watches were closed only when all lanes to it are connected again", BREAKS_AND_CREDIT)
+def answers_pass_a_broken_lane(patch: Patch) -> None:
+    def on_disconnected(pump: Pump, node: NodeId, refused: bool, now_ms: float) -> None:
+        original(pump, node, refused, now_ms)
+        pump._outbox.resets.discard(node)
+
+    original = patch.set(Pump, "on_disconnected", on_disconnected)

@@ -207,7 +207,7 @@ class Unruly(Fault):
 
 @dataclass(frozen=True, slots=True)
 class Break(Fault):
-    """The connections of these links break. Frames in flight are lost."""
+    """The connections of these links break, or one lane of each. Frames in flight are lost."""
 
     links: tuple[Link, ...]
 

@@ -105,7 +105,7 @@ class Injector:
                 network.links[link].unruly = fault
         elif isinstance(fault, faults.Break):
             for link in fault.links:
-                network.break_off(network.links[link])
+                network.break_some(network.links[link])
 
     def _begin_leader(self, fault: faults.LeaderCrash | faults.LeaderCut | faults.LeaderPause | faults.LeaderSlow) -> None:
         """Apply the fault to the node that leads now. Without a leader nothing happens."""

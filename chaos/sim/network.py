@@ -1,9 +1,9 @@
 """Connections between simulated nodes, with the promises of `cluster.transport.peer` and no others.
 
 Each direction between two nodes has one connection. Each lane keeps its order, each frame arrives at most once, and frames in
-flight are lost when the connection breaks. A cut link holds frames back, as TCP does, until it is mended or the silence has
-lasted too long. If a host runs without its process, a dial is refused, which proves that the process is down. If the host is
-down or not reachable, the dial gets no answer, which proves nothing.
+flight are lost when the connection breaks. One lane may break while the others go on. A cut link holds frames back, as TCP
+does, until it is mended or the silence has lasted too long. If a host runs without its process, a dial is refused, which proves
+that the process is down. If the host is down or not reachable, the dial gets no answer, which proves nothing.
 
 Only `Unruly` links break these promises, and only for Raft, liveness and snapshots, which must tolerate that. Client operations
 and answers are never duplicated, because the session protocol relies on it.
@@ -67,6 +67,7 @@ class Connection:
     """The connection in one direction.
 
     life: increases with every connect and break, so that frames of an earlier connection are recognised.
+    broken: the lane that is down while the others work.
     cuts: how many faults cut the link now. held: frames that a cut holds back. silence_timer: whether one runs for them.
     congested: how many faults fill its lanes now.
     wanted: whether the sender dials.
@@ -82,6 +83,7 @@ class Connection:
     delay_ms: float
     up: bool = False
     life: int = 0
+    broken: Lane | None = None
     cuts: int = 0
     silence_ms: float = SILENCE_MS
     slow_ms: float = 0.0
@@ -126,7 +128,7 @@ class Network:
     def send(self, sender: NodeId, receiver: NodeId, lane: Lane, frame: bytes, *, orderly: bool) -> bool:
         """Like `PeerTransport.send`. orderly: even an unruly link delivers this frame once and in order."""
         link = self.links[(sender, receiver)]
-        if not link.up or (link.congested and lane is not Lane.LIVENESS):
+        if not link.up or lane is link.broken or (link.congested and lane is not Lane.LIVENESS):
             return False
         number = 0
         if link.cuts or link.unruly is None or orderly:
@@ -206,11 +208,35 @@ class Network:
         """Break a connection. The sender is told, and dials again."""
         if not link.up:
             return
+        told = link.broken is not None
         self._down(link)
         sender = self._nodes[link.sender]
         if sender.up:
-            sender.on_disconnected(link.receiver, False)
+            if not told:
+                sender.on_disconnected(link.receiver, False)
             self._dial_later(link)
+
+    def break_some(self, link: Connection) -> None:
+        """Break a connection, or only one of its lanes. The sender is told the same in both cases."""
+        lane = link.source.choice((None, None, *Lane))
+        if lane is None or not link.up or link.broken is not None:
+            self.break_off(link)
+            return
+        link.broken = lane
+        link.due[lane].clear()
+        self._nodes[link.sender].on_disconnected(link.receiver, False)
+        self._clock.after(link.source.uniform(*DIAL_MS), "call", self._dial_lane, link, link.life)
+
+    def _dial_lane(self, link: Connection, life: int) -> None:
+        """Connect the broken lane again. If that fails, the others break too."""
+        if life != link.life:
+            return
+        sender, receiver = self._nodes[link.sender], self._nodes[link.receiver]
+        if sender.answers and receiver.answers and self.reaches(link.sender, link.receiver) and self._proven(link):
+            link.broken = None
+            sender.on_connected(link.receiver)
+        else:
+            self.break_off(link)
 
     def refuse(self, pair: Link) -> None:
         """Break a connection because the receiver's host says that nobody listens."""
@@ -221,6 +247,7 @@ class Network:
 
     def _down(self, link: Connection) -> None:
         link.up = False
+        link.broken = None
         link.life += 1
         link.held.clear()
         link.early.clear()

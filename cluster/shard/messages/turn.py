@@ -160,7 +160,7 @@ class CloseItem(Struct, frozen=True, array_like=True, tag=5):
 
 
 class ResetItem(Struct, frozen=True, array_like=True, tag=11):
-    """The first item on a new connection. Earlier answers to the receiver's streams may be lost."""
+    """The first item after a loss, and on a new connection. Earlier answers to the receiver's streams may be lost."""
 
 
 class CompileRequest(Struct, frozen=True, array_like=True, tag=24):
