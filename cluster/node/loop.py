@@ -463,11 +463,14 @@ class NodeLoop:
         """Send frames, write the batch, deliver to clients, in this order.
 
         Followers get entries before this node writes them (Raft thesis 10.2.1). What must wait for this node's disk is not in
-        these frames: it comes out of `persisted`.
+        these frames: it comes out of `persisted`. After a refused frame its lane gets none of the others, though a smaller one
+        may fit: the peer must hear of the loss first.
         """
         if output.frames:
+            refused: set[tuple[NodeId, Lane]] = set()
             for node, lane, frame in output.frames:
-                if not self._send(node, lane, frame):
+                if (node, lane) not in refused and not self._send(node, lane, frame):
+                    refused.add((node, lane))
                     self.pump.on_frame_lost(node, lane, monotonic_ms())
             self._transport.flush()
         if output.write and output.batch:

@@ -194,3 +194,18 @@ async def test_no_command_is_marked_while_a_lone_node_waits_for_its_disk(tmp_pat
     loop.stop()
     marker.close()
     assert marked == [False]
+
+
+async def test_no_frame_of_an_output_passes_one_that_its_lane_has_refused() -> None:
+    """Large deltas did not fit, and the small answer behind them did. It came before the peer was told of the loss."""
+    n2, n3 = NodeId("n2"), NodeId("n3")
+    others = [(n2, Lane.BULK, b"chunk"), (n3, Lane.RAFT, b"entries")]
+    pump, transport = quiet_pump(), MagicMock()
+    pump.step.return_value = Output(frames=[(n2, Lane.RAFT, b"large deltas"), (n2, Lane.RAFT, b"answer"), *others])
+    pump.apply.return_value = Output()
+    transport.send.side_effect = lambda _node, _lane, frame: len(frame) < 10
+    loop = NodeLoop(pump, MagicMock(), transport, MagicMock(), "inline", ROOMY, MagicMock(), MagicMock())
+    loop.make_durable()
+    loop.stop()
+    assert [call.args for call in transport.send.call_args_list[1:]] == others
+    assert [call.args[:2] for call in pump.on_frame_lost.call_args_list] == [(n2, Lane.RAFT)]
