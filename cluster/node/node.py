@@ -241,6 +241,7 @@ class Node:
         self.loop.on_heartbeats = self._on_heartbeats
         self.loop.on_stall = self.gossip.on_stall
         self.loop.on_decisions = self._on_decisions
+        self._on_decisions()  # turns may have run meanwhile, and gossip took nothing before its start
         self._tracing = self._build_tracing(span_export)
         backend = self._build_backend()
         secure = self._security is not None

@@ -16,6 +16,8 @@ from cluster.errors import Overloaded
 from cluster.ids import NodeId
 from cluster.node.disk_space import LOOK_EVERY_BYTES, DiskSpace
 from cluster.node.loop import NodeLoop
+from cluster.node.membership.gossip import NodeGossip
+from cluster.node.membership.membership import Membership
 from cluster.node.node import Node
 from cluster.node.poison import PageMarker
 from cluster.pump.lanes import Lane
@@ -209,3 +211,26 @@ async def test_no_frame_of_an_output_passes_one_that_its_lane_has_refused() -> N
     loop.stop()
     assert [call.args for call in transport.send.call_args_list[1:]] == others
     assert [call.args[:2] for call in pump.on_frame_lost.call_args_list] == [(n2, Lane.RAFT)]
+
+
+async def test_decisions_are_followed_although_the_first_turn_ran_while_gossip_started(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The transport runs by then, and a refused dial causes a turn. Gossip never heard which nodes were removed."""
+    client, peer, gossip = choose_ports(1, 3)[0]
+    ports = {"client_port": client, "peer_port": peer, "gossip_port": gossip}
+    node = Node(NodeConfig(node_id="n1", data_dir=str(tmp_path / "d"), init="on", disk_free_bytes_min=0, **ports))
+    follow, start = MagicMock(), NodeGossip.start
+
+    async def start_after_a_turn(gossip: NodeGossip) -> None:
+        node.on_disconnected(NodeId("n2"), True)
+        await start(gossip)
+        assert node.loop.turns
+        monkeypatch.setattr(Membership, "follow", follow)
+
+    monkeypatch.setattr(NodeGossip, "start", start_after_a_turn)
+    await node.start()
+    node.loop.make_durable()
+    followed = follow.called
+    await node.stop()
+    assert followed
