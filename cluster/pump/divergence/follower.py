@@ -6,7 +6,7 @@ over only from the leader of the current term.
 
 from __future__ import annotations
 
-from cluster.ids import LogIndex, ShardId
+from cluster.ids import LogIndex, Name, ShardId
 from cluster.pump.divergence.reports import DivergenceReports
 from cluster.shard import divergence
 from cluster.shard.messages.divergence import (
@@ -30,6 +30,8 @@ class FollowerComparer:
         self._reports = reports
         self._waiting: dict[tuple[ShardId, type], Question] = {}
         """The newest question of each kind per shard, if it was not answered yet."""
+        self._settled: dict[ShardId, tuple[Name, LogIndex]] = {}
+        """The document of each shard that was last asked for, and an entry that the leader had applied then."""
 
     @property
     def waits(self) -> bool:
@@ -69,6 +71,7 @@ class FollowerComparer:
         if isinstance(question, CompareRequest):
             turn.send_bulk(node, divergence.compare(replica, question))
         else:
+            self._settled[replica.id] = (question.space, question.key), question.settled
             turn.send_bulk(node, divergence.give_evidence(replica, question))
 
     def on_verdict(self, replica: ShardReplica, verdict: VerdictItem, turn: Turn) -> None:
@@ -86,12 +89,13 @@ class FollowerComparer:
         """Replace this replica's state of a document by the majority's, and confirm that."""
         if not replica.health.may_compare:
             return
-        chain = divergence.take_over(replica, verdict, turn)
+        name = verdict.divergence.name
+        asked, settled = self._settled.pop(replica.id, (None, LogIndex(0)))
+        chain = divergence.take_over(replica, verdict, settled if asked == name else LogIndex(0), turn)
         node = replica.members.node_of(verdict.sender)
         if chain is None or node is None:
             return
         self._reports.taken_over(verdict.divergence)
-        name = verdict.divergence.name
         turn.send_after_sync(node, HealedItem(replica.id, replica.replica, verdict.sender, *name, chain))
 
 
