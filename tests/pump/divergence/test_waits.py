@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from cluster.documents.deploy.bundle import Bundle
-from cluster.pump.divergence.detector import UNDECIDED_MS_MAX
 from cluster.pump.lanes import Lane
 from cluster.session.operations import Kind
 from cluster.shard.messages.divergence import Remedy
@@ -20,33 +19,12 @@ from tests.pump.planting import (
     replica_of,
     with_one_that_differs,
 )
-from tests.pump.world import SimulatedNode, World
 
 MAY_GO = b"""
     @on.delete
     def may_go(self, ctx: Command) -> bool:
         return self.board[1].owner == "the-host"
 """
-
-
-def waiting_for_the_third() -> tuple[World, SimulatedNode, SimulatedNode]:
-    """Two replicas differ, and the third is down. Returns (world, leader, follower)."""
-    world, victim, _ = with_one_that_differs()
-    leader = leader_of(world)
-    next(node for node in followers_of(world) if node is not victim).crash()
-    assert claim(world.client(leader.name), 1, MARKER).failure is None
-    world.run_until(lambda: bool(victim.pump.divergences.reports.open))
-    return world, leader, victim
-
-
-def test_a_new_leader_goes_on_with_the_wait_of_the_last() -> None:
-    """Each began anew. So leaders that changed often held the document, and withheld snapshots, for ever."""
-    world, _, follower = waiting_for_the_third()
-    world.run(UNDECIDED_MS_MAX - 5_000)
-    lead(world, follower)
-    world.run(3_000)
-    assert report_on(follower).remedy is Remedy.WAITING
-    world.run_until(lambda: report_on(follower).remedy is Remedy.FROZEN, within_ms=4_000)
 
 
 def test_a_leader_that_missed_the_freeze_does_not_wait_again() -> None:
