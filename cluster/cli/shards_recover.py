@@ -354,8 +354,8 @@ def _row(plan: RecoveryPlan, newer: Mapping[ShardId, list[Stretch]], *, done: bo
 
 def _show(plan: RecoveryPlan, newer: Mapping[ShardId, list[Stretch]], *, offer: bool) -> None:
     """offer: say that there is an archive, which was not read."""
-    for each in plan.unreported:
-        say(f"shard {each.shard} had just been split off at {each.start:08x}, and no survivor has its documents", "red")
+    for new in plan.unreported:
+        say(f"shard {new.shard} had just been split off at {new.start:08x}, and no survivor has its documents", "red")
     if not plan.shards:
         say(
             "no shard is left to recover"
