@@ -33,7 +33,8 @@ READ_BYTES = 256 * 1024
 """Entries read at a time, between two looks at the clock."""
 LOOK_FOR_CODE_MS = 20.0
 CODE_PATIENCE_MS = 10_000.0
-"""An object waits no longer for code. One bundle that is lost, or damaged in the store, must not hold back all shards."""
+"""An object waits no longer for code, and later ones do not wait for the same. One bundle that is lost, or damaged in the
+store, must not hold back all shards."""
 
 Arrived = Callable[[list[LogPart], float, float], None]
 """Called with the parts that have arrived, when their object was begun, and the present time."""
@@ -99,6 +100,8 @@ class LogShipper:
         self._bytes = 0
         self._codes: set[bytes] = set()
         self._held: _Held | None = None
+        self._overdue: set[bytes] = set()
+        """The code of objects that have waited in vain."""
 
     def look_at(self, replica: ShardReplica, now_ms: float) -> None:
         """A shard that is led here may have applied something."""
@@ -203,7 +206,9 @@ class LogShipper:
 
     def _hand_out(self, held: _Held, now_ms: float) -> None:
         """Have an object stored, unless it is to wait for code."""
-        if self._ship_code(held.codes) or now_ms >= held.until_ms:
+        if now_ms >= held.until_ms:
+            self._overdue |= held.codes
+        if self._ship_code(held.codes) or self._ship_code(held.codes - self._overdue):
             self._held, self.deadline_ms = None, math.inf
             self._uploads.add(held.upload, held.stored)
         else:

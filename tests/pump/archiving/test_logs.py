@@ -436,3 +436,15 @@ def test_entries_do_not_wait_long_for_code_that_the_store_does_not_take() -> Non
     add(client, store, 3)
     store.run(logs.CODE_PATIENCE_MS + 500)
     check_no_gap(store)
+
+
+def test_entries_wait_only_once_for_the_same_code() -> None:
+    """Else a node ships one object in 10 s for as long as documents are created, and its archive falls behind without end."""
+    _, store, client = started()
+    store.refuses = lambda name: name.startswith(CODE)
+    add(client, store, 3)
+    store.run(logs.CODE_PATIENCE_MS + 500)
+    assert client.insist(Kind.CREATE, "another").failure is None
+    store.run(500)
+    check_no_gap(store)
+    assert not store.names(CODE)
