@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import math
 from pathlib import Path
 from typing import Any
 
@@ -278,6 +279,17 @@ def test_asks_wait_for_a_payment() -> None:
     shops.world.run(1_500)
     assert waits in shops.client.replies
     assert worker.take(1) == [("a", "pay", 1)]
+
+
+def test_a_worker_that_waits_for_a_payment_wakes_no_shard_without_asks() -> None:
+    """It waits at every shard."""
+    shops = Shops(nodes=1, shards=1)
+    shops.fund(10 * shops.cost)
+    shops.sell_out()
+    worker = Worker(shops.world, shops.client, space=SPACE)
+    worker.order(wait=True)
+    shops.world.run(100)
+    assert shops.client.node.pump.replicas[worker.shard].intake.due_ms == math.inf
 
 
 def test_many_alarms_that_wait_for_a_payment_hold_up_no_other_space(monkeypatch: pytest.MonkeyPatch) -> None:
