@@ -204,7 +204,6 @@ class Receipts:
     def _complete(self, hash: str, receipt: _Receipt) -> None:
         del self._open[hash]
         self._files.complete(hash, StoredFile(receipt.receipt, receipt.size, receipt.archived), self._turn.batch)
-        self._turn.sync_needed = True  # later answers say that the file is here, and wait only for syncs that were asked for
         for node, hold in self._promised.pop(hash, ()):
             self._turn.send_after_sync(node, HoldReply(hold.space, hold.key, hold.upload, hold))
 

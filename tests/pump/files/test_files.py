@@ -19,7 +19,7 @@ from cluster.pump.lanes import Lane
 from cluster.session.operations import Kind, Operation
 from cluster.shard.apply.forks import ForkOrder
 from cluster.shard.compaction import CompactionConfig
-from cluster.shard.messages.files import PartReply, PartRequest
+from cluster.shard.messages.files import FilesQuery, PartReply, PartRequest
 from cluster.shard.model import files as file_model
 from cluster.shard.model import uploads
 from cluster.shard.model.document import decode_record
@@ -162,6 +162,7 @@ def test_a_node_that_was_away_fetches_what_it_missed() -> None:
     assert hang(client, "wall", "a", sent).failure is None
     away.boot()
     world.run_until(lambda: has(away, sent["hash"]))
+    away.receive(world.leader_of(shard).name, Lane.RAFT, FilesQuery(shard))
     world.run(100)
     away.crash(lose_unsynced=True)
     away.boot()
