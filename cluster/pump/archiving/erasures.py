@@ -31,7 +31,7 @@ def notes_of(cluster: str, pieces: list[Piece], replicas: Mapping[ShardId, Shard
 
 
 def _erased_by(payload: bytes, entry: LogIndex, replica: ShardReplica | None) -> Iterator[tuple[int, DocumentId]]:
-    """The documents that an entry has erased. One whose replicas differ is not, and the history shows that."""
+    """The documents that an entry has erased. Older rules refuse one that is frozen, and the history shows that."""
     for offset, command in enumerate(decode_entry(payload).commands):
         document = DocumentId(command.space, command.key)
         if command.kind == CommandKind.ERASE and (replica is None or _has_erased(replica, document, entry)):
