@@ -1,7 +1,7 @@
 """Opens a node's data directory. A store that is damaged as a whole is replaced by an empty one.
 
     store/          everything that the node stores
-    store/CORRUPT   damage in a table file has ended the node: the next start takes the store for damaged as a whole
+    store/CORRUPT   damage in a table file has ended the node: the next start replaces the store, if others have copies
     IDENTITY        the node and its boot generation: a copy outside the store, written at each boot before anything is sent
     CLUSTER         how the cluster began and which nodes it had last: see `cluster.node.membership.cluster_file`
     secrets/        in a secure cluster, what the node proves itself with: see `cluster.security.secrets`
@@ -32,6 +32,7 @@ from cluster.logs import log_event
 from cluster.node.membership.cluster_file import CLUSTER_FILE
 from cluster.own_folders import keep_private
 from cluster.pump import node_metadata
+from cluster.pump.deploy.decisions import read_decisions
 from cluster.storage.format import NodeIdentity, begin_boot, ensure_format, load_identity, store_identity
 from cluster.storage.reserve import RESERVE_FILE
 from cluster.storage.rocks import RocksEngine, RocksSettings
@@ -76,7 +77,7 @@ def open_directory(
     if not replaceable:
         (path / STORE / CORRUPT_FILE).unlink(missing_ok=True)  # what can still be read is all there is
     try:
-        engine = _open(path, settings)
+        engine = _open(path, settings, node)
     except StorageDamaged as error:
         if not replaceable:
             raise
@@ -137,18 +138,29 @@ def _check_present(store: Path) -> None:
         raise StorageDamaged(f"{store} is gone, and too few other nodes have copies of what it held", path=str(store))
 
 
-def _open(path: Path, settings: RocksSettings) -> RocksEngine:
-    """Raises StorageDamaged also when the node's own metadata cannot be read, and after `note_failure`."""
+def _open(path: Path, settings: RocksSettings, node: NodeId) -> RocksEngine:
+    """Raises StorageDamaged also when the node's own metadata cannot be read, and after `note_failure` if other nodes have
+    copies of all shards.
+    """
     noted = path / STORE / CORRUPT_FILE
-    if noted.exists():
-        raise StorageDamaged(noted.read_text("utf-8", errors="replace"), path=str(noted))
     engine = RocksEngine.open(path / STORE, settings)
     try:
         node_metadata.verify(engine)
+        if noted.exists():
+            if not _has_only_copy(engine, node):
+                raise StorageDamaged(noted.read_text("utf-8", errors="replace"), path=str(noted))
+            noted.unlink()  # one wrong block must not cost all documents of a shard
     except BaseException:
         engine.close()
         raise
     return engine
+
+
+def _has_only_copy(engine: RocksEngine, node: NodeId) -> bool:
+    """Whether this node is the only voter of a shard, by the decisions that it has stored."""
+    known = node_metadata.directory(engine)
+    shard_map = None if known is None else read_decisions(known).shard_map
+    return shard_map is not None and any({place.node for place in each.replicas} == {node} for each in shard_map.shards)
 
 
 def _set_aside(path: Path, error: StorageDamaged) -> None:

@@ -8,6 +8,7 @@ import hashlib
 from contextlib import suppress
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from cluster.cli.ports import choose_ports
@@ -17,6 +18,8 @@ from cluster.ids import NodeId
 from cluster.node.membership.data_directory import CORRUPT_FILE, DAMAGED, STORE
 from cluster.node.node import Node
 from cluster.pump import node_metadata
+from cluster.shard.model.directory import Decisions
+from cluster.shardmap.map import bootstrap
 from cluster.storage.bundles import note_named
 from cluster.storage.engine import Batch, Family
 from cluster.storage.rocks import RocksEngine
@@ -85,3 +88,19 @@ async def test_a_store_whose_compaction_meets_damage_is_replaced_at_the_next_sta
         node._engine.close()
     gc.enable()
     assert await begins_blank(config)
+
+
+@pytest.mark.parametrize("copies", [3, 1])
+async def test_a_store_with_the_only_copy_of_a_shard_stays(tmp_path: Path, copies: int) -> None:
+    """So it is with one replica for each shard, and for a while after a recovery or a restore."""
+    config = await with_damaged_table(tmp_path / "d", Family.BUNDLES, 3)
+    shard_map = bootstrap([each.node_id for each in config.initial_nodes], 3, copies)
+    engine = RocksEngine.open(tmp_path / "d" / STORE)
+    node_metadata.keep_directory(engine, msgspec.msgpack.encode(Decisions(1, shard_map.state)))
+    engine.close()
+    node = Node(config)
+    with pytest.raises(StorageDamaged):
+        await node.start()
+    node._engine.close()
+    assert await begins_blank(config) == (tmp_path / "d" / DAMAGED).exists() == (copies == 3)
+    assert not (tmp_path / "d" / STORE / CORRUPT_FILE).exists()
