@@ -220,14 +220,14 @@ def plan_recovery(surveys: Sequence[Survey], lost: frozenset[NodeId], only: froz
             unrecorded = _recovered_before(replicas, newest_log)
         elif (there | lost).issuperset(newest_log.voters):  # else the silent voter may have what was split off
             ends.add(max(each.end for each in replicas.values() if each.recovered == newest_log.recovered))
+    if only and dead:
+        raise NothingSurvives(f"every node with a replica of shard {dead[0]} is lost", shards=", ".join(map(str, dead)))
     unreported = _lost_before_report(survivors, ends)
     dead = sorted({*dead, *[each.shard for each in unreported]})
     removed = any(lost <= survey.removed for survey in survivors)
     if not (found or dead or begun & lost or removed):
         names = ", ".join(sorted(lost))
         raise QuorumStands(f"every shard has a majority of its voters without {names}: what it held is rebuilt by itself")
-    if only and dead:
-        raise NothingSurvives(f"every node with a replica of shard {dead[0]} is lost", shards=", ".join(map(str, dead)))
     return RecoveryPlan(tuple(sorted(lost)), bool(begun & lost), removed, tuple(found), tuple(dead), unrecorded, unreported)
 
 

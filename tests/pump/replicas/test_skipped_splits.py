@@ -117,6 +117,13 @@ def test_a_recovery_names_the_shard_that_its_survivor_has_skipped(planned_there:
     assert planned(world, *lost).dead == (CHILD,)
 
 
+def test_a_shard_that_has_skipped_a_split_can_be_recovered_alone() -> None:
+    """It was refused even with --give-up, because of the new shard, which nobody had named."""
+    world, _, lost = bereft_behind_a_split()
+    plan = planned(world, *lost, only=frozenset({PARENT}))
+    assert ([each.shard for each in plan.shards], plan.dead) == ([PARENT], (CHILD,))
+
+
 @pytest.mark.parametrize("planned_there", [True, False])
 def test_the_log_is_cut_again_when_a_new_shard_is_given_up(planned_there: bool) -> None:
     """Nobody was left to report the split."""
