@@ -6238,7 +6238,7 @@ class DistrustNodeResponse(_message.Message):
     NODES_LACKING_FIELD_NUMBER: _builtins.int
     RECENT_FIELD_NUMBER: _builtins.int
     changed: _builtins.bool
-    """Whether this call did it; false if the node was distrusted already."""
+    """Whether this call did it; false if the node was distrusted already, and the secrets that replaced its own are there."""
     @_builtins.property
     def nodes_lacking(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Nodes that do not have the new secrets yet, most of them because they are away. They get them when they come back."""
