@@ -3,7 +3,7 @@
 The client of object stores does this with hard links, which SMB, FAT and many file systems in user space lack. There a second
 file beside the object says who may create it. The client never lists files whose names end like these: `#` and a number.
 
-Invariant: a file appears whole under its name, and never replaces another one.
+Invariant: a file appears whole under its name, also after a power cut, and never replaces another one.
 """
 
 from __future__ import annotations
@@ -23,7 +23,10 @@ def create_file(path: Path, body: bytes) -> bool:
     path.parent.mkdir(parents=True, exist_ok=True)
     staged = path.with_name(f"{path.name}#{1 + secrets.randbits(63)}")
     try:
-        staged.write_bytes(body)
+        with staged.open("wb") as file:
+            file.write(body)
+            file.flush()
+            os.fsync(file.fileno())  # or a power cut may keep the name without the bytes
         try:
             os.link(staged, path)
         except FileExistsError:

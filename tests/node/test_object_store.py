@@ -134,7 +134,23 @@ def test_an_object_in_a_folder_is_durable_when_it_is_created(tmp_path, monkeypat
     synced = []
     monkeypatch.setattr(os, "fsync", lambda file: synced.append(os.readlink(f"/proc/self/fd/{file}")))
     ObjectStore(str(tmp_path), "c1").create("log/1", b"x")
-    assert synced == [str(tmp_path / each) for each in ("c1/log/1", "c1/log", "c1", ".")]
+    assert synced[1:] == [str(tmp_path / each) for each in ("c1/log/1", "c1/log", "c1", ".")]
+
+
+@pytest.mark.parametrize("url", ["folder", "folder without links"], indirect=True)
+def test_an_object_in_a_folder_gets_its_name_only_when_the_disk_has_its_bytes(url, monkeypatch):
+    """Otherwise a power cut or a failed sync leaves a part of it, which looks like the object of another node."""
+
+    def lose(file):
+        os.truncate(f"/proc/self/fd/{file}", 0)
+        raise OSError(errno.EIO, "Input/output error")
+
+    store = ObjectStore(url, "c1")
+    with monkeypatch.context() as failing:
+        failing.setattr(os, "fsync", lose)
+        with pytest.raises(Unavailable):
+            store.create("log/1", b"x")
+    assert store.create("log/1", b"x") is Created.NEW
 
 
 @pytest.mark.parametrize("url", ["s3"], indirect=True)
