@@ -132,7 +132,7 @@ class Archiving:
                 self._event_loop.call_soon_threadsafe(self._answered, upload.name, outcome)
             if isinstance(outcome, Created) and time.monotonic() >= self._looks_at_s:
                 self._looks_at_s = time.monotonic() + LOOK_EVERY_S
-                with contextlib.suppress(ClusterError):  # nobody knows, as before
+                with contextlib.suppress(Exception):  # nobody knows, as before; without this thread nothing is stored
                     self._archiver.uploads.keeps_versions = self.store.keeps_versions()
 
     def _create(self, upload: Upload) -> Created:

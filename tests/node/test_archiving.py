@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import logging
 import threading
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -186,3 +188,13 @@ async def test_a_node_finds_out_once_a_day_what_the_store_does_with_deleted_obje
     for name in "bcd":
         await rig.ship(name)
     assert (rig.looks, rig.uploads.keeps_versions) == (1, True)
+
+
+async def test_a_look_at_the_store_that_fails_stops_nothing(begun, monkeypatch):
+    """A folder on a network disk raises OSError when it is looked for. That ended the thread for good."""
+    monkeypatch.setattr(archiving, "PATIENCE_S", 5)
+    rig = begun(Created.THERE, Created.THERE)
+    rig.archiving.store.keeps_versions = Mock(side_effect=OSError(errno.ESTALE, "Stale file handle"))
+    for name in "ab":
+        await rig.ship(name)
+    assert (rig.uploads.trouble, rig.created) == ("", ["a", "b"])
