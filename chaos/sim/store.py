@@ -202,7 +202,7 @@ class Archiving:
         for upload in archiver.take_uploads() if takes else ():
             _answer(archiver.uploads, upload.name, self.store.create(upload.name, upload.encode()), now_ms)
         for download in archiver.take_downloads():
-            archiver.downloads.answered(download.name, self._content(download, "" if takes else "new"), now_ms)
+            archiver.downloads.answered(download, self._content(download, "" if takes else "new"), now_ms)
         _shelve_nothing(archiver)
 
     def _create(self, node: SimulatedNode, life: int, name: str, body: bytes) -> None:
@@ -219,7 +219,7 @@ class Archiving:
         """The same for an object that is wanted."""
         content = self._content(download)
         if life == node.lives:
-            node.ask(lambda pump, now_ms: pump.archiver.downloads.answered(download.name, content, now_ms))  # type: ignore[union-attr]
+            node.ask(lambda pump, now_ms: pump.archiver.downloads.answered(download, content, now_ms))  # type: ignore[union-attr]
 
     def _content(self, download: Download, cluster: str = "") -> object:
         """What a node of this cluster gets."""

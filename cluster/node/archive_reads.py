@@ -70,10 +70,10 @@ class ArchiveReads:
             job()
 
     def _read(self, download: Download) -> None:
-        if self._archiver.downloads.wants(download.name):
+        if self._archiver.downloads.wants(download):
             store = self._store if download.cluster is None else self._store.of(download.cluster)
             content = _outcome(lambda: download.read(store))
-            self._tell(self._answered, download.name, content)
+            self._tell(self._answered, download, content)
 
     def _call(self, question: Callable[[Objects], Any], answer: asyncio.Future[Any]) -> None:
         if not answer.done():
@@ -83,8 +83,8 @@ class ArchiveReads:
         with contextlib.suppress(RuntimeError):  # the event loop has ended meanwhile
             self._event_loop.call_soon_threadsafe(told, *what)
 
-    def _answered(self, name: str, content: object) -> None:
-        self._loop.on_stored(lambda now_ms: self._archiver.downloads.answered(name, content, now_ms))
+    def _answered(self, download: Download, content: object) -> None:
+        self._loop.on_stored(lambda now_ms: self._archiver.downloads.answered(download, content, now_ms))
 
 
 def _outcome(work: Callable[[], object]) -> object:

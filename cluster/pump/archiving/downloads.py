@@ -17,29 +17,30 @@ class Downloads:
     def __init__(self) -> None:
         self.outgoing: list[Download] = []
         """What the owner takes and reads."""
-        self._waiting: dict[str, list[Arrived]] = {}
+        self._waiting: dict[tuple[str | None, str], list[Arrived]] = {}
+        """By cluster and name. An answer may come late, when the same name is wanted of another cluster's archive."""
 
     def add(self, download: Download, arrived: Arrived) -> None:
         """Read an object. If it is on its way already, it comes once for all."""
-        waiting = self._waiting.setdefault(download.name, [])
+        waiting = self._waiting.setdefault((download.cluster, download.name), [])
         if not waiting:
             self.outgoing.append(download)
         waiting.append(arrived)
 
-    def drop(self, name: str) -> None:
+    def drop(self, name: str, cluster: str | None = None) -> None:
         """Nobody waits for this any more. Whoever wants it next has it read anew: the first request may hang for minutes."""
-        self._waiting.pop(name, None)
+        self._waiting.pop((cluster, name), None)
 
-    def wants(self, name: str) -> bool:
+    def wants(self, download: Download) -> bool:
         """Whether somebody still waits for an object. Every thread may ask."""
-        return name in self._waiting
+        return (download.cluster, download.name) in self._waiting
 
     def take(self) -> list[Download]:
         """What is to be read now."""
         taken, self.outgoing = self.outgoing, []
         return taken
 
-    def answered(self, name: str, content: object, now_ms: float) -> None:
+    def answered(self, download: Download, content: object, now_ms: float) -> None:
         """The store has answered. content: the object, decoded, or an exception."""
-        for arrived in self._waiting.pop(name, ()):
+        for arrived in self._waiting.pop((download.cluster, download.name), ()):
             arrived(content, now_ms)

@@ -84,7 +84,7 @@ class LostFiles:
         elif fetch.parts:
             self._store(fetch, now_ms, expired)
         else:
-            self._downloads.drop(piece_prefix(fetch.hash, fetch.piece))
+            self._downloads.drop(piece_prefix(fetch.hash, fetch.piece), fetch.places[0])
             self._end(fetch)
             self._again_ms = now_ms + RETRY_MS
 

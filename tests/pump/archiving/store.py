@@ -8,14 +8,14 @@ from collections.abc import Callable
 from cluster.archive.bases import BaseEnd, Records, decode_end, decode_records
 from cluster.archive.logs import decode_log
 from cluster.archive.names import BASES, CODE, ERASED, LOGS, NODES, BaseName, parse_base_name
-from cluster.archive.objects import ObjectGone
+from cluster.archive.objects import Download, ObjectGone
 from cluster.errors import ArchiveDamaged, Unavailable
 from cluster.ids import NodeId, ShardId
 from cluster.pump.archiving.config import ArchiveConfig
 from cluster.pump.config import PumpConfig
 from cluster.session.operations import Kind, Reply
 from cluster.shard.compaction import CompactionConfig
-from tests.pump.world import Client, World, tallies
+from tests.pump.world import Client, SimulatedNode, World, tallies
 
 SHARD = ShardId(1)
 SMALL = CompactionConfig(every_entries=16, kept_entries=4, lagging_entries=64)
@@ -42,8 +42,12 @@ class Store:
             for node in self.world.nodes.values():
                 if node.up and node.pump.archiver is not None:
                     self._serve(node.pump.archiver.take_uploads(), node.pump.archiver.uploads)
-                    for wanted in node.pump.archiver.take_downloads():
-                        node.pump.archiver.downloads.answered(wanted.name, self._content(wanted), self.world.now_ms)
+                    self.answer(node, *node.pump.archiver.take_downloads())
+
+    def answer(self, node: SimulatedNode, *downloads: Download) -> None:
+        """Give a node what it has asked for."""
+        for wanted in downloads:
+            node.pump.archiver.downloads.answered(wanted, self._content(wanted), self.world.now_ms)
 
     def _serve(self, uploads, answers) -> None:  # type: ignore[no-untyped-def]
         for upload in uploads:

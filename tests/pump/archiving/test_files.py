@@ -8,6 +8,7 @@ from cluster.archive.files import parse_file_name
 from cluster.archive.names import DAY_MS, FILES, day_of
 from cluster.ids import NodeId
 from cluster.pump.archiving import files as shipping
+from cluster.pump.archiving import lost_files
 from cluster.pump.archiving.config import ArchiveConfig
 from cluster.pump.config import PumpConfig
 from cluster.pump.lanes import Lane
@@ -101,6 +102,24 @@ def test_a_restored_cluster_serves_documents_first_and_what_is_read_comes_before
     for hash, data in films.items():
         assert read(client, "wall", hash, len(data)) == data
     assert {name.split("/")[1] for name in names(shared)} == films.keys(), "its own archive has them, too"
+
+
+def test_a_late_answer_of_the_own_archive_is_not_taken_for_one_of_the_lost_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The file counted as gone then."""
+    monkeypatch.setattr(lost_files, "PATIENCE_MS", 1_000.0)
+    monkeypatch.setattr(lost_files, "RETRY_MS", 100.0)
+    _, store, client = archived()
+    hash, _ = hung(client)
+    store.run(1_000)
+    again = started_again(store)
+    shared, node = Shared(again, store), again.nodes[NodeId("n1")]
+    downloads = node.pump.archiver.downloads
+    again.run_until(lambda: downloads.outgoing)
+    given_up = downloads.take()
+    again.run_until(lambda: downloads.outgoing)
+    shared.answer(node, *given_up, *downloads.take())
+    shared.run(2_000)
+    assert has(node, hash)
 
 
 def test_a_file_that_no_node_has_comes_from_the_archive() -> None:
