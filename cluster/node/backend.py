@@ -28,12 +28,10 @@ class NodeStream:
         self._number = loop.open_stream(deliver)
 
     def submit(self, operations: list[Operation]) -> None:
-        self._loop.pump.submit(self._number, operations, monotonic_ms())
-        self._loop.wake()
+        self._loop.on_client(lambda: self._loop.pump.submit(self._number, operations, monotonic_ms()))
 
     def grant(self, watch: int, credit_bytes: int) -> None:
-        self._loop.pump.streams.grant(self._number, watch, credit_bytes)
-        self._loop.wake()
+        self._loop.on_client(lambda: self._loop.pump.streams.grant(self._number, watch, credit_bytes))
 
     def submit_to(self, part: int, operation: Operation) -> None:
         """See `cluster.gateway.backend.Stream`: a part is a shard here."""

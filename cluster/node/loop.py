@@ -18,7 +18,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
-from cluster.errors import IdentityFenced, Overloaded, StorageFull, TooLarge, Unavailable
+from cluster.errors import IdentityFenced, Overloaded, StorageError, StorageFull, TooLarge, Unavailable
 from cluster.ids import NodeId
 from cluster.logs import log_event
 from cluster.node.call_times import CallTimes
@@ -203,6 +203,16 @@ class NodeLoop:
     def on_stored(self, answer: Callable[[float], None]) -> None:
         """The archive's store took an object, gave one, or did not. answer: tells the pump, given the time."""
         self._handle(lambda: answer(monotonic_ms()))
+
+    def on_client(self, event: Callable[[], None]) -> None:
+        """Give the pump what a client has sent, and run a turn. The pump may read the disk for it. A storage engine that fails
+        ends the node, as in a turn. Any other error is the caller's.
+        """
+        try:
+            event()
+        except StorageError as error:
+            self._fail(error)
+        self.wake()
 
     def open_stream(self, deliver: Callable[[list[Reply | Delta]], None]) -> int:
         stream = self.pump.streams.open()

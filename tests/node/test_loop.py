@@ -12,8 +12,9 @@ import pytest
 
 from cluster.cli.ports import choose_ports
 from cluster.config import NodeConfig
-from cluster.errors import Overloaded
+from cluster.errors import Overloaded, StorageError
 from cluster.ids import NodeId
+from cluster.node.backend import NodeStream
 from cluster.node.disk_space import LOOK_EVERY_BYTES, DiskSpace
 from cluster.node.loop import NodeLoop
 from cluster.node.membership.gossip import NodeGossip
@@ -22,11 +23,13 @@ from cluster.node.node import Node
 from cluster.node.poison import PageMarker
 from cluster.pump.lanes import Lane
 from cluster.pump.outbox import Output
-from cluster.session.operations import Reply
+from cluster.session.operations import Consistency, Kind, Reply
 from cluster.storage.engine import Batch, Family
+from cluster.storage.memory import MemoryEngine
 from cluster.storage.rocks import RocksEngine
 from cluster.transport.peer import FRAME_BYTES_MAX
 from cluster.transport.tcp import TcpPeerTransport
+from tests.pump.world import tallies
 
 ROOMY = DiskSpace(NodeId("n1"), lambda _: 0, 0)
 
@@ -234,3 +237,14 @@ async def test_decisions_are_followed_although_the_first_turn_ran_while_gossip_s
     followed = follow.called
     await node.stop()
     assert followed
+
+
+async def test_an_engine_that_fails_while_operations_are_routed_ends_the_node(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The gateway got the error. The node went on, and nothing that had come together with the read was answered."""
+    _, client = tallies("a", nodes=1, shards=1)
+    error, failed = StorageError("input/output error"), MagicMock()
+    monkeypatch.setattr(MemoryEngine, "get", MagicMock(side_effect=error))
+    loop = NodeLoop(client.node.pump, MagicMock(), MagicMock(), MagicMock(), "inline", ROOMY, failed, MagicMock())
+    NodeStream(loop, MagicMock()).submit([client.operation(Kind.READ, "b", consistency=Consistency.ANY)])
+    loop.stop()
+    failed.assert_called_once_with(error)
