@@ -118,7 +118,7 @@ class Reader:
         self._records = records
         self._fanout = fanout
         self.upgrades: Upgrades | None = None
-        """The upgrades that documents wait for before they are read. `Intake` sets it; None while the old code answers."""
+        """The upgrades that documents wait for before they are read. `Intake` sets it when it answers reads as a leader."""
         self.connections: Connections | None = None
         """Exists while some document wants to know its connections."""
         self.waiting_watches = WaitingWatches()

@@ -69,6 +69,7 @@ PROCESSES = 1 if "PYTEST_XDIST_WORKER" in os.environ else 2
 """With several pytest workers, other tests use the other cores."""
 
 FOUND_BUGS = {
+    24023052: "a leader that waited for the third version of some code let the first answer a read, though it had the second",
     24022098: "a frozen document was compared again, and its thaw had to wait 30 s for a voter that was dead",
     24018780: "slow commands rested for seconds on a node that had become idle; the simulator let them disturb its crowd",
     24013954: "a watch that waited while its gateway fell silent was opened afterwards, and its viewer stayed in the document",

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import base64
 from collections import Counter
+from unittest.mock import Mock
 
 import msgspec
 import pytest
 
 from cluster.documents.deploy import bundle
+from cluster.errors import CodeMissing
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.raft.events import Transfer
 from cluster.session.operations import Failure, Kind, Operation
@@ -278,6 +280,23 @@ def test_a_version_that_does_not_rise_is_refused() -> None:
     deploy(world, client, SECOND)
     failure = failure_of(client.decide("deploy", space="tally", bundle=base64.b64encode(b"tally 2 again").decode()))
     assert "write version=3" in failure.message
+
+
+def test_old_code_answers_no_read_because_its_shard_waits_for_other_code(monkeypatch: pytest.MonkeyPatch) -> None:
+    world, _ = started("a", "b", shards=1)
+    leader = world.leader("a")
+    client, replica = world.client(leader.name), leader.pump.replicas[ShardId(1)]
+    deploy(world, client, SECOND)
+    monkeypatch.setattr(type(replica._applier), "apply", Mock(side_effect=CodeMissing("it is being compiled")))
+    read = client.submit(Kind.READ, "a")
+    client.submit(Kind.SEND, "b", "add", {"amount": 1})  # its entry stalls just before the read is confirmed
+    world.run_until(lambda: bool(replica.health.stalled))
+    world.run(100)
+    assert read not in client.replies
+    monkeypatch.undo()
+    leader.pump._compilations.retry_apply()
+    world.run_until(lambda: read in client.replies, within_ms=2_000)
+    assert (client.replies[read][0].index, code_of(world, "a")) == (2, bundle_hash(SECOND))
 
 
 def test_documents_wait_until_a_quorum_of_voters_has_compiled_the_code() -> None:
