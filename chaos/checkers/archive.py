@@ -2,6 +2,8 @@
 
 A log is cut only where the archive has it. If the store is away for too long, a node may give entries up, and then the archive
 has a gap there. Otherwise it has none, whoever led.
+
+Commands come behind the code that they name, unless their node has waited for it as long as it should.
 """
 
 from __future__ import annotations
@@ -12,12 +14,16 @@ from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
 from cluster.archive.bases import decode_records
 from cluster.archive.logs import LogPart, decode_log
-from cluster.archive.names import BASES, LOGS, PACKS, parse_base_name
+from cluster.archive.names import BASES, CODE, LOGS, PACKS, parse_base_name, parse_log_name
 from cluster.ids import NodeId, ReplicaId, ShardId
+from cluster.pump.archiving.logs import CODE_PATIENCE_MS
 from cluster.raft.configuration import TAG
 from cluster.raft.messages import Run
+from cluster.shard.apply.kinds import NEED_CODE
 from cluster.shard.archived import LogHold
+from cluster.shard.model.entries import Command
 from cluster.shard.replica import ShardReplica
+from cluster.shard.system.program import SYSTEM_CODE
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode
@@ -48,14 +54,25 @@ class Archive(Checker):
         self._released: set[Place] = set()
         """Replicas that might cut their logs after their last turn, whatever the archive had. A restart forgets that."""
         self._released_once: set[ShardId] = set()
+        self._codes = {SYSTEM_CODE}
+        """Code that a restore has."""
+        self._needed_ms: dict[bytes, dict[NodeId, float]] = {}
+        """When a command that needs other code was first committed, by the clock of each node: some run fast."""
 
     # -- what the store gets -----------------------------------------------------------------------------------------
+
+    def entry_committed(self, commands: list[Command]) -> None:
+        for code in self._lacking_code(commands):
+            if code not in self._needed_ms:
+                self._needed_ms[code] = {name: node.clock_ms for name, node in self.world.nodes.items()}
 
     def stored(self, name: str, body: bytes) -> None:
         """The store has a new object."""
         if name.startswith(LOGS):
             for part, runs in decode_log(name, body, ""):
                 self._shipped(name, part, runs)
+        elif name.startswith(CODE):
+            self._codes.add(bytes.fromhex(name.removeprefix(CODE)))
         elif name.startswith(PACKS):
             self.world.shelving.stored(name, body)
         elif name.startswith(BASES) and not name.endswith("/end"):
@@ -77,6 +94,8 @@ class Archive(Checker):
                 term, known = committed[index]
                 if (run.term, payload) != (term, b"" if known[:1] == _CONFIGURATION else known):
                     raise Violation("archive", f"{name} has another entry {index} of shard {part.shard} than was committed")
+                for code in self._lacking_code(self.world.consensus.commands[(part.shard, index)]):
+                    self._check_patience(name, code)
         if runs and part.first in there:
             self.world.marks["archive_overlaps"] += 1
         begins = min(committed, default=part.first)  # a shard that was just split off has committed nothing
@@ -89,6 +108,19 @@ class Archive(Checker):
             self.world.marks["archive_gaps"] += 1
             self.gaps.setdefault(part.shard, set()).update(skipped)
         there.update(range(part.first, part.last + 1))
+
+    def _lacking_code(self, commands: list[Command]) -> list[bytes]:
+        return [each.code_hash for each in commands if each.kind in NEED_CODE and each.code_hash not in self._codes]
+
+    def _check_patience(self, name: str, code: bytes) -> None:
+        """An object has come before code that it needs."""
+        if self.recovered:
+            return  # the last machine has a clock of its own
+        log = parse_log_name(name)
+        assert log is not None, name
+        waited_ms = self.world.nodes[log.node].clock_ms - self._needed_ms[code][log.node]
+        if waited_ms < CODE_PATIENCE_MS:
+            raise Violation("archive", f"{name} comes without the code {code.hex()[:12]}, after only {waited_ms:.0f} ms")
 
     # -- what nodes keep ---------------------------------------------------------------------------------------------
 

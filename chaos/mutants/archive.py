@@ -114,6 +114,11 @@ def uncommitted_entries_shipped(patch: Patch) -> None:
     patch.set(LogShipper, "_entries", entries)
 
 
+@mutant("commands are shipped before the code that they name (once a bug of Moot)", ARCHIVES)
+def commands_shipped_before_their_code(patch: Patch) -> None:
+    patch.set(logs, "_codes_in", lambda runs: ())
+
+
 @mutant("a shard that was recovered without a majority goes on in its old line", OUTLIVED_ARCHIVES)
 def lines_share_entries(patch: Patch) -> None:
     patch.set(logs, "LogPart", lambda shard, recovered, first, last: LogPart(shard, (), first, last))

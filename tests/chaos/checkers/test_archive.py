@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from types import SimpleNamespace
 
 import pytest
@@ -10,9 +10,12 @@ import pytest
 from chaos.checkers.archive import Archive
 from chaos.checkers.violation import Violation
 from cluster.archive.logs import LogPart, encode_log
+from cluster.archive.names import code_name, log_name
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
+from cluster.pump.archiving.logs import CODE_PATIENCE_MS
 from cluster.raft.configuration import encode
 from cluster.raft.messages import Configuration, Run
+from cluster.shard.model.entries import Command, CommandKind
 
 SHARD = ShardId(1)
 CONFIGURED = encode(Configuration((ReplicaId(1),)))
@@ -27,8 +30,10 @@ class Shipped:
         self.hold = SimpleNamespace(released=False)
         raft, cache = SimpleNamespace(snapshot=SimpleNamespace(index=0)), SimpleNamespace(generation=0)
         self.replica = SimpleNamespace(replica=ReplicaId(1), raft=raft, cache=cache, archive=self.hold)
-        self.node = SimpleNamespace(name=NodeId("n1"), pump=SimpleNamespace(replicas={SHARD: self.replica}))
-        world = SimpleNamespace(consensus=SimpleNamespace(committed={SHARD: committed}), marks=self.marks, running=list)
+        self.node = SimpleNamespace(name=NodeId("n1"), pump=SimpleNamespace(replicas={SHARD: self.replica}), clock_ms=0.0)
+        self.commands: dict[tuple[ShardId, int], list[Command]] = defaultdict(list)
+        consensus = SimpleNamespace(committed={SHARD: committed}, commands=self.commands)
+        world = SimpleNamespace(consensus=consensus, marks=self.marks, running=list, nodes={self.node.name: self.node})
         world.scenario = SimpleNamespace(archive=True)
         self.checker = Archive(world)  # type: ignore[arg-type]
         self.checker.applied(self.node)  # type: ignore[arg-type]
@@ -36,7 +41,8 @@ class Shipped:
     def ship(self, first: int, last: int, term: int = 1) -> None:
         payloads = [b"" if index == 4 else b"%d" % index for index in range(first, last + 1)]
         part = LogPart(SHARD, (), LogIndex(first), LogIndex(last))
-        self.checker.stored("log/x", encode_log("", 1, [(part, [Run(LogIndex(first), Term(term), payloads)])]))
+        name = log_name(0, self.node.name, 1, 1)
+        self.checker.stored(name, encode_log("", 1, [(part, [Run(LogIndex(first), Term(term), payloads)])]))
 
     def cut(self, through: int) -> None:
         self.replica.raft.snapshot.index = through
@@ -83,3 +89,19 @@ def test_everything_arrives_in_the_end() -> None:
     shipped.ship(1, 8)
     with pytest.raises(Violation, match="entries 9 to 10 of shard 1 never came"):
         shipped.checker.finished()
+
+
+@pytest.mark.parametrize("comes", [True, False])
+def test_commands_wait_for_their_code_but_not_for_ever(comes: bool) -> None:
+    shipped, code = Shipped(), bytes(range(32))
+    shipped.commands[(SHARD, 2)] = [Command(int(CommandKind.CREATE), "space", "key", "", b"{}", "who", b"", 0, 0, code)]
+    shipped.checker.entry_committed(shipped.commands[(SHARD, 2)])
+    shipped.node.clock_ms += CODE_PATIENCE_MS - 1
+    shipped.ship(1, 1)
+    with pytest.raises(Violation, match="comes without the code 000102"):
+        shipped.ship(2, 3)
+    if comes:
+        shipped.checker.stored(code_name(code), b"")
+    else:
+        shipped.node.clock_ms += 1
+    shipped.ship(2, 3)
