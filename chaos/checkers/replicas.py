@@ -2,6 +2,8 @@
 
 The chain of a document covers its whole history, so it is compared after every turn at little cost. Whole records, with
 sessions and their answers, are compared for some turns, after each installed snapshot, and at the end.
+
+Code is no part of a replica, so no replica counts as damaged because code has rotted.
 """
 
 from __future__ import annotations
@@ -71,6 +73,12 @@ class Replicas(Checker):
             self._looks += 1
             if self._looks % RECORD_EVERY == 0:
                 self._compare_record(node.name, replica.id, name, live.record())
+
+    def turned(self, node: SimulatedNode) -> None:
+        for family, key in node.disk.rotten:
+            for replica in node.pump.replicas.values() if family is Family.BUNDLES else ():
+                if replica.health.damaged and key.hex() in replica.health.cause:
+                    raise Violation("storage", f"{node.name} takes shard {replica.id} for damaged: {replica.health.cause}")
 
     def _left(self, node: SimulatedNode, child: ShardId, name: Name) -> None:
         """Commands ran on a document in the turn in which it left its shard. Read its position from the new shard."""

@@ -192,6 +192,12 @@ FAULTY_LEADERS = Reach("faulty leaders", lambda scenario: scenario.limits.leader
 HUNG_LEADERS = Reach("hung leaders", lambda scenario: scenario.limits.leader_fault is LeaderFault.HUNG)
 DAMAGED_RECORDS = Reach("damaged records", lambda scenario: _damages(scenario, Family.RECORDS))
 DAMAGED_LOGS = Reach("damaged logs", lambda scenario: _damages(scenario, Family.LOG))
+DAMAGED_CODE = Reach(
+    "damaged code, sound logs",
+    lambda scenario: (
+        _damages(scenario, Family.BUNDLES) and not (_damages(scenario, Family.LOG) or _damages(scenario, Family.META))
+    ),
+)
 CLOCK_JUMPS = _faulty("clocks that jump", faults.ClockJump)
 FULL_DISKS = _faulty("full disks", faults.NoRoom)
 FAILED_READS = _faulty("failed reads", faults.ReadsFail)

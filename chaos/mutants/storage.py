@@ -8,6 +8,7 @@ from zlib import crc32
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import (
+    DAMAGED_CODE,
     DAMAGED_LOGS,
     DAMAGED_RECORDS,
     FAILED_READS,
@@ -16,6 +17,7 @@ from chaos.mutants.reach import (
     POWER_CUTS,
     TORN_LOGS,
 )
+from cluster.documents.runtime import Program
 from cluster.errors import StorageDamaged, StorageError, StorageFull
 from cluster.ids import DocumentId, LogIndex, NodeId, ShardId, Term
 from cluster.pump.clients.routes import Routes
@@ -29,6 +31,7 @@ from cluster.session.failures import failure_of
 from cluster.session.operations import Operation, Reply
 from cluster.shard import refusals
 from cluster.shard.messages.turn import RaftItem, StreamKey, Turn
+from cluster.shard.model.directory import Directory
 from cluster.shard.replica import ShardReplica
 from cluster.simulate import driver
 from cluster.storage import keys, wal_recovery
@@ -244,3 +247,13 @@ def damaged_replica_serves_on(patch: Patch) -> None:
         return None
 
     patch.set(ShardReplica, "found_unreadable", found)
+
+
+@mutant("damaged code counts as damage of each replica that needs it (once a bug of Moot)", DAMAGED_CODE)
+def damaged_code_harms_replicas(patch: Patch) -> None:
+    def program(directory: Directory, code_hash: bytes) -> Program:
+        if code_hash not in directory._programs:
+            directory._bundles.get(code_hash)
+        return original(directory, code_hash)  # type: ignore[no-any-return]
+
+    original = patch.set(Directory, "program", program)

@@ -88,9 +88,9 @@ class Disk(MemoryEngine):
         """From now on reads of these families fail, and reads of all others work."""
         self._reads_fail = families
 
-    def flip_bit(self, family: Family, place: random.Random) -> bytes | None:
-        """Flip one bit of one value. Returns its key, or None if the family is empty."""
-        keys = self._tables[family].keys
+    def flip_bit(self, family: Family, place: random.Random, among: list[bytes] | None = None) -> bytes | None:
+        """Flip one bit of one value. Returns its key, or None if there is none. among: the keys to choose from, if not all."""
+        keys = self._tables[family].keys if among is None else among
         if not keys:
             return None
         key = keys[place.randrange(len(keys))]

@@ -245,6 +245,8 @@ def _rot(source: random.Random, names: list[NodeId], _: int) -> list[Fault]:
         family = source.choice((Family.RECORDS, Family.RECORDS, Family.RECORDS, Family.LOG, Family.META))
         found.append(faults.BitFlip(start, start, victim, family))
     restart, up = _span(source, 50, 300)
+    # Code rots at the restart, because a process that has compiled it does not read it again.
+    found += [faults.BitFlip(restart, restart, victim, Family.BUNDLES) for _flip in range(source.choice((0, 2, 4, 6)))]
     found.append(faults.Crash(restart, up, victim, "anywhere", 1.0, False))
     return found
 

@@ -289,7 +289,7 @@ class NoRoom(Fault):
 
 @dataclass(frozen=True, slots=True)
 class BitFlip(Fault):
-    """One bit of one stored value of a family rots."""
+    """One bit of one stored value of a family rots. Of BUNDLES only code does, and only if other nodes have it."""
 
     node: NodeId
     family: Family

@@ -11,6 +11,7 @@ from chaos.sim import faults
 from chaos.sim.faults import Fault, Link
 from cluster.errors import StorageError, StorageFull
 from cluster.ids import NodeId, ShardId
+from cluster.storage.bundles import bundle_hash
 from cluster.storage.engine import Family
 
 if TYPE_CHECKING:
@@ -227,13 +228,28 @@ class Injector:
                 node.wall_jump_ms += fault.by_ms
                 node.restart()
         elif isinstance(fault, faults.BitFlip | faults.Misdirected):
-            spoil = node.disk.flip_bit if isinstance(fault, faults.BitFlip) else node.disk.misdirect
-            key = spoil(fault.family, world.streams.named(f"rot/{fault.start_ms}"))
+            place = world.streams.named(f"rot/{fault.start_ms}")
+            if isinstance(fault, faults.Misdirected):
+                key = node.disk.misdirect(fault.family, place)
+            else:
+                among = self._spare_code(node) if fault.family is Family.BUNDLES else None
+                key = node.disk.flip_bit(fault.family, place, among)
             world.note("rot", node.name, key.hex() if key else "nothing there")
         else:
             assert isinstance(fault, faults.ClockJump)
             self.jumped_from_ms = max(self.jumped_from_ms, node.wall_ms)
             node.wall_jump_ms += fault.by_ms
+
+    def _spare_code(self, node: SimulatedNode) -> list[bytes]:
+        """The bundles of a node that two others have synced, too. One of these may be the leader that stays faulty."""
+        others = [other.disk for other in self._world.nodes.values() if other is not node and not other.gone]
+        return [
+            code
+            for code in sorted(node.pump.directory.codes)
+            if (body := node.disk.peek(Family.BUNDLES, code)) is not None
+            and bundle_hash(body) == code  # not a list of parts, which others may have without the parts
+            and sum(disk.durable(Family.BUNDLES, code) == body for disk in others) >= 2
+        ]
 
     def _keep_down(self, node: SimulatedNode, fault: Fault) -> None:
         node.down_until_ms = max(node.down_until_ms, self._world.safety_ms(fault.end_ms))
