@@ -18,7 +18,7 @@ from chaos.checkers.violation import Violation
 from chaos.sim.documents import till
 from cluster.documents.deploy.bundle import from_path
 from cluster.documents.deploy.loader import BundleLoader
-from cluster.documents.runtime import CONSTRUCT_CHANNEL, Invocation
+from cluster.documents.runtime import ALARM_CHANNEL, CONSTRUCT_CHANNEL, Invocation
 from cluster.errors import BalanceExhausted
 from cluster.ids import DocumentId, LogIndex, Principal, ShardId
 from cluster.session.operations import Reply
@@ -32,17 +32,22 @@ if TYPE_CHECKING:
 SPACE: Final = "till"
 LEASE_STEPS: Final = 450
 """What nodes may have drawn and not used, or owe: a few messages."""
+_LATER_MS: Final = 60_000
 Numbered = tuple[str, str, bytes, int]
 """A command: space, key, session or idempotency key, and sequence."""
 
 
 @cache
 def cost_of(channel: str) -> int:
-    """What a message to a till costs."""
+    """What a message to a till costs, or its alarm."""
     instance = BundleLoader().load(from_path(Path(till.__file__)).encode()).new(DocumentId(SPACE, "t"))
     who, steps = Principal("c0", "sim"), 0
-    for name in dict.fromkeys((CONSTRUCT_CHANNEL, channel)):
+    for name in dict.fromkeys((CONSTRUCT_CHANNEL, "order" if channel == ALARM_CHANNEL else channel)):
         steps = instance.run(Invocation(name, b"{}", who, 1, bytes(32), 1, 1)).steps
+    if channel == ALARM_CHANNEL:
+        assert instance.pending is not None, "something was ordered"
+        (due,) = instance.pending.due(_LATER_MS, 1)
+        steps = instance.fire(Invocation(channel, due.payload, who, _LATER_MS, bytes(32), 1, 1)).steps
     return MESSAGE_STEPS + steps
 
 

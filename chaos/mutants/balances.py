@@ -15,6 +15,7 @@ from cluster.shard.messages.turn import Turn
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import Command
 from cluster.shard.model.usage import Lease, Usage
+from cluster.shard.proposals.alarms import Alarms
 from cluster.shard.proposals.batcher import Batcher
 
 MUTANTS, mutant = collector()
@@ -70,3 +71,12 @@ def repeats_refused(patch: Patch) -> None:
 def payment_unnoticed(patch: Patch) -> None:
     closed = property(lambda lease: lease.limited and lease.used >= lease.granted and lease.empty_at >= 0)
     patch.set(Lease, "closed", closed)
+
+
+@mutant("alarms that became due while the balance was used up do not ring after the payment", TILLS)
+def unpaid_alarms_forgotten(patch: Patch) -> None:
+    def look_at_unpaid(alarms: Alarms, now_ms: int) -> None:
+        alarms._unpaid = {space: None for space in alarms._unpaid if alarms._cache.directory.usage.closed(space)}
+        original(alarms, now_ms)
+
+    original = patch.set(Alarms, "_look_at_unpaid", look_at_unpaid)

@@ -42,6 +42,7 @@ MARKS: dict[str, str] = {
     "access_changed": "an operator changed who is let in",
     "applies_stalled": "a replica waited for code that it did not have",
     "bundles_fetched": "code came from a peer",
+    "alarms_unpaid": "an alarm waited for a payment, and rang after it",
     "balances_refused": "a client was told that a balance is used up",
     "balances_used_up": "a space that had paid used up its balance, and went on after the next payment",
     "leaders_overloaded": "a leader was asked for three times what it could do",

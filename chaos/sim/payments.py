@@ -1,7 +1,7 @@
 """An operator pays for a space while faults happen. When the cluster has converged, the balance is used up.
 
 Then the space must take no more writes than it has paid for, but for what nodes may owe. It must go on reading, and writing as
-soon as more is paid.
+soon as more is paid. An alarm that became due meanwhile must ring then, although nobody writes to its document.
 """
 
 from __future__ import annotations
@@ -29,6 +29,9 @@ PAID_FOR: Final = (0, 5, 30)
 ANSWERED_MS: Final = 20_000.0
 NOTICED_MS: Final = 2_000.0
 """After a payment, all nodes know of it within this time."""
+DUE_MS: Final = 600.0
+"""So long after an order, the alarm of a till is due, unless the time of documents is slow."""
+LOOK_MS: Final = 500.0
 KEY: Final = "t0"
 
 
@@ -61,11 +64,14 @@ class Payments(Observer):
         self.world.operate("fund", Kind.SEND, request, paid)  # type: ignore[arg-type]
 
     def use_up(self) -> None:
-        """Write until that is refused, read, pay, and write again. Raises Violation."""
+        """Set an alarm, write until that is refused, read, pay, wait for the alarm, and write again. Raises Violation."""
         world = self.world
         self._paid(10)
         while self._ask(Kind.CREATE, "").failure is not None:  # it was never there if everything failed when it was created
             self._paid(10)
+        while self._ask(Kind.SEND, "order").failure is not None:
+            self._paid(10)
+        due_ms = world.now_ms + DUE_MS
         account = world.final_view((ACCOUNTS, SPACE), world.clients[0].name) or {"paid": 0, "left": 0}
         paid = max(each.paid for node in world.running() for each in node.pump.directory.decisions.balances)
         most = max(0, account["left"] + paid - account["paid"]) + 2 * LEASE_STEPS * len(world.running())
@@ -75,11 +81,24 @@ class Payments(Observer):
             if taken * cost_of("ring") > most + cost_of("ring"):
                 raise Violation("balances", f"{SPACE} takes {taken} messages, and has paid for {most / cost_of('ring'):.1f}")
         world.marks["balances_used_up"] += 1
-        if self._ask(Kind.READ, "").failure is not None:
-            raise Violation("balances", f"{SPACE} does not go on reading")
+        world.run_until(due_ms)
+        if self._has_alarm():
+            world.marks["alarms_unpaid"] += 1
         self._paid(10_000)
+        ends_ms = world.now_ms + ANSWERED_MS
+        while self._has_alarm():  # before the next message, which would remind the leader of it
+            if world.now_ms > ends_ms:
+                raise Violation("balances", f"{SPACE} was paid for, and the alarm of {KEY} does not ring")
+            world.run_until(world.now_ms + LOOK_MS)
         if (failure := self._ask(Kind.SEND, "ring").failure) is not None:
             raise Violation("balances", f"{SPACE} was paid for, and does not go on: {failure.message}")
+
+    def _has_alarm(self) -> bool:
+        """Read whether the alarm of the till is still to ring. Raises Violation."""
+        reply = self._ask(Kind.READ, "")
+        if reply.failure is not None:
+            raise Violation("balances", f"{SPACE} does not go on reading")
+        return bool(msgspec.json.decode(reply.payload)["ordered"])
 
     def _paid(self, messages: int) -> None:
         """Pay, and wait until all nodes know it."""
