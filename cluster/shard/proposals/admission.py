@@ -18,7 +18,7 @@ from __future__ import annotations
 import heapq
 import math
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Set
 from functools import partial
 from itertools import groupby
 from operator import attrgetter
@@ -28,7 +28,7 @@ from cluster.empty import NO_ITEMS
 from cluster.ids import MOOT_AUTHORITY, LogIndex
 from cluster.session.operations import Operation
 from cluster.shard.messages.turn import NOBODY, StreamKey
-from cluster.shard.model.shares import DEAR_MS, UNKNOWN_MS, Account, Shares, raised
+from cluster.shard.model.shares import DEAR_MS, LEAST_MS, UNKNOWN_MS, Account, Shares, raised
 
 SLICE_MS: Final = DEAR_MS
 """An entry gets so much work, or one command that takes longer. The next one is proposed while it is applied."""
@@ -128,13 +128,14 @@ class _Order(Generic[Q]):
 
 
 class _Space(_Queue):
-    """All that waits in one space."""
+    """All that waits in one space. guess_ms: what a command is taken to cost while none has run."""
 
-    __slots__ = ("principals",)
+    __slots__ = ("guess_ms", "principals")
 
     def __init__(self, account: Account) -> None:
         super().__init__(account)
         self.principals: _Order[_Principal] = _Order()
+        self.guess_ms = UNKNOWN_MS
 
 
 class _Principal(_Queue):
@@ -150,7 +151,7 @@ class _Principal(_Queue):
     @property
     def each_ms(self) -> float:
         """What one of its commands takes, as far as that is known."""
-        return self.account.each_ms or self.space.account.each_ms or UNKNOWN_MS
+        return self.account.each_ms or self.space.account.each_ms or self.space.guess_ms
 
     @property
     def length(self) -> tuple[float, int]:
@@ -339,8 +340,12 @@ class Admission:
             self._ahead.append((last, self._taken_ms))
             self._taken_ms = 0.0
 
-    def applied(self, now_ms: float, took_ms: float) -> None:
-        """An entry was applied in so long."""
+    def applied(self, now_ms: float, took_ms: float, spaces: Set[str]) -> None:
+        """An entry was applied in so long, with commands of these spaces."""
+        for name in spaces:
+            # Repeats, and commands behind a gap, do not run. So they tell no cost, and thousands of them would be refused.
+            if (space := self._spaces.queues.get(name)) is not None:
+                space.guess_ms = max(LEAST_MS, space.guess_ms / 2)
         if took_ms >= SLOW_MS:
             self._alert_until_ms = now_ms + ALERT_MS
         self._crowded_entries += 1

@@ -76,7 +76,7 @@ class Leader:
         if ran:
             self.shares.charge(self.now_ms, took_ms, {payer: (ran[payer], steps[payer]) for payer in ran})
             self.shares.worked(self.now_ms, took_ms, ran.total())
-        self.admission.applied(self.now_ms, took_ms)
+        self.admission.applied(self.now_ms, took_ms, {operation.space for operation in entry})
 
     def run(self, for_ms: float) -> None:
         ends_ms = self.now_ms + for_ms
@@ -130,6 +130,28 @@ def test_repeated_commands_say_nothing_of_how_fast_others_are_done():
     leader.send("greedy", 24)
     leader.finish()
     assert all(one.retry_after_ms <= 24 * 200 + WAIT_MS_MAX for one in leader.refused)
+
+
+def with_repeats(count: int, costs: dict[str, float] | None = None) -> Leader:
+    """A new leader gets commands again that the last one has run."""
+    leader = Leader(costs)
+    leader.applied_ms.update(dict.fromkeys(leader.send("ann", count), 0.0))
+    return leader
+
+
+def test_commands_that_do_not_run_are_not_refused_for_a_cost_that_nobody_knows():
+    """They went four to an entry, and the rest was told to come again in seconds. So it was behind a gap in a session."""
+    leader = with_repeats(5_000)
+    leader.finish()
+    assert not leader.refused
+    assert len(leader.entries) < 20
+
+
+def test_a_few_repeats_let_only_a_few_more_commands_of_unknown_cost_into_an_entry():
+    leader = with_repeats(4, {"ann": 200.0})
+    leader.send("ann", 24)
+    leader.finish()
+    assert max(map(len, leader.entries)) == 8
 
 
 def test_principals_get_equal_time_and_not_equal_numbers():
