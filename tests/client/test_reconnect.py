@@ -205,8 +205,8 @@ async def test_watches_that_were_closed_make_room_for_others_at_once() -> None:
         await client.create("text", "a")
         for _ in range(2):
             watches = [client.watch("text", "a") for _ in range(600)]
-            for watch in watches:
-                await anext(watch)
+            firsts = [await anext(watch) for watch in watches]
+            assert [first.view for first in firsts] == [firsts[0].view] * 600
             for watch in watches:
                 watch.close()
 

@@ -14,11 +14,11 @@ from cluster.restore.past import Past, Stretch
 from cluster.restore.verify import verify
 from cluster.session.operations import Kind
 from tests.pump.archiving.store import Store, started
-from tests.pump.recoveries import recover
 from tests.pump.tally import session_id
 from tests.pump.world import Client, World
 from tests.restore.restored import NODE, record, restored
 from tests.restore.test_catalog import CLUSTER, Bucket
+from tests.restore.test_restore import recover_from_the_first
 
 ORDER = {"reason": "she asked for it", "history": False}
 
@@ -98,12 +98,7 @@ def test_an_erasure_that_a_survivor_ships_again_is_no_later_one() -> None:
     assert client.insist(Kind.SEND, "a", "add", {"amount": 1}).payload == b"37"
     store.run(500)
     at_ms = world.wall_ms
-    for name in ("n2", "n3"):
-        world.nodes[name].crash()
-    world.nodes[NODE].boot()
-    store.run(1_000)
-    recover(world, "n2", "n3")
-    store.run(500)
+    recover_from_the_first(world, store)
     assert len(store.names(ERASED)) == 2
     assert total(restored(store, at_ms=at_ms), "a") == b"37"
 

@@ -62,6 +62,16 @@ def check_equal(after: World, before: World) -> None:
     assert sorted(listed) == list(KEYS), "each is in one shard"
 
 
+def recover_from_the_first(world, store) -> None:
+    """The first node comes back, and the others are lost."""
+    for name in ("n2", "n3"):
+        world.nodes[name].crash()
+    world.nodes[NODE].boot()
+    store.run(1_000)
+    recover(world, "n2", "n3")
+    store.run(500)
+
+
 def test_documents_that_had_left_the_disks_come_back_too(monkeypatch: pytest.MonkeyPatch) -> None:
     """Some are shelved in a base, others by the entries behind it. Their last commands had left the disks, too."""
     monkeypatch.setattr(old_history, "EVERY_MS", 300.0)
@@ -390,12 +400,7 @@ def test_a_moment_before_a_recovery_has_what_the_survivor_lacked() -> None:
     fill(client, store, 2, first=3)
     store.run(500)
     before, at_ms = {key: record(world, key) for key in KEYS}, world.wall_ms
-    for name in ("n2", "n3"):
-        world.nodes[name].crash()
-    world.nodes[NODE].boot()
-    store.run(1_000)
-    recover(world, "n2", "n3")
-    store.run(500)
+    recover_from_the_first(world, store)
     after = restored(store, at_ms=at_ms)
     assert {key: record(after, key) for key in KEYS} == before
     check_equal(restored(store, at_ms=world.wall_ms), world)
