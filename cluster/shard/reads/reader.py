@@ -390,8 +390,7 @@ class Reader:
             for key, body in pairs:
                 after = key
                 size += len(body)
-                live = self._cache.peek(operation.space, key)
-                stands = live if live is not None else decode_record(body)
+                stands = self._cache.peek_with_stubs(operation.space, key) or decode_record(body)
                 if stands.alive:
                     epoch = epoch_after(stands, self._cache.recovered)
                     documents.append({"key": key, "epoch": epoch, "index": stands.index})

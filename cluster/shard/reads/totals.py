@@ -328,7 +328,7 @@ class Totals:
 
     def _stands(self, space: Space, key: str) -> LiveDocument | Record | None:
         """A document as it is now, in memory or in its record."""
-        found = self._cache.peek(space.name, key) or self._cache.stored(DocumentId(space.name, key))
+        found = self._cache.peek_with_stubs(space.name, key) or self._cache.stored(DocumentId(space.name, key))
         return decode_record(found) if isinstance(found, bytes) else found
 
     def _look_at(
@@ -381,7 +381,7 @@ class Totals:
             else:
                 found = self._next(space, count.after)
                 for key, body in found:
-                    stands = self._cache.peek(space.name, key) or decode_record(body)
+                    stands = self._cache.peek_with_stubs(space.name, key) or decode_record(body)
                     shown = self._look_at(space, count, key, None, stands)
                     for changes in count.followed.values():
                         index = max([stands.applied_through, *self._cache.recovered[-1:]])

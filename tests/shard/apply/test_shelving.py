@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import msgspec
+
+from cluster.session.operations import Kind
 from cluster.shard.apply.shelving import shelve_command, unshelve_command
 from cluster.shard.messages.turn import Turn
 from cluster.shard.model.document import decode_record
 from cluster.shard.model.entries import Command
 from cluster.shard.persistence.last_rows import last_row
+from cluster.shard.reads.totals import Totals
 from tests.pump.tally import session_id
 from tests.shard.parts import TALLY, Parts
 
@@ -78,6 +82,16 @@ def test_a_document_that_leaves_and_comes_back_in_one_turn_keeps_its_whole_histo
     assert parts.live("a").chain == live.chain
     kept = list(parts.history.read(live.id, 1, 1, 10))
     assert kept == list(twin.history.read(live.id, 1, 1, 10))
+
+
+def test_listings_and_aggregates_see_the_last_change_of_a_document_that_was_shelved_in_this_turn() -> None:
+    parts = created()
+    parts.apply(parts.add("a", 1))
+    parts.commit([shelved(parts)[0]], Turn(), awaited=False)  # the disk has neither the message nor the stub yet
+
+    page = msgspec.json.decode(parts.read(parts.operation(Kind.LIST, "", "", b"")).payload)
+    assert page["documents"] == [{"key": "a", "epoch": 1, "index": 3}]
+    assert Totals(parts.cache, parts.records)._stands(parts.directory.space("tally"), "a").index == 3
 
 
 def test_the_log_of_another_cluster_shelves_nothing() -> None:
