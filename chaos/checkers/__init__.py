@@ -23,6 +23,7 @@ What clients see:
     linearizability.py  searches for one order of all calls that explains all answers
     listings.py         listings of documents
     watches.py          views and patches
+    orphans.py          leaders do not keep watches that have ended
     own_writes.py       a viewer's own changes, and the answers to them
     full_disks.py       writes are refused while no disk has room, and reads are not
     presence.py         cursors and events

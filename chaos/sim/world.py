@@ -49,6 +49,7 @@ from chaos.checkers.live_pages import LivePages
 from chaos.checkers.newcomers import Newcomers
 from chaos.checkers.newest_code import NewestCode
 from chaos.checkers.old_history import OldHistory
+from chaos.checkers.orphans import Orphans
 from chaos.checkers.own_writes import OwnWrites
 from chaos.checkers.presence import Presence
 from chaos.checkers.replicas import Replicas
@@ -345,6 +346,7 @@ class World:
             OldHistory(self),
             Newcomers(self),
             Copies(self),
+            Orphans(self),
             self.trust,
             self.fresh_instances,
             self.story,
