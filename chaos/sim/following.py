@@ -6,6 +6,8 @@ told an older value after a newer one. When everything has come to rest, its cop
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -40,14 +42,22 @@ class Following(Observer):
         self._saved: tuple[str, dict[str, int]] = ("", {})
         self._newest: dict[str, int] = {}
         """The last number that was told of each document."""
-        self.rests = False
-        """Whether it asks nothing for a while, so that leaders may forget what they have counted."""
+        self._rests = False
 
     def begin(self) -> None:
         self.world.after(PAUSE_MS, "call", self._ask)
 
+    @contextmanager
+    def resting(self) -> Iterator[None]:
+        """Ask nothing meanwhile, so that leaders may forget what they have counted. The next question has them count again
+        and answer all who watch, also those whom they have failed to tell of a change.
+        """
+        self._rests = True
+        yield
+        self._rests = False
+
     def _ask(self) -> None:
-        if self.rests:
+        if self._rests:
             self.world.after(PAUSE_MS, "call", self._ask)
             return
         payload = msgspec.json.encode(self._after)
@@ -87,6 +97,8 @@ class Following(Observer):
 
     def behind(self) -> list[str]:
         """Documents that are not as the copy has them."""
+        if self._rests:
+            return []
         found = []
         for name in self.world.aggregates.names:
             try:

@@ -58,6 +58,7 @@ from cluster.pump.archiving import history as archived_history
 from cluster.pump.archiving import logs, lost_files, uploads
 from cluster.pump.clients import aggregates
 from cluster.pump.clients.balances import ACCOUNTS
+from cluster.pump.clients.inflight import STANDING_TIMEOUT_MS
 from cluster.pump.files import keeping
 from cluster.session.operations import COMMAND_KINDS, Kind, Reply
 from cluster.shard.reads import totals
@@ -72,6 +73,8 @@ OPTIONAL_SPACES = (
 """Deployed only if the scenario uses them."""
 WARM_UP_MS = 30_000.0
 HEAL_MS = 60_000.0
+PUSHED_MS = STANDING_TIMEOUT_MS / 2
+"""Pages must follow a write before gateways repeat their questions, which would hide that a leader has forgotten one."""
 OPERATOR_MS = 300.0
 """After healing, an operator waits so long before it looks for wiped nodes that no peer accepts."""
 
@@ -250,7 +253,9 @@ def _run_phases(world: World) -> float:
         world.space_settings.count()
         _converge(world)
     if world.watchers.all:
-        world.watchers.rest_and_write()
+        with world.following.resting():
+            world.watchers.rest_and_write()
+            _converge(world, PUSHED_MS)
         _converge(world)
     if scenario.power_cut:
         cut_power(world)
@@ -279,9 +284,9 @@ def _warm_up(world: World) -> None:
         node.boot()
     shard_map = base64.b64encode(next(iter(world.nodes.values())).pump.router.map.encode()).decode()
     steps = [("", Kind.CREATE, {"shard_map": shard_map, **world.placement.registry()})]
+    spaces = _spaces(world)
     steps += [
-        ("deploy", Kind.SEND, {"space": name, "bundle": base64.b64encode(bundle).decode()})
-        for name, bundle in _spaces(world).items()
+        ("deploy", Kind.SEND, {"space": name, "bundle": base64.b64encode(bundle).decode()}) for name, bundle in spaces.items()
     ]
     replies: list[Reply] = []
     for place, (channel, kind, payload) in enumerate(steps):
@@ -291,11 +296,10 @@ def _warm_up(world: World) -> None:
     # The operator sends no idempotency key, so a repeated creation finds the document that the first attempt created.
     failed = [reply.failure for reply in replies if reply.failure is not None and reply.failure.reason != "DOCUMENT_EXISTS"]
     assert not failed, failed
-    version = len(steps)
 
     def ready() -> bool:
         return all(
-            node.pump.directory.decisions.version >= version
+            spaces.keys() <= {space.name for space in node.pump.directory.decisions.spaces}
             and all(replica.leader_node is not None for replica in node.pump.replicas.values())
             for node in world.nodes.values()
             if not node.lost
@@ -377,12 +381,12 @@ def _without_a_leader(world: World, leader_fault: LeaderFault) -> None:
         end_leader_fault(world, node, leader_fault)
 
 
-def _converge(world: World) -> None:
-    """Run until nothing is unfinished. Raises Violation after HEAL_MS."""
+def _converge(world: World, within_ms: float = HEAL_MS) -> None:
+    """Run until nothing is unfinished. Raises Violation if that takes too long."""
     world.divergences.touch()
     world.links.watch()
-    if not world.run_until(world.now_ms + HEAL_MS, lambda: not _unfinished(world), 50.0):
-        raise Violation("liveness", f"{HEAL_MS:.0f} ms after everything was healed: {'; '.join(_unfinished(world)[:4])}")
+    if not world.run_until(world.now_ms + within_ms, lambda: not _unfinished(world), 50.0):
+        raise Violation("liveness", f"{within_ms:.0f} ms after everything was healed: {'; '.join(_unfinished(world)[:4])}")
 
 
 def _unfinished(world: World) -> list[str]:

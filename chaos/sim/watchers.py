@@ -150,12 +150,10 @@ class Watchers(Observer):
             ranked = sorted(views, key=lambda view: (view["number"], view["name"]))
         for reverse in (False, True) if len(ranked) > 1 else ():
             self.all[0].open_page("Scores.ranked", {"limit": len(ranked) - 1, "reverse": reverse})
-        self.world.following.rests = True
         for number in range(IDLE):
             self.world.run_until(self.world.now_ms + QUIET_MS / IDLE)
             self._do(Kind.CREATE, f"idle{number}", "", b'{"name":"idle%d"}' % number)
         self.world.run_until(self.world.now_ms + QUIET_MS / IDLE)
-        self.world.following.rests = False
         if ranked and self._source.random() < 0.5:
             self._do(Kind.DELETE, self._source.choice((ranked[0], ranked[-1]))["name"])
         else:

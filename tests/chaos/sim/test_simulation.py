@@ -69,6 +69,8 @@ PROCESSES = 1 if "PYTEST_XDIST_WORKER" in os.environ else 2
 """With several pytest workers, other tests use the other cores."""
 
 FOUND_BUGS = {
+    24033143: "a listing showed an old position of a document that was shelved in the same turn",
+    24031849: "the simulator counted decisions to see whether all code was deployed, but placement decides too",
     24023052: "a leader that waited for the third version of some code let the first answer a read, though it had the second",
     24022098: "a frozen document was compared again, and its thaw had to wait 30 s for a voter that was dead",
     24018780: "slow commands rested for seconds on a node that had become idle; the simulator let them disturb its crowd",
