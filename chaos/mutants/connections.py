@@ -6,7 +6,7 @@ import math
 from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import LOBBIES, LOBBIES_AND_LOST_STREAMS, NOTES
+from chaos.mutants.reach import IMPATIENT_VIEWERS, LOBBIES, LOBBIES_AND_LOST_STREAMS
 from cluster.documents.handlers.connections import DocumentConnections, connection_of
 from cluster.documents.runtime import CONNECT_CHANNEL
 from cluster.gateway.session import Session
@@ -52,7 +52,7 @@ def left_before_it_came(patch: Patch) -> None:
     patch.set(WaitingWatches, "cancel_stream", lambda watches, stream: [])
 
 
-@mutant("a watch that a client ends while it has no leader continues at its last leader", NOTES)
+@mutant("a watch that a client ends while it has no leader continues at its last leader", IMPATIENT_VIEWERS)
 def ended_where_nobody_serves(patch: Patch) -> None:
     def end(streams: Streams, number: int, watch: Any) -> None:
         if watch.node is not None:

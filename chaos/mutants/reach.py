@@ -20,6 +20,7 @@ from chaos.sim.fault_plan import COSTLY
 from chaos.sim.faults import Fault
 from chaos.sim.faulty_leader import LeaderFault
 from chaos.sim.gateway_partition import Parting, parting_of
+from chaos.sim.impatience import is_impatient
 from chaos.sim.scenario import PATIENT_MS, Scenario, deafens
 from cluster.session.operations import Kind
 from cluster.shard.reads.viewers import USUAL_CROWDS
@@ -81,6 +82,7 @@ MOVES = Reach("moves", lambda scenario: any(not errand.handover for errand in sc
 GATEWAY_PARTITION = Reach("partitioned gateways", lambda scenario: scenario.gateway_partition)
 NEW_GATEWAYS = _parted("new gateways, partitioned", Parting.UNHEARD)
 MUTE_GATEWAYS = _parted("gateways that a leader does not hear", Parting.ONE_WAY)
+IMPATIENT_VIEWERS = Reach("impatient viewers", is_impatient)
 GATHERINGS = Reach("gathered clients", lambda scenario: scenario.gathering)
 OVERLOADS = Reach("overloaded leaders", lambda scenario: scenario.overload)
 LONE_NODES = Reach("nodes without peers", lambda scenario: scenario.power_cut)

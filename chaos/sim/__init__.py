@@ -64,6 +64,7 @@ Clients and operators:
     older_code.py           begins with code of release 0.2, and raises the log's semantics
     old_code.py             deploys until a timeline has forgotten code that documents need
     access_changes.py       revokes tokens, and replaces the keys of an issuer
+    impatience.py           ends watches while their gateway looks for the next leader
     late_items.py           brings what documents send each other again, late
     late_repeats.py         repeats calls whose idempotency keys are forgotten
     days.py                 stories of machines that join, leave and die

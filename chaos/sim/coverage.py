@@ -54,6 +54,7 @@ MARKS: dict[str, str] = {
     "crowds_moved": "a document with a thousand viewers or more got another leader",
     "crowds_served": "they all saw the last change",
     "cursors_shown": "a viewer was shown a connection's cursor",
+    "left_between_leaders": "a viewer ended its watch while the gateway had no leader for it",
     "flows_cancelled": "a flow was cancelled, and cleared up",
     "flows_ended": "a flow came to its end",
     "parts_failed": "a part of a flow failed, and ran again later",

@@ -77,6 +77,7 @@ from chaos.sim.documents import clock, ledger
 from chaos.sim.erasures import Erasures
 from chaos.sim.following import Following
 from chaos.sim.gateway import Stream
+from chaos.sim.impatience import Impatience
 from chaos.sim.injector import Injector
 from chaos.sim.late_deployment import LateDeployment
 from chaos.sim.late_items import LateItems
@@ -313,6 +314,7 @@ class World:
             self.access_changes,
             self.late_repeats,
             self.late_items,
+            Impatience(self),
             self.placement,
             self.alarms,
             self.kiosks,

@@ -1,0 +1,64 @@
+"""Viewers that leave just when their gateway has lost the leader of their watch, and come back a moment later.
+
+The gateway opens such a watch again within some milliseconds. Clients that leave at random times hardly ever meet those.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import TYPE_CHECKING, Final
+
+from chaos.sim.faults import SAFETY_MS
+from chaos.sim.observer import Observer
+from chaos.sim.randomness import Streams
+from chaos.sim.workload import Work
+from cluster.ids import NodeId
+from cluster.session.operations import Kind
+
+if TYPE_CHECKING:
+    from chaos.sim.node import SimulatedNode
+    from chaos.sim.scenario import Scenario
+    from chaos.sim.world import World
+
+SHARE: Final = 0.25
+"""Share of seeds in which this happens."""
+LEAVING_SHARE: Final = 0.3
+"""Share of these watches that end. The others must go on at the next leader."""
+AWAY_MS: Final = (0.0, 10.0, 200.0)
+
+
+def is_impatient(scenario: Scenario) -> bool:
+    """Whether the viewers of this seed do that."""
+    return scenario.authored is None and Streams(scenario.seed).named("impatient").random() < SHARE
+
+
+class Impatience(Observer):
+    """Does this in one run, with the documents whose viewers come and go anyway."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self.needed = is_impatient(world.scenario)
+        self._source = world.streams.named("impatience")
+        self._names = {(work.space, work.key) for work in world.scenario.work if work.kind is Kind.UNWATCH}
+        self._seen_ms: dict[tuple[NodeId, int], float] = {}
+        """For each life of a gateway: when it tries the last watch again that was looked at."""
+
+    def turned(self, node: SimulatedNode) -> None:
+        waiting = node.pump.streams._failover._queue
+        if not waiting or self.world.now_ms > self.world.began_ms + SAFETY_MS:
+            return
+        life = (node.name, node.generation)
+        lost = [watch for watch in waiting.values() if watch.retry_ms > self._seen_ms.get(life, -math.inf)]
+        if lost:
+            self._seen_ms[life] = max(watch.retry_ms for watch in lost)
+        for name in dict.fromkeys((watch.operation.space, watch.operation.key) for watch in lost):
+            if name in self._names:
+                self._leave(node, name)
+
+    def _leave(self, gateway: SimulatedNode, name: tuple[str, str]) -> None:
+        for number, client in enumerate(self.world.clients):
+            watches_here = name in client.watching and client.stream is not None and client.stream.node is gateway
+            if watches_here and self._source.random() < LEAVING_SHARE:
+                self.world.marks["left_between_leaders"] += 1
+                self.world.after(0.0, "work", Work(SAFETY_MS, number, Kind.UNWATCH, *name))
+                self.world.after(self._source.choice(AWAY_MS), "work", Work(SAFETY_MS, number, Kind.WATCH, *name))
