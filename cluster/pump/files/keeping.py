@@ -150,10 +150,18 @@ class Keeping:
             if self._files.holds.get(hold.upload) is not hold:
                 continue  # it was renewed meanwhile
             if self._is_over(hold, replica, wall_ms):
-                self._files.release(hold, self._turn.batch)
+                self._release(hold, replica)
             elif replica is not None and wall_ms >= hold.until_ms:
                 self._late[replica] = hold
             yield
+
+    def _release(self, hold: Hold, replica: ShardReplica | None) -> None:
+        """End a promise. That must not cut short the hour of a file whose replica has left, or leaves before the next look."""
+        if replica is None:  # its document may name the file
+            self._files.replica_left = True
+        # A record that gives up a name says so. What left with a split does not.
+        stays = replica is None or (replica.stored.leaving is None and replica.stored.names_file(hold.hash))
+        self._files.release(hold, self._turn.batch, doubted=not stays)
 
     def _is_over(self, hold: Hold, replica: ShardReplica | None, wall_ms: float) -> bool:
         if replica is None:  # it has left this node, and others have promised the same

@@ -154,8 +154,8 @@ class Files:
             self.release(before, batch)
         self.keep(hold, batch)
 
-    def release(self, hold: Hold, batch: Batch) -> None:
-        """The promise is over: the document had time to name the file."""
+    def release(self, hold: Hold, batch: Batch, *, doubted: bool = True) -> None:
+        """The promise is over: the document had time to name the file. doubted: whether the file may go soon for that."""
         name = (hold.space, hold.key)
         self.store.put_note(batch, hold.upload.encode(), None)
         del self.holds[hold.upload], self._of[name][hold.upload]
@@ -164,7 +164,8 @@ class Files:
         self.held[hold.hash] -= 1
         if not self.held[hold.hash]:
             del self.held[hold.hash]
-            self.doubtful[hold.hash] = None
+            if doubted:
+                self.doubtful[hold.hash] = None
         if hold.upload in self._named:
             self._named.discard(hold.upload)
         else:

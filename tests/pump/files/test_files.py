@@ -593,6 +593,30 @@ def test_a_file_that_was_left_behind_has_its_time_again_when_it_was_named_since(
         assert has(node, sent["hash"])
 
 
+@pytest.mark.parametrize("ends", ["before", "after"])
+def test_a_file_stays_behind_whose_promise_ends_when_its_replica_leaves(monkeypatch: pytest.MonkeyPatch, ends: str) -> None:
+    """It went with the next look, and may have been the last copy."""
+    monkeypatch.setattr(file_keeping, "LOOK_MS", 1_000.0)
+    monkeypatch.setattr(file_keeping, "LEFT_MS", 8_000.0)
+    world, client, sent = with_upload(nodes=4, pump=PumpConfig(uploads_kept_ms=2_000))
+    hang(client, "wall", "a", sent)
+    shard, leader = world.shard_of("wall", "album"), world.leader("wall", "album")
+    (joining,) = world.others(*world.holders(shard))
+    leaving = world.others(leader, joining)[0]
+    files = leaving.directory.files
+    world.run_until(lambda: bool(files.holds))
+    if ends == "before":
+        world.run_until(lambda: not files.holds)
+    while shard in leaving.pump.replicas:
+        leader.pump.changes.move_step(shard, leaving.name, joining.name, world.now_ms)
+        world.run(10)
+    assert bool(files.holds) == (ends == "after")
+    world.run(7_500)
+    assert not files.holds
+    assert has(leaving, sent["hash"]), "the next replica may still fetch it"
+    world.run_until(lambda: not has(leaving, sent["hash"]), within_ms=16_000)
+
+
 def test_a_file_goes_that_loses_its_name_just_before_a_split(monkeypatch: pytest.MonkeyPatch) -> None:
     """The record without the name was written by the new shard, which had never known the name."""
     world, client, hash = with_saved_name(monkeypatch)
