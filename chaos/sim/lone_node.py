@@ -31,6 +31,8 @@ class LoneNode:
         self.now_ms = 0.0
         self.rung = 0
         """How many commands for alarms and asks whose time has come have run here, also while the log was replayed."""
+        self.given_up: set[ShardId] = set()
+        """Recovered shards whose log was not kept for the archive, because this node kept too much. They may have a gap."""
         self._world = world
         source = world.streams.named(f"alone/{name}")
         usual = next(iter(world.nodes.values())).surroundings()
@@ -80,6 +82,8 @@ class LoneNode:
     def _turn(self) -> None:
         self.driver.turn()
         if self.pump.archiver is not None:
+            replicas = self.pump.replicas
+            self.given_up.update([shard for shard in self.pump.archiver.cut if replicas[shard].raft.configuration.recovered])
             self._world.archiving.store_at_once(self.pump.archiver, self.now_ms, takes=self._takes)
 
     def serves(self, shard: ShardId) -> bool:
@@ -88,9 +92,15 @@ class LoneNode:
         return replica is not None and replica.serves and replica.applied == replica.raft.last_index
 
     def has_shipped(self, shard: ShardId) -> bool:
-        """Whether the archive has everything of a shard that is served here."""
-        hold = self.pump.replicas[shard].archive
-        return self.serves(shard) and hold is not None and hold.archived.through == self.pump.replicas[shard].applied
+        """Whether the archive has everything of a shard that is served here.
+
+        Where log was given up, that takes a base behind the gap. Other shards must be restorable without a new base.
+        """
+        replica = self.pump.replicas[shard]
+        if not self.serves(shard) or replica.archive is None:
+            return False
+        archived = replica.archive.archived
+        return archived.through == replica.applied and (archived.base > 0 or shard not in self.given_up)
 
     # -- RunningMarker -----------------------------------------------------------------------------------------------
 

@@ -67,7 +67,7 @@ def restore_archive(world: World) -> None:
         if after[name] != record:
             raise Violation("restore", f"{'/'.join(name)} is not what it was: {_difference(record, after[name])}")
     world.marks["archives_restored"] += 1
-    if not world.archive.gaps:
+    if not world.archive.gaps and not (survivor is not None and survivor.given_up):
         _restore_earlier(world)
 
 

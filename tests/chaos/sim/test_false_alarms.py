@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
@@ -17,15 +17,19 @@ from chaos.checkers.violation import Violation
 from chaos.sim.counted_work import _Club, count_work
 from chaos.sim.faults import ClockJump, ReadsFail
 from chaos.sim.guard import sealed
+from chaos.sim.lone_node import LoneNode
 from chaos.sim.node import SimulatedNode
+from chaos.sim.restoring import restore_archive
 from chaos.sim.run import _converge, _counted_in_pieces, _warm_up
 from chaos.sim.scenario import Scenario, draw
+from chaos.sim.store import ArchivePlan
 from chaos.sim.workload import Work
 from chaos.sim.world import World
 from cluster.documents.deploy.bundle import code_hash
 from cluster.ids import SYSTEM_SHARD, DocumentId, ShardId
+from cluster.pump.archiving.config import ArchiveConfig
 from cluster.pump.snapshot.history import HistoryPuller
-from cluster.session.operations import Kind
+from cluster.session.operations import Kind, Operation
 from cluster.storage import keys
 from cluster.storage.engine import Family
 
@@ -175,3 +179,29 @@ def test_pages_of_history_are_not_counted_at_a_new_leader_that_still_lacks_it(mo
         away = next(node for node in world.running() if node is not leader)
         away.kill(1.0)
         count_work(world)
+
+
+def test_a_survivor_that_gave_up_log_is_lost_only_when_it_has_a_base_behind_the_gap(monkeypatch: pytest.MonkeyPatch) -> None:
+    run_until = LoneNode.run_until
+
+    def with_a_gap(node: LoneNode, what: str, holds: Callable[[], bool]) -> None:
+        if what == "the archive lacks something":
+            replica = node.pump.replicas[SHARD]
+            assert replica.archive is not None
+            replica.archive.release()
+            stream, begun = node.driver.open_stream(lambda events: None), replica.applied
+            for number in range(1, 21):
+                create = Operation(number, Kind.CREATE, "ledger", f"k{number}", "alice@acme", "", b'{"first":0}')
+                node.driver.submit(stream, [create], [])
+                node.run(1)
+            assert replica.raft.snapshot.index > max(begun, replica.archive.archived.through)
+        run_until(node, what, holds)
+
+    monkeypatch.setattr(LoneNode, "run_until", with_a_gap)
+    monkeypatch.setattr("chaos.sim.restoring._restore_earlier", lambda world: pytest.fail("the moment may be in the gap"))
+    plan = ArchivePlan(ArchiveConfig(every_ms=1_000.0), 1.0, 0.0, (), restored=True, outlived=True, late=False)
+    with cluster(archive=plan) as world:
+        world.run_until(world.now_ms + 5_000.0)
+        _converge(world)
+        restore_archive(world)
+        assert world.marks["archive_lines_begun"] == world.marks["archives_restored"] == 1
