@@ -69,6 +69,8 @@ PROCESSES = 1 if "PYTEST_XDIST_WORKER" in os.environ else 2
 """With several pytest workers, other tests use the other cores."""
 
 FOUND_BUGS = {
+    24033150: "the simulator lost a survivor that had given up log before it had written its base behind the gap",
+    24030290: "the last copy of a file was erased, because its promise ended just after its replica had left the node",
     24033143: "a listing showed an old position of a document that was shelved in the same turn",
     24031849: "the simulator counted decisions to see whether all code was deployed, but placement decides too",
     24023052: "a leader that waited for the third version of some code let the first answer a read, though it had the second",
