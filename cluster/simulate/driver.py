@@ -136,9 +136,13 @@ class PumpDriver:
         self.carry_out(output)
 
     def carry_out(self, output: Output) -> None:
-        """Send, write, deliver. Frames may leave before the write: those that depend on it come out of `Pump.persisted`."""
+        """Send, write, deliver. Frames may leave before the write: those that depend on it come out of `Pump.persisted`.
+        After a refused frame its lane gets none of the others, as in a real node.
+        """
+        refused: set[tuple[NodeId, Lane]] = set()
         for receiver, lane, frame in output.frames:
-            if not self._send(receiver, lane, frame):
+            if (receiver, lane) not in refused and not self._send(receiver, lane, frame):
+                refused.add((receiver, lane))
                 self.pump.on_frame_lost(receiver, lane, self._now_ms())
             self._passed(SENDING)
         self._passed(SENT)
