@@ -11,22 +11,31 @@ from __future__ import annotations
 import errno
 import os
 import secrets
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 NO_LINKS: Final = frozenset((errno.EPERM, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOSYS))
 """What systems answer where there are no hard links."""
+DRAFTS_KEPT_S: Final = 600.0
+_DRAFT: Final = "draft#"
 
 
-def create_file(path: Path, body: bytes) -> bool:
-    """Whether the file is new. False if there is one of this name. Raises OSError."""
-    path.parent.mkdir(parents=True, exist_ok=True)
-    staged = path.with_name(f"{path.name}#{1 + secrets.randbits(63)}")
+def create_file(path: Path, body: bytes, drafts: Path) -> bool:
+    """Whether the file is new. False if there is one of this name. Raises OSError.
+
+    drafts: the folder in which files are written before they get their names. All writers use the same, so each finds what a
+    killed one has left. No erasure would reach that.
+    """
+    drafts.mkdir(exist_ok=True)
+    staged = drafts / f"{_DRAFT}{secrets.randbits(63)}"
     try:
         with staged.open("wb") as file:
             file.write(body)
             file.flush()
             os.fsync(file.fileno())  # or a power cut may keep the name without the bytes
+        _remove_drafts(drafts, staged.stat().st_mtime - DRAFTS_KEPT_S)  # by the clock of the file server
+        path.parent.mkdir(parents=True, exist_ok=True)
         try:
             os.link(staged, path)
         except FileExistsError:
@@ -38,6 +47,14 @@ def create_file(path: Path, body: bytes) -> bool:
         return True
     finally:
         staged.unlink(missing_ok=True)
+
+
+def _remove_drafts(folder: Path, before_s: float) -> None:
+    """Remove the drafts that were last written before this time. If a writer is only that slow, it fails and tries again."""
+    for draft in folder.glob(f"{_DRAFT}*"):
+        with suppress(FileNotFoundError):  # another writer was faster
+            if draft.stat().st_mtime < before_s:
+                draft.unlink()
 
 
 def _create_alone(staged: Path, path: Path) -> bool:

@@ -119,7 +119,7 @@ class ObjectStore:
         """Whether the store has taken a new object; False if there is one of this name."""
         client = self._client()
         if self._root is not None:
-            return create_file(self._root / self._path(name), body)
+            return create_file(self._root / self._path(name), body, self._root / self._cluster)
         try:
             client.put(self._path(name), body, mode="create")
         except self._library.exceptions.AlreadyExistsError:

@@ -24,6 +24,7 @@ from cluster.cli.app import app
 from cluster.client import connect
 from cluster.errors import ConfigurationInvalid, Unavailable
 from cluster.node import object_store
+from cluster.node.folder_objects import DRAFTS_KEPT_S
 from cluster.node.object_store import Created, ObjectStore
 from cluster.security.archive_keys import NO_KEYS, ArchiveKeys, KeyMissing
 from tests.node.membership.test_bootstrap import a_cluster, comes
@@ -269,6 +270,25 @@ def test_a_writer_that_ended_in_between_is_named(tmp_path, monkeypatch):
     assert store.names("") == ["log/1"]
     claim.unlink()
     assert store.create("log/2", b"x") is Created.NEW
+
+
+def test_the_draft_of_a_killed_writer_is_removed_by_a_later_one(tmp_path, monkeypatch):
+    """Nothing lists it, so it would outlive the erasure of what it holds."""
+    store = ObjectStore(str(tmp_path), "c1")
+    with monkeypatch.context() as killed:
+        killed.setattr(os, "link", lambda *names: sys.exit())
+        killed.setattr(Path, "unlink", lambda *path, **options: None)
+        with pytest.raises(SystemExit):
+            store.create("base/7/1", b"a secret")
+    (draft,) = [path for path in tmp_path.rglob("*") if path.is_file()]
+
+    store.create("log/1", b"")
+    assert draft.exists(), "its writer may still be at work"
+    assert store.names("") == ["log/1"]
+    written_s = draft.stat().st_mtime - DRAFTS_KEPT_S - 1
+    os.utime(draft, (written_s, written_s))
+    store.create("log/2", b"")
+    assert not draft.exists()
 
 
 def test_a_folder_that_may_only_be_read_is_named_with_the_line_of_the_unit(tmp_path, monkeypatch):
