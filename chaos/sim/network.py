@@ -182,9 +182,11 @@ class Network:
             self._clock.after(link.silence_ms, "silence", link, link.life)
 
     def silence(self, link: Connection, life: int) -> None:
-        """Held frames have waited for the whole silence: break the connection if the link is still cut."""
+        """Held frames have waited for the whole silence: break the connection if the link is still cut, or the process is gone.
+        Its host may be back by now, without it.
+        """
         link.silence_timer = False
-        if life == link.life and link.up and (link.cuts or not self._nodes[link.receiver].host_up):
+        if life == link.life and link.up and (link.cuts or not self._nodes[link.receiver].up):
             self.break_off(link)
 
     # -- connections -------------------------------------------------------------------------------------------------
