@@ -9,7 +9,7 @@ from functools import partial
 
 import pytest
 
-from chaos.sim.network import Network
+from chaos.sim.network import SILENCE_MS, Network
 from cluster.ids import NodeId
 from cluster.pump.lanes import Lane
 
@@ -72,3 +72,17 @@ def test_frames_of_a_lane_keep_their_order_however_often_their_slow_link_is_cut(
         clock.after(number * 10.0, "call", partial(network.send, A, B, Lane.RAFT, frame, orderly=True))
     clock.run_until(60_000.0)
     assert end.got == sent
+
+
+def test_a_connection_breaks_whose_host_comes_back_without_the_process() -> None:
+    clock, sender, receiver = _Clock(), _End(A), _End(B)
+    network = Network(clock, {A: sender, B: receiver}, {(A, B): random.Random(1), (B, A): random.Random(2)})
+    clock.handlers = {"dial": network.dial, "silence": network.silence}
+    network.process_new(A)
+    clock.run_until(100.0)
+    refusals = []
+    sender.on_disconnected = lambda node, refused: refusals.append(refused)
+    receiver.up = receiver.answers = False
+    network.process_gone(B, host_down=True)
+    clock.run_until(100.0 + 2 * SILENCE_MS)
+    assert refusals == [False, True]
