@@ -38,6 +38,8 @@ class Watch:
     asked: nodes that may serve it: all that were ever asked. A slow request may arrive when such a node leads again.
     opening: `node` has not said yet that it serves the watch: what is granted meanwhile would be lost there, and is withheld.
     opened_at: where the client was when `node` was asked.
+    requests: how often it was sent to be opened with the present arguments. outdated_requests: with others. Each of these may
+        still be refused, which says nothing about the present ones.
     presented_ms: when the connection showed others something last.
     crowd: the one that it is served with. starved: its client has granted no more credit, and nobody serves it until then.
     """
@@ -54,6 +56,8 @@ class Watch:
     retry_ms: float = 0.0
     opening: bool = False
     opened_at: tuple[int, int, int] = (0, -1, 0)
+    requests: int = 0
+    outdated_requests: int = 0
     withheld_bytes: int = 0
     presented_ms: float = float("-inf")
     asked: tuple[NodeId, ...] = ()
@@ -74,6 +78,7 @@ class Watch:
         self.node = node
         self.opening = True
         self.opened_at = self.held
+        self.requests += 1
         self.withheld_bytes = 0
         if node not in self.asked:
             self.asked = (*self.asked, node)
@@ -94,6 +99,7 @@ class Watch:
         self._ask_by(*change.before)
 
     def _ask_by(self, arguments: bytes, version: int) -> None:
+        self.requests, self.outdated_requests = 0, self.outdated_requests + self.requests
         self.operation = copy(self.operation)  # the one before may be on its way
         self.operation.arguments, self.operation.version = arguments, version
 

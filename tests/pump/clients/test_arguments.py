@@ -162,6 +162,28 @@ def test_arguments_that_were_refused_twice_at_once_are_not_asked_for_at_the_next
     assert all(delta.failure is None for delta in of(client, watch))
 
 
+@pytest.mark.parametrize("later", [None, {"newest": {"latest": 2}}])
+def test_a_watch_goes_on_that_was_opened_again_with_arguments_before_they_were_refused(later) -> None:
+    """The leader refuses that request too, and the gateway took this for the end of the watch."""
+    world = started()
+    (gateway, _) = world.others(world.leader("one", SPACE))
+    client, streams = world.client(gateway.name), gateway.pump.streams
+    watch = client.submit(Kind.WATCH, "one", "", {"newest": {"latest": 1}}, **VIEWER)
+    world.run_until(lambda: bool(of(client, watch)))
+
+    refused = client.submit(Kind.ARGUMENTS, "one", "", {"nothing": {}}, sequence=1, credit=watch, **VIEWER)
+    streams._resubscribe(client.number, streams._streams[client.number].watches[watch], world.now_ms)
+    if later:
+        client.submit(Kind.ARGUMENTS, "one", "", later, sequence=2, credit=watch, **VIEWER)
+    world.run(200)
+    put_cards(client)
+    world.run(200)
+    assert reason(client, refused) == "INVALID_ARGUMENTS"
+    assert [delta.failure for delta in of(client, watch) if delta.failure] == []
+    assert of(client, watch)[-1].arguments == (2 if later else 0)
+    assert of(client, watch)[-1].index == 5
+
+
 def put_cards(client: Client) -> None:
     for number in range(4):
         card = {"name": str(number), "owner": "a@x", "secret": "", "hidden": ""}
