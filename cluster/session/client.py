@@ -441,7 +441,9 @@ class ClientSession:
         if watch.query and failure.reason == InvalidName.reason:
             failure = failure_of(InvalidRequest("this node runs an older release, which has no live queries: upgrade it"))
         after = watch.after(failure)
-        if failure.reason == InvalidArguments.reason and len(watch.arguments) > 1:
+        if failure.reason == InvalidArguments.reason and watch.opened_version != watch.version:
+            pass  # it may mean earlier arguments; the next subscription shows that
+        elif failure.reason == InvalidArguments.reason and len(watch.arguments) > 1:
             self._effects.happened.append(ArgumentsRefused(watch.watch, watch.version, failure))
             watch.refuse(watch.version)
         elif after is After.END:

@@ -43,6 +43,7 @@ class WatchState:
         a whole view before it is outdated.
     arguments: of views and windows, by their version: the last ones that the server has accepted, and newer ones that it may
         still refuse. version: the newest. shown_version: of those that the shown view was made with.
+        opened_version: of those that the last subscription began with.
     presence: what other viewers see of this one, as JSON. query: the aggregate that is watched, if it is no document.
     """
 
@@ -55,6 +56,7 @@ class WatchState:
         "granted_late",
         "index",
         "lost_id",
+        "opened_version",
         "outstanding",
         "presence",
         "query",
@@ -67,7 +69,7 @@ class WatchState:
 
     def __init__(self, wanted: Watched, document: DocumentWrites, credit_max: int) -> None:
         self.arguments = {0: wanted.arguments}
-        self.version = self.shown_version = 0
+        self.version = self.shown_version = self.opened_version = 0
         self.presence = b""
         self.query = wanted.query
         self.watch = wanted.watch
@@ -88,6 +90,7 @@ class WatchState:
     def open(self, wire_id: int) -> Operation:
         """Open a subscription. Bytes that are not consumed yet reduce its credit."""
         self.wire_id, self.lost_id = wire_id, 0
+        self.opened_version = self.version
         self.granted_late = 0
         if self.shown_version != self.version:  # the shown view was made with other arguments
             self.start_over()

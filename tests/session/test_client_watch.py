@@ -133,6 +133,18 @@ def test_a_watch_that_is_refused_ends(in_reply: bool) -> None:
     assert bench.reconnect() == []
 
 
+def test_arguments_are_refused_only_if_a_subscription_that_began_with_them_is() -> None:
+    """The newest may not have reached the gateway when it ends the watch for the ones before."""
+    bench, operation = watching()
+    failure = Failure("INVALID_ARGUMENTS", "", False, "no")
+    bench.step(Asked(1, b"wrong", 1))
+    bench.step(Asked(1, b"right", 2))
+    assert bench.step(Received([Delta(operation.id, 0, 0, 0, 0, failure=failure)])).happened == []
+    (again,) = sent(bench.after(10))
+    assert again.arguments == b"right"
+    assert bench.step(Received([Reply(again.id, failure=failure)])).happened == [ArgumentsRefused(1, 2, failure)]
+
+
 def test_arguments_and_presence_beyond_the_servers_bound_are_refused_here() -> None:
     """A frame that the server cannot take would break the stream for all, again after every reconnect."""
     bench, _ = watching(limits=StreamLimits(payload_bytes_max=10))

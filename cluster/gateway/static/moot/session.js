@@ -151,6 +151,7 @@ class Watch {
     Object.assign(this, { watch, query, document, credit, version });
     this.arguments = new Map([[version, wanted]]); // by version: the last ones that the server has taken, and newer ones
     this.shownVersion = 0;
+    this.openedVersion = version; // of the arguments that the last subscription began with
     this.wireId = this.outstanding = this.granted = this.failures = 0;
     this.lostId = 0; // of the subscription that a lost connection had: the next one takes it over, and the document notices nothing
   }
@@ -163,6 +164,7 @@ class Watch {
   open(id) {
     this.wireId = id;
     this.lostId = 0;
+    this.openedVersion = this.version;
     this.granted = 0;
     if (this.shownVersion !== this.version) this.here = undefined; // the shown view was made with other arguments
     const watch = {
@@ -565,7 +567,9 @@ export class Session {
   subscriptionEnded(watch, error) {
     this.subscriptions.delete(watch.wireId);
     watch.wireId = 0;
-    if (error.reason === "INVALID_ARGUMENTS" && watch.arguments.size > 1) {
+    if (error.reason === "INVALID_ARGUMENTS" && watch.openedVersion !== watch.version) {
+      // It may mean earlier arguments; the next subscription shows that.
+    } else if (error.reason === "INVALID_ARGUMENTS" && watch.arguments.size > 1) {
       this.refuse(watch, watch.version, error);
     } else if (START_OVER.has(error.reason)) {
       watch.here = undefined;
