@@ -1,7 +1,7 @@
 """In the end, replicas keep nothing for a watch or a stream that its gateway has ended.
 
-Clients cannot see such an orphan, because the gateway drops what comes for it. But it keeps its document in memory, counts
-towards the shard's limit of viewers, and keeps the shard awake.
+Clients cannot see such an orphan, because the gateway drops what comes for it. But it keeps its document in memory, and counts
+towards the shard's limit of viewers.
 """
 
 from __future__ import annotations
