@@ -11,7 +11,8 @@ from __future__ import annotations
 import errno
 import os
 import secrets
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -28,25 +29,43 @@ def create_file(path: Path, body: bytes, drafts: Path) -> bool:
     killed one has left. No erasure would reach that.
     """
     drafts.mkdir(exist_ok=True)
-    staged = drafts / f"{_DRAFT}{secrets.randbits(63)}"
+    try:
+        with _draft(drafts, body) as staged:
+            _remove_drafts(drafts, staged.stat().st_mtime - DRAFTS_KEPT_S)  # by the clock of the file server
+            return _give_name(staged, path)
+    except OSError as error:
+        if error.errno != errno.EXDEV:
+            raise
+    with _draft(path.parent, body) as staged:  # this part of the archive is on another file system
+        return _give_name(staged, path)
+
+
+@contextmanager
+def _draft(folder: Path, body: bytes) -> Iterator[Path]:
+    """A file with these bytes on disk, under a name that lasts until the block ends."""
+    staged = folder / f"{_DRAFT}{secrets.randbits(63)}"
     try:
         with staged.open("wb") as file:
             file.write(body)
             file.flush()
             os.fsync(file.fileno())  # or a power cut may keep the name without the bytes
-        _remove_drafts(drafts, staged.stat().st_mtime - DRAFTS_KEPT_S)  # by the clock of the file server
-        path.parent.mkdir(parents=True, exist_ok=True)
-        try:
-            os.link(staged, path)
-        except FileExistsError:
-            return False
-        except OSError as error:
-            if error.errno not in NO_LINKS:
-                raise
-            return _create_alone(staged, path)
-        return True
+        yield staged
     finally:
         staged.unlink(missing_ok=True)
+
+
+def _give_name(staged: Path, path: Path) -> bool:
+    """Whether the draft has got this name. False if it is taken."""
+    path.parent.mkdir(parents=True, exist_ok=True)
+    try:
+        os.link(staged, path)
+    except FileExistsError:
+        return False
+    except OSError as error:
+        if error.errno not in NO_LINKS:
+            raise
+        return _create_alone(staged, path)
+    return True
 
 
 def _remove_drafts(folder: Path, before_s: float) -> None:

@@ -291,6 +291,20 @@ def test_the_draft_of_a_killed_writer_is_removed_by_a_later_one(tmp_path, monkey
     assert not draft.exists()
 
 
+def test_a_subfolder_may_be_on_another_file_system(tmp_path, monkeypatch):
+    link = os.link
+
+    def within_a_folder(source, target):
+        if source.parent != target.parent:
+            raise OSError(errno.EXDEV, "Invalid cross-device link")
+        link(source, target)
+
+    monkeypatch.setattr(os, "link", within_a_folder)
+    store = ObjectStore(str(tmp_path), "c1")
+    assert [store.create("log/1", body) for body in (b"a", b"a", b"b")] == [Created.NEW, Created.THERE, Created.OTHER]
+    assert [path.name for path in tmp_path.rglob("*") if path.is_file()] == ["1"]
+
+
 def test_a_folder_that_may_only_be_read_is_named_with_the_line_of_the_unit(tmp_path, monkeypatch):
     def refused(*names):
         raise OSError(errno.EROFS, "Read-only file system")
