@@ -51,7 +51,7 @@ async def test_an_earlier_release_opens_a_store_with_named_code_and_cut_historie
             assert (await client.send("ledger", "first", "append", {"number": 1})).position.index == 2
         assert await none_halted(live)
         assert await asyncio.to_thread(live.local.stop, node)
-    assert " ERROR " not in live.local.log_path(node).read_text()
+    assert not live.errors(node)
     with closing(RocksEngine.open(store)) as engine:  # the next upgrade needs them again
         assert BundleStore(engine).named() == named
         assert RecordStore(engine, SHARD).transfer_note(keys.SHARD_CUT) is not None

@@ -29,6 +29,8 @@ KEYS = ["first"]
 DOCUMENTS = (("ledger", KEYS[0]), ("showcase", "vitrine"))
 REMINDED_AFTER_MS = 700
 """So that alarms ring on other nodes, and other releases, than they were set on."""
+CALL_WAS_GONE = "grpc._cython.cygrpc: ExecuteBatchError raised in core by servicer method"
+"""The server of grpcio logs this if a call breaks just before it sends the status. Only earlier releases run that server."""
 
 
 class MixedCluster(LiveCluster):
@@ -49,6 +51,11 @@ class MixedCluster(LiveCluster):
         for node in self.nodes:
             self.link(node)
             self.local.start(node)
+
+    def errors(self, node: LocalNode) -> list[str]:
+        """The errors that the node has logged, on whatever release it ran."""
+        lines = self.local.log_path(node).read_text().splitlines()
+        return [line for line in lines if " ERROR " in line and CALL_WAS_GONE not in line]
 
     async def restart_each(self, nodes: Sequence[LocalNode], code: Path | None, load: Load) -> None:
         """Restart nodes on other code, one after the other."""
@@ -128,14 +135,14 @@ async def all_rung(client: Client, promised: int) -> bool:
     return set(range(promised)) <= set(rung) <= set(range(promised + 1))
 
 
-async def check_replicas(live: LiveCluster, *more: tuple[str, str]) -> None:
+async def check_replicas(live: MixedCluster, *more: tuple[str, str]) -> None:
     """All replicas are equal, and no node has noticed anything wrong. more: documents beside the usual ones."""
     for space, key in (*DOCUMENTS, *more):
         await until(lambda space=space, key=key: same_record(live, space, key), f"equal replicas of {space}/{key}")  # type: ignore[misc]
     await until(lambda: none_halted(live), "every replica takes part")
     for node in live.nodes:
         assert not (await live.ask(node, "ListDivergences")).divergences
-        assert " ERROR " not in live.local.log_path(node).read_text()
+        assert not live.errors(node)
 
 
 async def none_halted(live: LiveCluster) -> bool:
