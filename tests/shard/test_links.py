@@ -12,7 +12,7 @@ from cluster.documents.handlers.links import Update
 from cluster.ids import DocumentId, Principal
 from cluster.session.operations import Delta, Kind
 from cluster.shard.proposals import links as proposals
-from cluster.shard.proposals.links import HOPS_AT_ONCE, OPENED_AT_ONCE, PAUSE_MS, Links
+from cluster.shard.proposals.links import HOPS_AT_ONCE, LATER_MS, OPENED_AT_ONCE, PAUSE_MS, Links, pause_after
 from tests.documents.handlers.test_links import SOURCE, Linked
 
 
@@ -118,6 +118,39 @@ def test_a_source_that_is_followed_anew_waits_for_the_update_that_is_on_its_way(
     assert [command.payload for command in links.take(0.0)] == [newer]
 
 
+def test_documents_that_take_turns_do_not_keep_their_leader_busy(monkeypatch: pytest.MonkeyPatch) -> None:
+    """With one link each, a turn fills exactly the room that it has made."""
+    monkeypatch.setattr(proposals, "FOLLOWS_MAX", 2 * OPENED_AT_ONCE)
+    memory: Any = Memory()
+    links = Links(memory)
+    links.take(0.0)
+    for number in range(2 * OPENED_AT_ONCE + 1):
+        links.changed(memory.add(str(number), ".card/b"))
+    links.take(0.0)
+    for now_ms in (0.0, LATER_MS, 2 * LATER_MS):
+        links.take(now_ms)
+        assert followed(links) == 2 * OPENED_AT_ONCE
+        assert links.deadline_ms == now_ms + LATER_MS
+
+
+def test_a_turn_lasts_until_the_pause_of_an_update_is_over(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The pause would begin again with each turn, and the update would never come."""
+    monkeypatch.setattr(proposals, "FOLLOWS_MAX", 1)
+    memory: Any = Memory()
+    links, hops = Links(memory), HOPS_AT_ONCE + 8
+    links.changed(memory.add("a", ".card/b"))
+    links.take(0.0)
+    update = msgspec.json.encode(Update(".card/b", 1, 1, hops, present=True))
+    links.arrived([Delta(1, 0, -1, 1, 1, True, update)], 0.0)
+    links.changed(memory.add("next", ".card/c"))
+    assert links.take(LATER_MS) == []
+    commands = links.take(pause_after(hops))
+    assert [command.payload for command in commands] == [update]
+    links.concluded(commands)
+    links.take(pause_after(hops) + LATER_MS)
+    assert (links.operations[-1].kind, links.operations[-1].key) == (Kind.WATCH, "c")
+
+
 def test_no_turn_ends_more_follows_than_it_may_begin(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(proposals, "FOLLOWS_MAX", 4 * OPENED_AT_ONCE)
     memory: Any = Memory()
@@ -128,7 +161,7 @@ def test_no_turn_ends_more_follows_than_it_may_begin(monkeypatch: pytest.MonkeyP
         links.take(0.0)
     memory.clear()
     links.operations.clear()
-    links.take(0.0)
+    links.take(LATER_MS)
     ended = [operation for operation in links.operations if operation.kind == Kind.UNWATCH]
     assert 0 < len(ended) <= 3 * OPENED_AT_ONCE
 
