@@ -167,7 +167,7 @@ def open_pump(around: PumpSurroundings) -> Pump:
         open_held=open_held,
         blank=node_metadata.is_blank(around.engine),
         bundles=BundleFetch(bundles, directory),
-        transfers=_transfers(around.pump, directory, now_ms),
+        transfers=_transfers(around.pump, directory, liveness, now_ms),
         barred=node_metadata.barred(around.engine),
         stores=node_metadata.peer_stores(around.engine),
         config=around.pump,
@@ -178,14 +178,14 @@ def open_pump(around: PumpSurroundings) -> Pump:
     return system.pump
 
 
-def _transfers(config: PumpConfig, directory: Directory, now_ms: float) -> Transfers:
+def _transfers(config: PumpConfig, directory: Directory, liveness: NodeLiveness, now_ms: float) -> Transfers:
     paced = TransferConfig(
         config.snapshot_bytes_per_second,
         config.election_timeout_ms,
         config.snapshot_chunk_bytes,
         lambda: directory.settings.kept_ms_max,
     )
-    return Transfers(paced, now_ms)
+    return Transfers(paced, liveness.hears, now_ms)
 
 
 def _first_map(around: PumpSurroundings, decided: MapState | None) -> ShardMap:

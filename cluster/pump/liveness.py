@@ -521,6 +521,10 @@ class NodeLiveness:
         """Those of the connected peers that are neither silent nor deaf."""
         return connected - self.silent - self.deaf if self.silent or self.deaf else connected
 
+    def hears(self, node: NodeId) -> bool:
+        """Whether a heartbeat of a peer came within the last election timeout, and its process has not ended since."""
+        return self._peer(node).heard
+
     def acknowledges(self, node: NodeId) -> bool:
         """Whether a peer acknowledged a round within the last election timeout."""
         return self._peer(node).acking

@@ -9,6 +9,7 @@ each replica is kept.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 
 import msgspec
@@ -107,10 +108,12 @@ class SnapshotSender:
     """Sends the snapshots and history of one node.
 
     patience_ms: about an election timeout. A receiver that requests nothing for SILENT_PATIENCES times as long is given up.
+    hears: whether a node's heartbeats arrive.
     """
 
-    def __init__(self, bucket: TokenBucket, patience_ms: float, chunk_bytes: int = CHUNK_BYTES) -> None:
+    def __init__(self, bucket: TokenBucket, patience_ms: float, chunk_bytes: int, hears: Callable[[NodeId], bool]) -> None:
         self._bucket = bucket
+        self._hears = hears
         self._chunk_bytes = chunk_bytes
         self._patience_ms = patience_ms
         self._silence_ms = patience_ms * SILENT_PATIENCES
@@ -157,6 +160,8 @@ class SnapshotSender:
         doubted = bool(replica.cache.doubted)
         if node is None or not replica.serves or replica.cache.withholds:  # do not send a state that may be wrong
             return
+        if not self._hears(node):
+            return  # records would be saved in vain, and the transfer would hold a place that other receivers need
         under_way = self._outgoing.get(place)
         if under_way is not None:
             if under_way.offered and under_way.pull is None and now_ms - under_way.heard_ms >= self._patience_ms:

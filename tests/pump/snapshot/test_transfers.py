@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Callable
 from typing import Any
@@ -675,6 +676,41 @@ def test_all_receivers_get_a_snapshot_although_few_transfers_run_at_a_time(monke
     world.run_until(everywhere, within_ms=60_000)
     assert most == 1
     world.run_until(lambda: all(len(set(world.records(key))) == 1 for key in keys))
+
+
+def test_a_leader_sleeps_although_a_dead_follower_needs_a_snapshot() -> None:
+    """It began a transfer each second, and saved all changed records for it."""
+    world, late = with_laggard()
+    world.refusing |= {(name, late.name) for name in world.names}
+    tap = Tap(world)
+    for _ in range(40):
+        write(world, 1)
+        world.run(ELECTION_TIMEOUT_MS / 4)
+    world.run(20 * ELECTION_TIMEOUT_MS)
+    assert tap.openings == 0
+    assert leader_replica(world).deadline_ms == math.inf
+    world.refusing.clear()
+    late.boot()
+    check_whole(world)
+
+
+def test_a_node_that_hangs_does_not_keep_others_from_their_snapshots() -> None:
+    """Each of its shards held a place among the transfers for ten election timeouts, again and again."""
+    world, client = tallies(*KEYS, nodes=5, shards=8, replication_factor=5, compaction=CUT)
+    leader, hung, late = (world.nodes[NodeId(name)] for name in ("n1", "n4", "n5"))
+    shards = sorted({world.shard_of(key) for key in KEYS})
+    for shard in shards:
+        if world.leader_of(shard) is not leader:
+            world.leader_of(shard).pump.changes.transfer(shard, leader.name, world.now_ms)
+    world.run_until(lambda: all(leader.pump.replicas[shard].serves for shard in shards))
+    world.cut_off(hung.name)
+    late.crash()
+    for amount in range(30):
+        client.submit_all(*[client.operation(Kind.SEND, key, "add", {"amount": amount}) for key in KEYS])
+        world.run(200)
+    late.boot()
+    world.run(3 * ELECTION_TIMEOUT_MS)
+    assert late.pump._transfers.installed == len(shards)
 
 
 # -- damage --------------------------------------------------------------------------------------------------------------
