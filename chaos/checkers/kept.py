@@ -4,8 +4,9 @@ and the code that records and histories name.
 Both reach a new replica after it may vote, so for a while there may be only one copy. That is why this is not asked:
 
 - where a fault takes data from a disk. A machine that died or left amid faults counts with what its disk has.
-- for history, if a leader that waited for some did not hear a member, or asked in vain. A move goes on then. A split is no
-  excuse: what a node had when it passed one is asked for all the same, unless a move took the old or the new shard from there.
+- for history, if a leader that waited for some asked in vain, or did not hear a member whose replica is gone in the end. A move
+  goes on then. Where shards split, any member counts that was not heard. But what a node had when it passed a split is asked
+  for all the same, unless a move took the old or the new shard from there.
 - for history that is deleted when it is old, or left to the archive: see `old_history.py`. It ends at an erasure or a thaw.
 
 Only disks and memory are looked at. Nothing is loaded, because that would have code fetched.
@@ -52,6 +53,8 @@ class Kept(Checker):
         """Whether splits have to keep all history. It holds on when `_whole` has ended."""
         self._passed: dict[tuple[NodeId, ShardId, ReplicaId, int], set[bytes]] = {}
         """The rows that replicas had when a split made their shard end at a hash, by the marks behind them."""
+        self._unheard: set[tuple[NodeId, ShardId, ReplicaId]] = set()
+        """Replicas that a leader did not hear while it waited for history."""
         self._calm_ms = scenario.lasts_ms + CALM_AFTER_MS if scenario.faults else 0.0
         self._deleted: set[NodeId] = set()
         """Nodes that left while all was well. Their directories are deleted."""
@@ -71,7 +74,9 @@ class Kept(Checker):
             stored = replica.stored
             if (stored.lacking or stored.leaving) and replica.leads and replica.id != SYSTEM_SHARD:
                 heard = {node.name, *(name for name, peer in node.pump.liveness._peers.items() if peer.acking)}
-                if stored.asked_in_vain or any(name not in heard for _, name in replica.raft.configuration.places):
+                places = replica.raft.configuration.places
+                self._unheard |= {(name, replica.id, member) for member, name in places if name not in heard}
+                if stored.asked_in_vain or (self._unheard and world.scenario.splits_ms):
                     self._whole = False
 
     def behind(self) -> list[str]:
@@ -81,6 +86,7 @@ class Kept(Checker):
         return []
 
     def finished(self) -> None:
+        self._whole = self._whole and self._unheard <= self._held()
         rows = _rows(self._disks())
         named: dict[bytes, Name] = {}
         for name, chain, code in self._documents():
@@ -89,6 +95,9 @@ class Kept(Checker):
         self._find_code(named)
         if self._whole:
             self.world.marks["histories_kept"] += 1
+
+    def _held(self) -> set[tuple[NodeId, ShardId, ReplicaId]]:
+        return {(node.name, each.id, each.replica) for node in self.world.running() for each in node.pump.replicas.values()}
 
     def _disks(self) -> list[Disk]:
         return [node.disk for node in self.world.nodes.values() if node.name not in self._deleted]
@@ -126,7 +135,7 @@ class Kept(Checker):
         have the same ids. After several splits the last shard counts that had the row there: a move of it takes the row along.
         """
         owner = self.world.splits.shard_map.shard_of(*name)
-        held = {(node.name, each.id, each.replica) for node in self.world.running() for each in node.pump.replicas.values()}
+        held = self._held()
         last = {
             (node, replica): shard
             for (node, shard, replica, _), marks in self._passed.items()

@@ -14,7 +14,7 @@ MUTANTS, mutant = collector()
 
 @mutant("a move removes the last replica with the whole history while the others still fetch it", RENEWALS_WITH_WHOLE_HISTORY)
 def move_leaves_history_behind(patch: Patch) -> None:
-    patch.set(ConfigurationChanges, "_waits_for_history", lambda changes, replica, status: False)
+    patch.set(ConfigurationChanges, "_waits_for_history", lambda changes, replica, status, leaving: False)
 
 
 @mutant("the old half of a split deletes histories, and does not hand them to the new shard", SPLITS_WITH_WHOLE_HISTORY)

@@ -195,7 +195,7 @@ class ConfigurationChanges:
         if new is not None and new.replica in status.learners and not self.has_files(replica, new.node, now_ms):
             return Step(Action.WAIT, f"{joining} still fetches the files that documents name")
         gives_up = leaving is not None and step.action in (Action.CHANGE, Action.TRANSFER) and not step.places
-        if gives_up and self._waits_for_history(replica, status):
+        if gives_up and self._waits_for_history(replica, status, leaving):
             return Step(Action.WAIT, f"history is still on its way at {self._node}")
         if gives_up and self._waits_for_split(replica):
             return Step(Action.WAIT, "the shard that was split off has not reported yet")
@@ -212,16 +212,16 @@ class ConfigurationChanges:
             return Step(Action.WAIT, wait.message)
         return step
 
-    def _waits_for_history(self, replica: ShardReplica, status: ConfigurationStatus) -> bool:
-        """Whether no replica may go yet. One is only removed by a leader that stays, so a history that this leader has, or has
-        handed to a new shard, is not lost. But the repair of a shard that misses a node comes first.
+    def _waits_for_history(self, replica: ShardReplica, status: ConfigurationStatus, leaving: NodeId | None) -> bool:
+        """Whether a replica may not go yet. It is only removed by a leader that stays, so a history that this leader has, or
+        has handed to a new shard, is not lost. One that is away gives no history, so it is replaced at once.
         """
         stored = replica.stored
         hands_over = stored.leaving is not None and stored.leaving.heir.shard != NO_HEIR and not replica.health.damaged
         if not (hands_over or stored.expects_history):
             return False
-        others = [member.node for member in status.members if member.node != self._node]
-        return len(status.voters) == 1 or all(map(self._liveness.acknowledges, others))
+        away = leaving is not None and leaving != self._node and not self._liveness.acknowledges(leaving)
+        return len(status.voters) == 1 or not away
 
     def _waits_for_split(self, replica: ShardReplica) -> bool:
         """Whether a replica may not go yet, because it may still have to create its replica of a new shard. Until then one node

@@ -91,6 +91,23 @@ def test_a_dead_replica_is_replaced_while_the_leader_fetches_history() -> None:
     assert not [step for step in steps if "history" in step.why]
 
 
+def test_the_only_replica_with_the_history_stays_although_another_one_is_away() -> None:
+    """It was removed while the leader fetched from it. Only the move of the one that is away need not wait."""
+    world = with_long_history(6, 3)
+    whole = leader_of(world).name
+    leader, away, last = [name for name in world.names if name not in holders(world)]
+    for leaving, joining in zip(followers(world), (leader, away), strict=True):
+        move(world, leaving, joining)
+    leader_of(world).pump.changes.transfer(SHARD, leader, world.now_ms)
+    world.run_until(lambda: replica_at(world, leader).serves)
+    world.nodes[away].crash()
+    world.run(2 * world.pump.election_timeout_ms)
+    stored = replica_at(world, leader).stored
+    assert stored.lacking is not None
+    move(world, whole, last)
+    assert sum(count for _, count, _ in stored.history.read(DOCUMENT, 1, 1, 1_000)) == 101
+
+
 def test_a_leader_that_fetches_history_splits_when_it_has_all() -> None:
     """It split at once. The new shard had no replica that would ever get its history."""
     world = with_long_history(2, 1)
