@@ -172,6 +172,7 @@ class Admission:
         "_first_number",
         "_last_number",
         "_look_ms",
+        "_overtook",
         "_own",
         "_rests_until_ms",
         "_shares",
@@ -192,6 +193,8 @@ class Admission:
         self._first_number = self._last_number = 0
         self._due: _Principal | None = None
         """The command whose turn it was, when the last entry had no room for it."""
+        self._overtook = False
+        """Whether the last entry began with such a command."""
         self._rests_until_ms = -math.inf
         """Until then only commands are left that take very long, and the node is kept free for others."""
         self._taken_ms = 0.0
@@ -232,6 +235,8 @@ class Admission:
     def put_back(self, left: Arrived, now_ms: float) -> None:
         """These were taken and could not be proposed yet. They come before all others of their principals."""
         self._rests_until_ms = -math.inf if left else self._rests_until_ms
+        if self._overtook:
+            self._due = None  # otherwise commands that fill an entry each could come before these for ever
         for stream, operations in reversed(left):
             if stream == NOBODY:
                 self._own.insert(0, (stream, operations))
@@ -293,6 +298,7 @@ class Admission:
         """The commands for the next entry."""
         taken, self._own = self._own, []
         due, self._due = self._due, None
+        self._overtook = due is not None
         self._taken_ms = 0.0
         rests_until_ms = self._shares.rests_until_ms
         most_ms = DEAR_MS if rests_until_ms > now_ms else math.inf

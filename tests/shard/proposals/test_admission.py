@@ -27,6 +27,8 @@ class Leader:
         self.now_ms = 1e6
         self.costs = costs or {}
         self.commit_ms = commit_ms
+        self.batches_max = COMMANDS_MAX
+        """An entry takes no more, as if they were large."""
         self.shares = Shares(lambda: self.now_ms)
         self.admission = Admission(self.shares)
         self.entries: list[list[Operation]] = []
@@ -53,7 +55,10 @@ class Leader:
         self.admission.wake(self.now_ms)
         if not self.admission.ready(LogIndex(self._last)):
             return
-        entry = [operation for _, operations in self.admission.take(self.now_ms) for operation in operations]
+        taken = self.admission.take(self.now_ms)
+        if left := taken[self.batches_max :]:
+            self.admission.put_back(left, self.now_ms)
+        entry = [operation for _, operations in taken[: self.batches_max] for operation in operations]
         if not entry:
             assert self.now_ms < self.admission.deadline_ms < self.now_ms + 60_000, "all that waits has to rest"
             return
@@ -173,6 +178,19 @@ def test_many_users_of_one_space_leave_another_space_its_half():
         leader.run(200)
     ran = Counter(operation.space for entry in leader.entries for operation in entry)
     assert 0.7 < ran["quiet"] / ran["crowd"] < 1.4
+
+
+def test_a_single_message_overtakes_large_ones_that_fill_an_entry_each():
+    """One of them was always due and came first. So the small one was taken, and put back, again and again."""
+    leader = Leader({"greedy": 0.6 * SLICE_MS})
+    leader.batches_max = 1
+    leader.send("ann")
+    leader.send("greedy", 50)
+    leader.run(300)
+    before = len(leader.entries)
+    (small,) = leader.send("ann")
+    leader.finish()
+    assert small in [operation.id for entry in leader.entries[before : before + 2] for operation in entry]
 
 
 def test_the_commands_of_a_session_stay_in_order():
