@@ -185,7 +185,7 @@ def _transfers(config: PumpConfig, directory: Directory, liveness: NodeLiveness,
         config.snapshot_chunk_bytes,
         lambda: directory.settings.kept_ms_max,
     )
-    return Transfers(paced, liveness.hears, now_ms)
+    return Transfers(paced, liveness.responds, now_ms)
 
 
 def _first_map(around: PumpSurroundings, decided: MapState | None) -> ShardMap:

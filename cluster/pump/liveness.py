@@ -521,9 +521,9 @@ class NodeLiveness:
         """Those of the connected peers that are neither silent nor deaf."""
         return connected - self.silent - self.deaf if self.silent or self.deaf else connected
 
-    def hears(self, node: NodeId) -> bool:
-        """Whether a heartbeat of a peer came within the last election timeout, and its process has not ended since."""
-        return self._peer(node).heard
+    def responds(self, node: NodeId) -> bool:
+        """Whether the heartbeats of a peer arrive, and it is not deaf."""
+        return self._peer(node).heard and node not in self.deaf
 
     def acknowledges(self, node: NodeId) -> bool:
         """Whether a peer acknowledged a round within the last election timeout."""

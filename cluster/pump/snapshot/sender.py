@@ -108,12 +108,12 @@ class SnapshotSender:
     """Sends the snapshots and history of one node.
 
     patience_ms: about an election timeout. A receiver that requests nothing for SILENT_PATIENCES times as long is given up.
-    hears: whether a node's heartbeats arrive.
+    responds: whether a node sends heartbeats and answers them.
     """
 
-    def __init__(self, bucket: TokenBucket, patience_ms: float, chunk_bytes: int, hears: Callable[[NodeId], bool]) -> None:
+    def __init__(self, bucket: TokenBucket, patience_ms: float, chunk_bytes: int, responds: Callable[[NodeId], bool]) -> None:
         self._bucket = bucket
-        self._hears = hears
+        self._responds = responds
         self._chunk_bytes = chunk_bytes
         self._patience_ms = patience_ms
         self._silence_ms = patience_ms * SILENT_PATIENCES
@@ -160,7 +160,7 @@ class SnapshotSender:
         doubted = bool(replica.cache.doubted)
         if node is None or not replica.serves or replica.cache.withholds:  # do not send a state that may be wrong
             return
-        if not self._hears(node):
+        if not self._responds(node):
             return  # records would be saved in vain, and the transfer would hold a place that other receivers need
         under_way = self._outgoing.get(place)
         if under_way is not None:

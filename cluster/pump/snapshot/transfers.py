@@ -62,11 +62,11 @@ class TransferConfig:
 
 
 class Transfers:
-    """All snapshot transfers of one node, in both directions. hears: see `SnapshotSender`."""
+    """All snapshot transfers of one node, in both directions. responds: see `SnapshotSender`."""
 
-    def __init__(self, config: TransferConfig, hears: Callable[[NodeId], bool], now_ms: float) -> None:
+    def __init__(self, config: TransferConfig, responds: Callable[[NodeId], bool], now_ms: float) -> None:
         self._bucket = TokenBucket(config.bytes_per_second, config.chunk_bytes, now_ms)
-        self._sending = SnapshotSender(self._bucket, config.patience_ms, config.chunk_bytes, hears)
+        self._sending = SnapshotSender(self._bucket, config.patience_ms, config.chunk_bytes, responds)
         self._receiving = SnapshotReceiver(config.patience_ms)
         self._history = HistoryPuller(config.patience_ms, config.history_ms)
 

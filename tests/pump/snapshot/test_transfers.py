@@ -694,7 +694,8 @@ def test_a_leader_sleeps_although_a_dead_follower_needs_a_snapshot() -> None:
     check_whole(world)
 
 
-def test_a_node_that_hangs_does_not_keep_others_from_their_snapshots() -> None:
+@pytest.mark.parametrize("is_heard", [False, True])
+def test_a_node_that_hears_nothing_does_not_keep_others_from_their_snapshots(is_heard: bool) -> None:
     """Each of its shards held a place among the transfers for ten election timeouts, again and again."""
     world, client = tallies(*KEYS, nodes=5, shards=8, replication_factor=5, compaction=CUT)
     leader, hung, late = (world.nodes[NodeId(name)] for name in ("n1", "n4", "n5"))
@@ -704,6 +705,7 @@ def test_a_node_that_hangs_does_not_keep_others_from_their_snapshots() -> None:
             world.leader_of(shard).pump.changes.transfer(shard, leader.name, world.now_ms)
     world.run_until(lambda: all(leader.pump.replicas[shard].serves for shard in shards))
     world.cut_off(hung.name)
+    world.cut -= {(hung.name, name) for name in world.names if is_heard}
     late.crash()
     for amount in range(30):
         client.submit_all(*[client.operation(Kind.SEND, key, "add", {"amount": amount}) for key in KEYS])
