@@ -234,6 +234,15 @@ class Divergences(Checker):
         found += [f"{SPACE}/{key} differs" for key in decided if len(self._records((SPACE, key))) > 1]
         return found + self.world.thaws.unfinished()
 
+    def behind(self) -> list[str]:
+        """Documents whose alarms have not rung yet."""
+        waiting = []
+        for key in self._created:
+            view = None if self.undecided((SPACE, key)) else self.world.final_view((SPACE, key), self.world.clients[0].name)
+            if view is not None and sorted(view["reminded"]) != sorted(each for each in view["numbers"] if each % 3 == 0):
+                waiting.append(f"{SPACE}/{key} has {view['numbers']}, and was reminded of {view['reminded']}")
+        return waiting
+
     def undecided(self, name: Name) -> bool:
         """Whether a document is frozen and stays so until an operator thaws it."""
         frozen = self._undecided.get(name[1], ()) if name[0] == SPACE else ()
