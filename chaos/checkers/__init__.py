@@ -8,6 +8,7 @@ Raft and apply:
     consensus.py        Raft's safety properties, for all replicas and their disks
     configurations.py   who votes in each shard, and whether successive configurations overlap
     elections.py        room for elections is given back
+    busy_loops.py       a node without work waits
     commands.py         each committed command runs once, and it is the same everywhere
     archive.py          what is shipped, and what is kept until then
     shelving.py         what leaves the disks is in the archive

@@ -64,8 +64,8 @@ class Files(Checker):
                 self._check_erased(self.world.nodes[node], key[len(_WHOLE) :].hex())
 
     def _check_erased(self, node: SimulatedNode, hash: str) -> None:
-        if hash in node.pump.directory.files.lacking:
-            return  # its bytes were damaged, and come again
+        if hash in node.pump.directory.files.lacking or (Family.BUNDLES, keys.file_whole(hash)) in node.disk.rotten:
+            return  # its bytes or its note were damaged, and it comes again
         for shard, replica in node.pump.replicas.items():
             if replica.stored.damaged:
                 continue

@@ -8,6 +8,7 @@ One run:
     run.py                  the phases of a run and its verdict
     world.py                simulated time, the heap of events, and the parts of a run
     observer.py             the events that these parts hear of
+    quiescence.py           the last phase before the audit: every replica must fall asleep
 
 The simulated cluster:
     node.py                 a node: the real pump on a simulated disk and simulated clocks
@@ -61,6 +62,7 @@ Clients and operators:
     splits.py               splits shards
     placement.py            events for the placement controller
     late_deployment.py      deploys new code during the run
+    rollouts.py             gives new code to some documents, then to all, and rolls it back
     older_code.py           begins with code of release 0.2, and raises the log's semantics
     old_code.py             deploys until a timeline has forgotten code that documents need
     access_changes.py       revokes tokens, and replaces the keys of an issuer

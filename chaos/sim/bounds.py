@@ -1,4 +1,4 @@
-"""Makes constants of the product tiny in some seeds.
+"""Makes constants of the product tiny: a few in all seeds, and many in some.
 
 A real node has thousands of shards, and a shard thousands of documents. It takes only so many at a time, and the others wait
 for room or for the next turn. A run has a handful of each, so with the real numbers nobody would ever wait.
@@ -6,6 +6,8 @@ for room or for the next turn. A run has a handful of each, so with the real num
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from importlib import import_module
 from types import ModuleType
@@ -13,7 +15,7 @@ from typing import Final
 
 from chaos.sim.randomness import Streams
 
-SHARE: Final = 0.05
+SHARE: Final = 0.15
 """Share of seeds without a story or power cuts that have tiny bounds."""
 TINY: Final = 0.6
 """Probability of each bound in these seeds."""
@@ -21,29 +23,122 @@ TINY: Final = 0.6
 
 @dataclass(frozen=True, slots=True)
 class Bound:
-    """A constant in a module of `cluster`, and its value in a run. Other modules must not have imported the name."""
+    """A constant in a module of `cluster`, and its value in a run. importers: other modules that have the name."""
 
     place: str
     name: str
-    value: int
+    value: float
+    importers: tuple[str, ...] = ()
 
     @property
-    def module(self) -> ModuleType:
-        return import_module(f"cluster.{self.place}")
+    def modules(self) -> list[ModuleType]:
+        return [import_module(f"cluster.{place}") for place in (self.place, *self.importers)]
 
     def __str__(self) -> str:
         return f"{self.place}.{self.name}={self.value}"
 
 
+ALWAYS: Final = (
+    # A turn counts one document for aggregates and merges one part, so that others change meanwhile.
+    Bound("shard.reads.totals", "SLICE_BYTES", 1),
+    Bound("shard.reads.totals", "CHANGED_AT_ONCE", 1),
+    Bound("shard.reads.totals", "CHANGED_MAX", 2),
+    Bound("pump.clients.aggregates", "MERGED_BYTES", 1),
+    # So few of the best are kept that leaders have to count again and again, and they forget soon what nobody asks for.
+    Bound("documents.views.measures", "KEPT", 2),
+    Bound("documents.views.measures", "RECENT_MAX", 2),
+    Bound("shard.reads.totals", "FORGOTTEN_AFTER", 3),
+    # The archive is asked again soon.
+    Bound("pump.archiving.uploads", "RETRY_MS", 20),
+    Bound("pump.archiving.uploads", "RETRY_MS_MAX", 200),
+    Bound("pump.archiving.logs", "ROLL_CALL_MS", 5_000),
+    Bound("pump.archiving.lost_files", "RETRY_MS", 100.0),
+    # Nodes look for old history and for files without a name all the time.
+    Bound("pump.old_history", "FIRST_MS", 100),
+    Bound("pump.old_history", "PAUSE_MS", 20),
+    Bound("pump.old_history", "EVERY_MS", 100),
+    Bound("pump.files.keeping", "LOOK_MS", 200.0),
+    Bound("pump.files.keeping", "LEFT_MS", 20_000.0),
+    # Histories and large files come in several pieces.
+    Bound("storage.history", "ONE_BY_ONE_BYTES", 400),
+    Bound("pump.archiving.history", "OBJECT_BYTES", 1_000),
+    Bound("pump.archiving.files", "PIECE_PARTS", 2),
+)
+"""Every run has these."""
+
 BOUNDS: Final = (
+    Bound("pump.archiving.bases", "NAMES_AT_ONCE", 1),
+    Bound("pump.archiving.bases", "OBJECTS_AT_ONCE_MAX", 1),
+    Bound("pump.archiving.bases", "READ_BYTES", 1),
+    Bound("pump.archiving.code", "AT_ONCE_MAX", 1),
+    Bound("pump.archiving.fetching", "PACKS_MAX", 1),
+    Bound("pump.archiving.files", "NAMES_AT_ONCE", 1),
+    Bound("pump.archiving.logs", "READ_BYTES", 1),
+    Bound("pump.archiving.packing", "PACK_BYTES", 1),
+    Bound("pump.archiving.packing", "READ_BYTES", 1),
+    Bound("pump.clients.feeds", "SHARDS_AT_ONCE", 1),
+    Bound("pump.clients.live_queries", "LOOKED_AT_ONCE", 1),
+    Bound("pump.clients.live_queries", "SERVED_AT_ONCE", 1),
+    Bound("pump.clients.streams", "DELTAS_PASSED_AT_ONCE", 1),
+    Bound("pump.clients.streams", "WATCHES_SERVED_AT_ONCE", 1),
+    Bound("pump.clients.watch_failover", "WATCHES_REOPENED_AT_ONCE", 1),
+    Bound("pump.files.keeping", "ROWS_AT_ONCE", 1),
+    Bound("pump.files.receipts", "AT_ONCE_MAX", 1),
+    Bound("pump.frames", "FRAME_BYTES_SPLIT", 200),
+    Bound("pump.liveness", "ROUNDS_KEPT", 4),
+    Bound("pump.replicas.old_logs", "AT_ONCE", 1),
+    Bound("pump.replicas.peer_failures", "TOLD_PER_TURN", 1),
+    Bound("pump.replicas.unquiesce", "LOOKED_AT_PER_TURN", 1),
+    Bound("pump.replicas.unquiesce", "WAKES_PER_TURN", 1),
     Bound("pump.schedule", "STANDING_MAX", 1),
     Bound("pump.schedule", "TIMERS_PER_TURN", 1),
-    Bound("pump.replicas.unquiesce", "WAKES_PER_TURN", 1),
-    Bound("pump.replicas.unquiesce", "LOOKED_AT_PER_TURN", 1),
-    Bound("pump.replicas.peer_failures", "TOLD_PER_TURN", 1),
+    Bound("pump.snapshot.history", "PULLS_MAX", 1),
+    Bound("pump.snapshot.sender", "TRANSFERS_MAX", 1, ("pump.snapshot.receiver",)),
+    Bound("session.client", "DEADLINES_SLACK", 1),
+    Bound("shard.divergence", "DOCUMENTS_COMPARED_MAX", 2, ("pump.inbox",)),
+    Bound("shard.intake", "FEW", 1),
+    Bound("shard.persistence.cache", "LOADED_BYTES_AT_ONCE", 1),
     Bound("shard.persistence.cache", "SAVED_AT_ONCE", 1),
+    Bound("shard.persistence.cache", "SAVED_BYTES_AT_ONCE", 1),
+    Bound("shard.persistence.cache", "TOUCHED_AT_ONCE", 1, ("shard.intake", "shard.proposals.batcher")),
+    Bound("shard.persistence.cache", "TOUCHED_MAX", 2),
+    Bound("shard.persistence.cache", "WEIGHED_AT_ONCE", 1),
+    Bound("shard.persistence.split_data", "CHANGED_FEW", 1),
+    Bound("shard.persistence.split_data", "LOOKED_AT_MAX", 1),
+    Bound("shard.persistence.split_data", "SLICE_BYTES", 1),
     Bound("shard.persistence.walk", "AT_ONCE", 1),
+    Bound("shard.proposals.alarms", "FIRINGS_MAX", 1),
+    Bound("shard.proposals.alarms", "FIRINGS_PER_DOCUMENT", 1),
+    Bound("shard.proposals.alarms", "HEAP_MAX", 2),
+    Bound("shard.proposals.ask_leases", "_STALE_MAX", 1),
+    Bound("shard.proposals.asks", "LISTED_MAX", 2),
+    Bound("shard.proposals.asks", "READ_KEYS", 1),
+    Bound("shard.proposals.asks", "TAKEN_BYTES_MAX", 1),
+    Bound("shard.proposals.batcher", "DECODED_AT_ONCE", 1),
+    Bound("shard.proposals.batcher", "ENTRIES_AT_ONCE", 1),
+    Bound("shard.proposals.batcher", "UPGRADED_BYTES_AT_ONCE", 1),
+    Bound("shard.proposals.forgetting", "ASKED_AT_ONCE", 1),
+    Bound("shard.proposals.forgetting", "ASKED_MAX", 1),
+    Bound("shard.proposals.links", "FOLLOWS_MAX", 3, ("pump.clients.document_streams",)),
+    Bound("shard.proposals.links", "OPENED_AT_ONCE", 1),
+    Bound("shard.proposals.links", "UPDATES_PER_ENTRY", 1),
+    Bound("shard.proposals.outbox_relay", "ASKED_MAX", 1),
+    Bound("shard.proposals.outbox_relay", "CONCLUDED_PER_ENTRY", 1),
     Bound("shard.proposals.outbox_relay", "LANES_MAX", 2),
+    Bound("shard.reads.connections", "COMMANDS_PER_ENTRY", 1),
+    Bound("shard.reads.fanout", "LARGE_BYTES", 1, ("shard.reads.reader",)),
+    Bound("shard.reads.fanout", "VIEWERS_AT_ONCE", 1),
+    Bound("shard.reads.presence", "GONE_MAX", 1),
+    Bound("shard.reads.reader", "LIST_BYTES_MAX", 1),
+    Bound("shard.reads.reader", "LIST_ROWS_MAX", 2),
+    Bound("shard.reads.reader", "READS_AT_ONCE", 1, ("shard.intake",)),
+    Bound("shard.reads.subscribers", "SUBSCRIBERS_AT_ONCE", 1),
+    Bound("shard.reads.totals", "OUTDATED_MAX", 2),
+    Bound("shard.reads.totals", "UPGRADED_AT_ONCE", 1),
+    Bound("shard.replica", "APPLY_READ_BYTES", 1, ("shard.divergence",)),
+    Bound("storage.engine", "SCAN_PAIRS", 2),
+    Bound("storage.files", "FILES_AT_ONCE", 1),
+    Bound("storage.log", "SCAN_ENTRIES", 2),
 )
 
 
@@ -52,3 +147,16 @@ def draw_bounds(streams: Streams) -> tuple[Bound, ...]:
     if streams.named("small bounds/whether").random() >= SHARE:
         return ()
     return tuple(bound for bound in BOUNDS if streams.named(f"small bounds/{bound.place}.{bound.name}").random() < TINY)
+
+
+@contextmanager
+def bounded(bounds: tuple[Bound, ...]) -> Iterator[None]:
+    """Inside the block the product has these bounds, and those of every run."""
+    places = [(module, bound, getattr(module, bound.name)) for bound in (*ALWAYS, *bounds) for module in bound.modules]
+    for module, bound, _ in places:
+        setattr(module, bound.name, bound.value)
+    try:
+        yield
+    finally:
+        for module, bound, real in places:
+            setattr(module, bound.name, real)

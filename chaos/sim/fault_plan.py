@@ -242,7 +242,7 @@ def _rot(source: random.Random, names: list[NodeId], _: int) -> list[Fault]:
     found: list[Fault] = []
     for _flip in range(source.randint(1, 6)):
         start, _end = _span(source, 0, 1)
-        family = source.choice((Family.RECORDS, Family.RECORDS, Family.RECORDS, Family.LOG, Family.META))
+        family = source.choice((Family.RECORDS, Family.RECORDS, Family.RECORDS, Family.LOG, Family.META, Family.HISTORY))
         found.append(faults.BitFlip(start, start, victim, family))
     restart, up = _span(source, 50, 300)
     # Code rots at the restart, because a process that has compiled it does not read it again.
@@ -358,6 +358,7 @@ _LIKELIHOOD = {
     "high_water": 0.15,
     "no_room": 0.15,
     "bit_flip": 0.15,
+    "file_rot": 0.5,
     "misdirected": 0.1,
     "torn_crash": 0.1,
     "wipe": 0.1,
@@ -412,3 +413,13 @@ def draw_faults(streams: Streams, names: list[NodeId], clients: int, theme: Them
     victims = sorted((fault for fault in found if isinstance(fault, COSTLY)), key=lambda fault: fault.start_ms)
     removed = {id(fault) for fault in victims if fault.node != victims[0].node}
     return tuple(sorted((fault for fault in found if id(fault) not in removed), key=lambda fault: fault.start_ms))
+
+
+def with_file_rot(drawn: tuple[Fault, ...], streams: Streams, names: list[NodeId]) -> tuple[Fault, ...]:
+    """The faults of a seed with large files. If these rot, then at the one node that may lose data."""
+    source = streams.named("faults/file_rot")
+    if source.random() >= _LIKELIHOOD["file_rot"]:
+        return drawn
+    victim = next((fault.node for fault in drawn if isinstance(fault, COSTLY)), source.choice(names))
+    times = [round(source.uniform(300, SAFETY_MS)) for _flip in range(source.randint(2, 10))]
+    return tuple(sorted((*drawn, *[faults.FileRot(at_ms, at_ms, victim) for at_ms in times]), key=lambda fault: fault.start_ms))

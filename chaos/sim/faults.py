@@ -296,6 +296,13 @@ class BitFlip(Fault):
 
 
 @dataclass(frozen=True, slots=True)
+class FileRot(Fault):
+    """One bit of a large file rots, or of the note that says where its parts are. Only if other nodes have the file."""
+
+    node: NodeId
+
+
+@dataclass(frozen=True, slots=True)
 class Misdirected(Fault):
     """The value of one key of a family also replaces the value of another key."""
 

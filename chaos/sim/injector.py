@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
@@ -11,8 +12,10 @@ from chaos.sim import faults
 from chaos.sim.faults import Fault, Link
 from cluster.errors import StorageError, StorageFull
 from cluster.ids import NodeId, ShardId
+from cluster.storage import keys
 from cluster.storage.bundles import bundle_hash
 from cluster.storage.engine import Family
+from cluster.storage.files import FileStore, part_count
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode
@@ -227,10 +230,12 @@ class Injector:
                 node.kill(1.0)
                 node.wall_jump_ms += fault.by_ms
                 node.restart()
-        elif isinstance(fault, faults.BitFlip | faults.Misdirected):
+        elif isinstance(fault, faults.BitFlip | faults.FileRot | faults.Misdirected):
             place = world.streams.named(f"rot/{fault.start_ms}")
             if isinstance(fault, faults.Misdirected):
                 key = node.disk.misdirect(fault.family, place)
+            elif isinstance(fault, faults.FileRot):
+                key = node.disk.flip_bit(Family.BUNDLES, place, self._spare_files(node))
             else:
                 among = self._spare_code(node) if fault.family is Family.BUNDLES else None
                 key = node.disk.flip_bit(fault.family, place, among)
@@ -250,6 +255,18 @@ class Injector:
             and bundle_hash(body) == code  # not a list of parts, which others may have without the parts
             and sum(disk.durable(Family.BUNDLES, code) == body for disk in others) >= 2
         ]
+
+    def _spare_files(self, node: SimulatedNode) -> list[bytes]:
+        """The same for large files: the keys of their notes and parts."""
+        others = [other.disk for other in self._world.nodes.values() if other is not node and not other.gone]
+        store, found = FileStore(node.disk), []
+        for hash in self._world.uploading.hashes:
+            note = keys.file_whole(hash)
+            with suppress(StorageError):  # it has rotted already, or the disk cannot be read
+                file = store.find(hash)
+                if file is not None and sum(disk.durable(Family.BUNDLES, note) is not None for disk in others) >= 2:
+                    found += [note, *[keys.file_part(file.receipt, number) for number in range(part_count(file.size))]]
+        return found
 
     def _keep_down(self, node: SimulatedNode, fault: Fault) -> None:
         node.down_until_ms = max(node.down_until_ms, self._world.safety_ms(fault.end_ms))

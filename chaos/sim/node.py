@@ -58,6 +58,7 @@ ENTRIES_BYTES = 2_000
 LOG_KEPT_MS = 400.0
 """In seeds in which something is erased from the logs, too."""
 UPLOADS_KEPT_MS = 3_000
+TIMER_MS_MIN = 0.001
 TURN_MS = 0.01, 0.6
 """A turn begins so long after something arrived. Meanwhile more arrives, as it does while a real node works."""
 
@@ -348,7 +349,9 @@ class SimulatedNode:
         if isinstance(error, IdentityFenced | NodeRemoved):
             return self.wiped or self.name in self.world.story.leaving
         if isinstance(error, StorageDamaged | LogLost):
-            return bool(self.disk.rotten or self.disk.torn) or self.wiped
+            # Damaged code, files and history must end no process.
+            vital = any(family not in (Family.BUNDLES, Family.HISTORY) for family, _ in self.disk.rotten)
+            return vital or bool(self.disk.torn) or self.wiped
         if isinstance(error, SyncFailed):
             return self.sync_fails
         return isinstance(error, StorageError | StorageFull) and (bool(self.reads_fail) or self.writes_fail or self.disk_full)
@@ -489,6 +492,11 @@ class SimulatedNode:
 
     # -- the turn ----------------------------------------------------------------------------------------------------
 
+    @property
+    def waits(self) -> bool:
+        """Whether the next turn comes only with an input, or at a later time."""
+        return not self._scheduled and self._timer_due_ms > self.world.now_ms + TIMER_MS_MIN
+
     def wake(self) -> None:
         """Schedule a turn, unless one is scheduled."""
         if not self._scheduled and self.up:
@@ -578,7 +586,7 @@ class SimulatedNode:
             return  # the timer is already set
         self._timer += 1
         self._timer_due_ms = due_ms
-        delay_ms = max(0.001, due_ms - self.world.now_ms)
+        delay_ms = max(TIMER_MS_MIN, due_ms - self.world.now_ms)
         self.world.after(min(delay_ms, 60_000.0), "timer", self, self.lives, self._timer)
 
     def on_timer(self, life: int, timer: int) -> None:

@@ -1,7 +1,7 @@
 """The end of some runs: all machines are lost, and a new cluster begins with what the archive has.
 
-It must have every document as it was, but for its epoch, and no alarm may ring. An earlier moment is restored, too: each
-document must be what replicas had at its position.
+It must have every document as it was, but for its epoch. No alarm may ring until an operator releases them, and then all that
+were missed must. An earlier moment is restored, too: each document must be what replicas had at its position.
 
 In half of these runs one machine is lost later than the others. An operator makes it go on alone, and it ships a while longer:
 a new line of each shard (`cluster.archive.logs`). If it was off for a while, it gets from the archive what it missed.
@@ -32,7 +32,8 @@ from cluster.session.table import StoredTable
 from cluster.shard.model.document import Record, decode_record
 from cluster.shard.model.epochs import EPOCHS_SKIPPED, as_cut
 from cluster.shard.replica import ShardReplica
-from cluster.shard.system.program import OPERATOR
+from cluster.shard.system.held_alarms import Release
+from cluster.shard.system.program import OPERATOR, RELEASE_CHANNEL
 from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
 from cluster.shardmap.nodes import RegisteredNode, Standing
 from cluster.storage.memory import MemoryEngine
@@ -43,6 +44,7 @@ if TYPE_CHECKING:
 PLACE = b'{"shard":'
 TURNS_HELD = 20
 """Without an operator, nothing rings in these."""
+RELEASED_PER_SECOND = 50
 SKEW_MS_MAX = 2_000.0
 """Before the first fault, no wall clock is ahead by more."""
 _OWNER = RegisteredNode(NodeId("restored"), Standing.ACTIVE, b"", "0.0.0.0", 7401, 7402, 7400)
@@ -107,7 +109,29 @@ def _restored(world: World, at_ms: float) -> dict[Name, Record]:
     world.erased.restored(found, engine)
     if world.scenario.uploads:
         _fetch_files(world, node, all_there=at_ms == math.inf)
+    _release_alarms(world, node)
     return found
+
+
+def _release_alarms(world: World, node: LoneNode) -> None:
+    """Wait until the alarms and asks that were due have run. Only those of clocks count: other spaces may have to pay first."""
+    replicas = node.pump.replicas.values()
+    clocks = [(replica, name) for replica in replicas for name in world.documents_of(replica.id) if name[0] == "clock"]
+
+    def missed() -> bool:
+        due = (replica.cache.get(*name).due_ms for replica, name in clocks)
+        return any(due_ms is not None and due_ms <= world.true_wall_ms for due_ms in due)
+
+    if missed():
+        _order(node, RELEASE_CHANNEL, Release(RELEASED_PER_SECOND))
+        node.run_until("alarms that were released have not rung", lambda: not missed())
+        world.marks["alarms_released"] += 1
+
+
+def _order(node: LoneNode, channel: str, request: object) -> None:
+    """Send an operator's command to the system document."""
+    operation = Operation(1, Kind.SEND, SYSTEM_SPACE, SYSTEM_KEY, str(OPERATOR), channel, msgspec.json.encode(request))
+    node.driver.submit(node.driver.open_stream(lambda events: None), [operation], [])
 
 
 def _fetch_files(world: World, node: LoneNode, *, all_there: bool) -> None:
@@ -166,9 +190,7 @@ def _survivor(world: World) -> LoneNode | None:
         pump.recovery.recover(each, node.now_ms)
         node.run_until(f"shard {each.shard} does not go on", lambda shard=each.shard: node.serves(shard))  # type: ignore[misc]
         if each.shard == SYSTEM_SHARD:
-            record = msgspec.json.encode(plan.record("alice@acme", "the others burnt down"))
-            operation = Operation(1, Kind.SEND, SYSTEM_SPACE, SYSTEM_KEY, str(OPERATOR), "recover", record)
-            node.driver.submit(node.driver.open_stream(lambda events: None), [operation], [])
+            _order(node, "recover", plan.record("alice@acme", "the others burnt down"))
 
     def shipped() -> bool:
         """A replica that was only invited has nothing, so its shard stays dead."""

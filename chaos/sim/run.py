@@ -13,6 +13,7 @@ power cuts          in some seeds: a node without peers loses its power again an
 connection flood    in some seeds: strangers take all files that a node may open; it must go on
 quiet               in some seeds: nobody writes for long, and then pages that somebody watches must still follow
 counted work        in some seeds: what nodes do for strangers, windows and pages of history is counted
+quiescence          every replica must fall asleep
 audit               all checkers examine the final state
 restore             in some seeds: a new cluster begins with the archive, and has every document
 """
@@ -26,13 +27,13 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from itertools import count
-from types import ModuleType
 
 import msgspec
 
 from chaos.checkers.availability import Availability, availability
 from chaos.checkers.violation import Violation
 from chaos.sim import counted_work, overload, random_documents, remains, uploading
+from chaos.sim.bounds import bounded
 from chaos.sim.buggify import end_late_alarms
 from chaos.sim.connection_flood import flood_connections
 from chaos.sim.faults import SAFETY_MS, NoRoom
@@ -45,25 +46,17 @@ from chaos.sim.node import SimulatedNode
 from chaos.sim.observer import Observer
 from chaos.sim.older_code import as_of_0_2
 from chaos.sim.power_cuts import cut_power
+from chaos.sim.quiescence import await_quiescence
 from chaos.sim.raft_coverage import observed
 from chaos.sim.restoring import restore_archive
 from chaos.sim.scenario import Scenario
 from chaos.sim.workload import Work
 from chaos.sim.world import SPACES, World
-from cluster.documents.views import measures
 from cluster.errors import CodeMissing
-from cluster.pump import old_history
-from cluster.pump.archiving import files as archived_files
-from cluster.pump.archiving import history as archived_history
-from cluster.pump.archiving import logs, lost_files, uploads
-from cluster.pump.clients import aggregates
 from cluster.pump.clients.balances import ACCOUNTS
 from cluster.pump.clients.inflight import STANDING_TIMEOUT_MS
-from cluster.pump.files import keeping
 from cluster.session.operations import COMMAND_KINDS, Kind, Reply
-from cluster.shard.reads import totals
 from cluster.shard.replica import ShardReplica
-from cluster.storage import history
 from cluster.storage.engine import Family
 
 OPTIONAL_SPACES = (
@@ -121,40 +114,6 @@ def run(scenario: Scenario, *, detailed: bool = False, on_violation: Callable[[V
 
 
 @contextmanager
-def _counted_in_pieces(scenario: Scenario) -> Iterator[None]:
-    """A turn counts one document for aggregates and merges one part, so that others change meanwhile. So few of the best are
-    kept that leaders have to count again and again, and they forget soon what nobody asks for. What the archive did not take is
-    shipped again soon. Nodes look for old history all the time. Large files are in several objects of the archive. The
-    scenario may have more bounds.
-    """
-    bounds: list[tuple[ModuleType, str, float]] = [
-        (totals, "SLICE_BYTES", 1),
-        (totals, "CHANGED_AT_ONCE", 1),
-        (totals, "CHANGED_MAX", 2),
-        (totals, "FORGOTTEN_AFTER", 3),
-    ]
-    bounds += [(measures, "KEPT", 2), (measures, "RECENT_MAX", 2), (aggregates, "MERGED_BYTES", 1)]
-    bounds += [(uploads, "RETRY_MS", 20), (uploads, "RETRY_MS_MAX", 200), (logs, "ROLL_CALL_MS", 5_000)]
-    bounds += [(old_history, "FIRST_MS", 100), (old_history, "PAUSE_MS", 20), (old_history, "EVERY_MS", 100)]
-    bounds += [(history, "ONE_BY_ONE_BYTES", 400), (archived_history, "OBJECT_BYTES", 1_000)]
-    bounds += [
-        (keeping, "LOOK_MS", 200.0),
-        (keeping, "LEFT_MS", 20_000.0),
-        (archived_files, "PIECE_PARTS", 2),
-        (lost_files, "RETRY_MS", 100.0),
-    ]
-    bounds += [(bound.module, bound.name, bound.value) for bound in scenario.bounds]
-    before = [getattr(module, name) for module, name, _ in bounds]
-    for module, name, small in bounds:
-        setattr(module, name, small)
-    try:
-        yield
-    finally:
-        for (module, name, _), value in zip(bounds, before, strict=True):
-            setattr(module, name, value)
-
-
-@contextmanager
 def _without_garbage_collection() -> Iterator[None]:
     """A run ends before it has much garbage. Collections would scan the living world again and again, which takes longer."""
     collects = gc.isenabled()
@@ -167,7 +126,7 @@ def _without_garbage_collection() -> Iterator[None]:
 
 
 def _outcome(scenario: Scenario, detailed: bool, on_violation: Callable[[Violation], None] | None) -> Outcome:
-    with sealed(), _counted_in_pieces(scenario):
+    with sealed(), bounded(scenario.bounds):
         world = World(scenario)
         violation, checker, healed_ms = "", "", 0.0
         try:
@@ -265,6 +224,9 @@ def _run_phases(world: World) -> float:
     if scenario.work_counted:
         counted_work.count_work(world)
         _converge(world)
+    if scenario.authored is None:  # an author's document may have an alarm that always rings
+        await_quiescence(world)
+        _converge(world)
     if scenario.limits.restarted:
         for node in world.running():
             node.kill(1.0)
@@ -284,7 +246,7 @@ def _warm_up(world: World) -> None:
         node.boot()
     shard_map = base64.b64encode(next(iter(world.nodes.values())).pump.router.map.encode()).decode()
     steps = [("", Kind.CREATE, {"shard_map": shard_map, **world.placement.registry()})]
-    spaces = _spaces(world)
+    spaces = world.spaces = _spaces(world)
     steps += [
         ("deploy", Kind.SEND, {"space": name, "bundle": base64.b64encode(bundle).decode()}) for name, bundle in spaces.items()
     ]

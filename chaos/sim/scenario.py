@@ -14,7 +14,7 @@ import random
 from dataclasses import dataclass, replace
 from typing import TypeGuard
 
-from chaos.sim import greed
+from chaos.sim import greed, uploading
 from chaos.sim.authored import AuthoredPlan
 from chaos.sim.bounds import Bound, draw_bounds
 from chaos.sim.connection_flood import FLOODED
@@ -34,7 +34,7 @@ from chaos.sim.days import (
     shifted,
     steady_work,
 )
-from chaos.sim.fault_plan import COSTLY, Theme, draw_faults
+from chaos.sim.fault_plan import COSTLY, Theme, draw_faults, with_file_rot
 from chaos.sim.faults import SAFETY_MS, ClocksAhead, Divergence, Fault, LeaderCut, WrongClock
 from chaos.sim.faulty_leader import SEEN_BY_RAFT, LeaderFault
 from chaos.sim.gateway_partition import GATEWAY_PARTITION
@@ -47,6 +47,7 @@ from chaos.sim.placement import PlacementScenario, draw_placement
 from chaos.sim.power_cuts import CUT_OFF
 from chaos.sim.random_documents import RandomDocumentWork
 from chaos.sim.randomness import Streams
+from chaos.sim.rollouts import Rollout, draw_rollouts
 from chaos.sim.store import ArchivePlan, draw_archive
 from chaos.sim.workload import (
     ClockWork,
@@ -208,6 +209,7 @@ class Scenario:
     sites: whether nodes do ordinary things at unusual moments (`chaos.sim.buggify`).
     newest_code_ms: when a cluster with code of release 0.2 gets the first newer one (`chaos.sim.older_code`).
     bounds: constants of the product that are tiny.
+    rollouts: new code that comes step by step, and is rolled back (`chaos.sim.rollouts`).
     """
 
     seed: int
@@ -237,6 +239,7 @@ class Scenario:
     flooded: bool = False
     power_cut: bool = False
     bounds: tuple[Bound, ...] = ()
+    rollouts: tuple[Rollout, ...] = ()
 
     @property
     def nodes(self) -> int:
@@ -345,7 +348,10 @@ def draw(seed: int, story: StoryPlan | None = None) -> Scenario:
         remains = RemainsWork(streams.named("remains"), clients).draw_remains()
         scenario = replace(scenario, work=tuple(sorted((*scenario.work, *flows, *remains), key=lambda each: each.at_ms)))
     if theme is not Theme.LEASES:
-        scenario = _with_greed(scenario, streams)
+        used = {(work.space, work.key) for work in scenario.work} | set(uploading.ALBUMS if scenario.uploads else ())
+        scenario = replace(_with_greed(scenario, streams), rollouts=draw_rollouts(streams, used))
+    if scenario.uploads:
+        scenario = replace(scenario, faults=with_file_rot(scenario.faults, streams, names))
     crowd = draw_crowd(streams) if theme is not Theme.LEASES else None
     return with_crowd(scenario, crowd) if crowd is not None else scenario
 

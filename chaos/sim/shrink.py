@@ -60,6 +60,7 @@ class Shrinker:
             self._shrink_list(self.best.scenario.upgrades_ms, lambda kept: replace(self.best.scenario, upgrades_ms=tuple(kept)))
             self._shrink_list(self.best.scenario.splits_ms, lambda kept: replace(self.best.scenario, splits_ms=tuple(kept)))
             self._shrink_list(self.best.scenario.bounds, lambda kept: replace(self.best.scenario, bounds=tuple(kept)))
+            self._shrink_list(self.best.scenario.rollouts, lambda kept: replace(self.best.scenario, rollouts=tuple(kept)))
             self._shrink_list(self.best.scenario.work, lambda kept: replace(self.best.scenario, work=tuple(kept)))
             if self.best.scenario.authored is not None:
                 self._shrink_list(self.best.scenario.authored.steps, self._with_steps)
@@ -74,7 +75,14 @@ class Shrinker:
 
     def _size(self) -> int:
         scenario = self.best.scenario
-        events = (scenario.faults, scenario.errands, scenario.upgrades_ms, scenario.splits_ms, scenario.bounds)
+        events = (
+            scenario.faults,
+            scenario.errands,
+            scenario.upgrades_ms,
+            scenario.splits_ms,
+            scenario.bounds,
+            scenario.rollouts,
+        )
         steps = scenario.authored.steps if scenario.authored is not None else ()
         return sum(map(len, events)) * 1_000 + len(scenario.work) + len(steps)
 

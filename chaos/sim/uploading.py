@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 SPACE: Final = "album"
 FILES: Final = 5
-ALBUMS: Final = 3
+ALBUMS: Final = tuple((SPACE, f"wall{number}") for number in range(3))
 SIZES: Final = (BLOB_BYTES_MAX + 1, 4 * BLOB_BYTES_MAX)
 LARGE_SIZES: Final = (4 * BLOB_BYTES_MAX, 24 * BLOB_BYTES_MAX)
 LARGE: Final = 0.1
@@ -59,13 +59,17 @@ class Uploading(Observer):
         self.needed = world.scenario.uploads
         self._source = world.streams.named("uploading")
         self._open = 0
+        self.hashes: list[str] = []
+        """Of all files."""
 
     def begin(self) -> None:
         for number in range(FILES):
             self._open += 1
             sizes = LARGE_SIZES if self._source.random() < LARGE else SIZES
             data = hashlib.shake_128(b"%d" % number).digest(self._source.randint(*sizes))
-            self._later(partial(self._upload, f"wall{number % ALBUMS}", f"picture{number}", data))
+            self.hashes.append(hashlib.sha256(data).hexdigest())
+            _, key = ALBUMS[number % len(ALBUMS)]
+            self._later(partial(self._upload, key, f"picture{number}", data))
 
     def unfinished(self) -> list[str]:
         """Whether somebody still has something to do."""

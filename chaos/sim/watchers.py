@@ -34,7 +34,7 @@ PACE_MS = 150.0
 DEPLOYS = 0.5
 """Share of these seeds in which the documents get new code."""
 QUIET_MS = 6_000.0
-"""Longer than `totals.FORGOTTEN_AFTER` housekeepings, as `chaos.sim.run` sets it."""
+"""Longer than `totals.FORGOTTEN_AFTER` housekeepings, as `chaos.sim.bounds` sets it."""
 IDLE = 20
 """Documents that come meanwhile, so that leaders have something to do."""
 _QUESTIONS = ("Scores.ranked", "Scores.ranked", "Scores.own", "Scores")

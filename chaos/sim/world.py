@@ -26,6 +26,7 @@ from chaos.checkers.alarms import Alarms
 from chaos.checkers.answers import Answers
 from chaos.checkers.archive import Archive
 from chaos.checkers.balances import Balances
+from chaos.checkers.busy_loops import BusyLoops
 from chaos.checkers.commands import Commands
 from chaos.checkers.compiled_code import CompiledCode
 from chaos.checkers.connections import Connections
@@ -92,6 +93,7 @@ from chaos.sim.overload import Overload
 from chaos.sim.payments import Payments
 from chaos.sim.placement import PlacementEvents
 from chaos.sim.randomness import Streams
+from chaos.sim.rollouts import RolloutRunner
 from chaos.sim.scenario import Scenario, node_names
 from chaos.sim.space_settings import SpaceSettings
 from chaos.sim.splits import Splits
@@ -179,6 +181,8 @@ class World:
         self.ring: deque[tuple[float, str, tuple[Any, ...]]] = deque(maxlen=RING)
         self.log: deque[str] = deque(maxlen=LOG_LINES)
         self.history = History()
+        self.spaces: dict[str, bytes] = {}
+        """The code that was deployed during warm-up."""
         self.first_names = node_names(scenario.limits.nodes)
         self.names = node_names(scenario.nodes)
         self._heap: list[tuple[float, int, str, tuple[Any, ...]]] = []
@@ -311,6 +315,7 @@ class World:
             self.compiled_code,
             self.late_deployment,
             self.older_code,
+            *[RolloutRunner(self, rollout) for rollout in self.scenario.rollouts],
             self.access_changes,
             self.late_repeats,
             self.late_items,
@@ -349,6 +354,7 @@ class World:
             Newcomers(self),
             Copies(self),
             Orphans(self),
+            BusyLoops(self),
             self.trust,
             self.fresh_instances,
             self.story,

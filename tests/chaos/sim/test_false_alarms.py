@@ -14,13 +14,14 @@ from chaos.checkers import flows
 from chaos.checkers.history import Name
 from chaos.checkers.old_history import OldHistory
 from chaos.checkers.violation import Violation
+from chaos.sim.bounds import bounded
 from chaos.sim.counted_work import _Club, count_work
 from chaos.sim.faults import ClockJump, ReadsFail
 from chaos.sim.guard import sealed
 from chaos.sim.lone_node import LoneNode
 from chaos.sim.node import SimulatedNode
 from chaos.sim.restoring import restore_archive
-from chaos.sim.run import _converge, _counted_in_pieces, _warm_up
+from chaos.sim.run import _converge, _warm_up
 from chaos.sim.scenario import Scenario, draw
 from chaos.sim.store import ArchivePlan
 from chaos.sim.workload import Work
@@ -43,7 +44,7 @@ def cluster(*work: Work, shards: int = 1, **more: Any) -> Iterator[World]:
     """A cluster without faults that keeps no document in memory. Its clients are about to do this work."""
     limits = replace(draw(SEED).limits, shards=shards, cache_bytes_max=1, checkpoints=True, entry_cost_ms=0.0)
     scenario = Scenario(SEED, limits, 2, (), work, sites=False, **more)
-    with sealed(), _counted_in_pieces(scenario):
+    with sealed(), bounded(scenario.bounds):
         world = World(scenario)
         _warm_up(world)
         for each in work:

@@ -180,6 +180,10 @@ FOUND_BUGS = {
     19000052: "live pages stood still for a minute, because their question was lost at a leader that heard nobody",
     22000306: "a replica that had to win an election led a shard while it compiled code, although another voter had it",
     23001273: "a client gave the numbers of refused writes again, and their lost copies had used them",
+    28000315: "an update of a link never came, because its pause was longer than its document's turn",
+    28200024: "leaders began one snapshot after the other for a node that was lost, and never slept",
+    28200089: "documents with too many links took turns without a pause",
+    28300076: "a small command was put back again and again behind dear ones that filled an entry each",
 }
 """Seeds that failed once, and the bug that each found."""
 

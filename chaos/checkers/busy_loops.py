@@ -1,0 +1,45 @@
+"""A node that has nothing to get on with waits. It does not ask for one turn after the other.
+
+Clients cannot see such a loop, because each turn also does what has arrived. But it takes a whole core of a real machine.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from chaos.checkers.checker import Checker
+from chaos.checkers.violation import Violation
+from cluster.ids import NodeId
+from cluster.shard.model.entries import Command
+
+if TYPE_CHECKING:
+    from chaos.sim.node import SimulatedNode
+    from chaos.sim.world import World
+
+TURNS_MAX: Final = 1_000
+"""In a row, without a pause and without a command. They take about 300 ms, so a loop that ends with its fault shows too."""
+
+
+class BusyLoops(Checker):
+    """See the module."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self.needed = world.scenario.crowd is None  # thousands of viewers may get a turn each
+        self._turns: dict[NodeId, int] = {}
+
+    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: Command) -> None:
+        self._turns[node.name] = 0
+
+    def turned(self, node: SimulatedNode) -> None:
+        turns = self._turns[node.name] = 0 if node.waits else self._turns.get(node.name, 0) + 1
+        if turns > TURNS_MAX:
+            raise Violation("liveness", f"{node.name} took {turns} turns without a pause, for {', '.join(_causes(node))}")
+
+
+def _causes(node: SimulatedNode) -> list[str]:
+    """Who asks for the next turn."""
+    pump = node.pump
+    parts = [type(part).__name__ for part in pump._parts if part.busy or part.deadline_ms <= node.clock_ms]
+    shards = [f"shard {shard}" for shard in pump._schedule.ready | pump._schedule.to_apply]
+    return [*parts, *shards] or ["a timer"]
