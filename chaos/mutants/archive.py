@@ -14,6 +14,7 @@ from chaos.mutants.reach import (
     ARCHIVES_AND_MOVES,
     LATE_SURVIVORS,
     OUTLIVED_ARCHIVES,
+    RESTORED_CLOCKS,
     RESTORED_ERASURES,
 )
 from cluster.archive.logs import LogPart, Piece
@@ -36,6 +37,7 @@ from cluster.shard.archived import Archived, LogHold
 from cluster.shard.messages.turn import Turn
 from cluster.shard.model.directory import NOTHING_HELD
 from cluster.shard.replica import ShardReplica
+from cluster.shard.system import held_alarms
 from cluster.storage.history import HistoryStore, StoredCommands
 
 MUTANTS, mutant = collector()
@@ -191,3 +193,8 @@ def restored_alarms_ring(patch: Patch) -> None:
 @mutant("an earlier moment is restored with what was erased since then", RESTORED_ERASURES)
 def restore_ignores_erasures(patch: Patch) -> None:
     patch.set(restore, "erased_later", lambda archive, pasts: Erased(archive.cluster, frozenset()))
+
+
+@mutant("alarms stay held after a restore although an operator has released them", RESTORED_CLOCKS)
+def release_forgotten(patch: Patch) -> None:
+    patch.set(held_alarms, "decide", lambda request, before, now_ms: before)

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import ARCHIVED_UPLOADS, RESTORED_UPLOADS, UPLOADS
+from chaos.mutants.reach import ARCHIVED_UPLOADS, DAMAGED_FILES, RESTORED_UPLOADS, UPLOADS
 from cluster.pump.archiving.files import FileShipper, _Shipment
 from cluster.pump.archiving.lost_files import LostFiles
 from cluster.shard.assembly import _Voters
 from cluster.shard.intake import Intake
+from cluster.shard.model.files import Files
 from cluster.shard.persistence.snapshot import StoredShard
 from cluster.shard.replica import ShardReplica
 
@@ -59,3 +60,8 @@ def files_of_the_lost_cluster_forgotten(patch: Patch) -> None:
         original(lost, fetch, now_ms)
 
     original = patch.set(LostFiles, "_ask", ask)
+
+
+@mutant("a file that a reader has found damaged is not fetched again", DAMAGED_FILES)
+def damaged_file_kept(patch: Patch) -> None:
+    patch.set(Files, "note_damaged", lambda files, hash: None)

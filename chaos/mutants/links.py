@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import math
 from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import LINKS, LINKS_IN_RINGS, LINKS_THAT_WAKE
+from chaos.mutants.reach import LINKS, LINKS_IN_RINGS, LINKS_THAT_WAKE, TOO_MANY_LINKS
 from cluster.documents.declaration.document import Document
 from cluster.documents.declaration.links import Linked
 from cluster.documents.handlers.links import LINKS_FIELD, DocumentLinks, Update, decode_update
@@ -69,3 +70,12 @@ def paused_update_forgotten(patch: Patch) -> None:
             original(duty, number, follow)
 
     original = patch.set(links.Links, "_schedule", schedule)
+
+
+@mutant("documents with too many links take turns without a pause", TOO_MANY_LINKS)
+def turns_without_a_pause(patch: Patch) -> None:
+    def open_next(duty: links.Links, now_ms: float) -> None:
+        original(duty, now_ms)
+        duty._open_ms = -math.inf
+
+    original = patch.set(links.Links, "_open", open_next)

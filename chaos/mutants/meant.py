@@ -3,7 +3,8 @@
 A run with a bug can also fail by accident: a checker of something else stumbles, or the simulator raises. That says nothing of
 the checker that has to see this bug, and it may be a real bug that the planted one only led to. So a hunt goes on then.
 
-"liveness" is what never catches up. "assertions" and "processes" are the product's own checks, and those in documents.
+"liveness" is what never catches up, or never pauses. "assertions" and "processes" are the product's own checks, and those in
+documents.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ MEANT: Final[dict[str, tuple[str, ...]]] = {
     "trust": ("trust", "processes"),
     "splits": (*_STATE, "configurations", "listings", "liveness"),
     "leases": _READS,
-    "sleeping": ("elections", "assertions", "liveness"),
+    "sleeping": ("elections", "quiescence", "assertions", "liveness"),
     "archive": ("archive", "restore", "old history", "erasures", "liveness"),
     "shelving": (*_STATE, "shelving", "old history"),
     "files": ("files", "liveness"),
@@ -38,7 +39,7 @@ MEANT: Final[dict[str, tuple[str, ...]]] = {
     "telling": (*_READS, *_VIEWS, "exactly once", "own writes", "spreading", "counted work", "assertions", "liveness"),
     "passing": ("passing", "liveness"),
     "connections": ("connections", "liveness"),
-    "upgrades": (*_STATE, "upgrades", "newest_code", "compiled_code", "answers", "watches", "liveness"),
+    "upgrades": (*_STATE, "upgrades", "rollouts", "newest_code", "compiled_code", "answers", "watches", "liveness"),
     "by_hand": (*_STATE, "by hand", "thaws", "erasures", "alarms", "watches", "liveness"),
     "waiting": ("alarms", "asks", "time", "equal replicas", "divergence", "liveness"),
     "working": ("kiosks", "liveness"),

@@ -113,6 +113,10 @@ LOBBIES_AND_LOST_STREAMS = Reach(
 )
 LINKS = Reach("links", lambda scenario: any(work.space == "mirror" for work in scenario.work))
 LINKS_IN_RINGS = Reach("links in rings", lambda scenario: any(work.key == "spin0" for work in scenario.work))
+TOO_MANY_LINKS = Reach(
+    "more links than are followed",
+    lambda scenario: LINKS.reaches(scenario) and any(bound.name == "FOLLOWS_MAX" for bound in scenario.bounds),
+)
 LINKS_THAT_WAKE = Reach(
     "links that wake, no memory",
     lambda scenario: scenario.limits.cache_bytes_max == 1 and any(work.space == "echo" for work in scenario.work),
@@ -157,6 +161,7 @@ RESTORED_UPLOADS = Reach(
     lambda scenario: scenario.uploads and scenario.archive is not None and scenario.archive.restored,
 )
 UPGRADES = Reach("new code", lambda scenario: bool(scenario.upgrades_ms))
+ROLLOUTS = Reach("rollouts", lambda scenario: bool(scenario.rollouts))
 REMADE = Reach("new code, ledgers made anew", lambda scenario: any(work.key == "u0.0" for work in scenario.work))
 SPLITS = Reach("splits", lambda scenario: bool(scenario.splits_ms))
 SPLITS_WITH_WHOLE_HISTORY = Reach(
@@ -170,6 +175,9 @@ SPLITS_WITH_WHOLE_HISTORY = Reach(
 ARCHIVES = Reach("archives", lambda scenario: scenario.archive is not None)
 ARCHIVES_AND_MOVES = Reach("archives, moves", lambda scenario: ARCHIVES.reaches(scenario) and MOVES.reaches(scenario))
 ARCHIVES_AND_CLOCKS = Reach("archives, alarms", lambda scenario: ARCHIVES.reaches(scenario) and CLOCKS.reaches(scenario))
+RESTORED_CLOCKS = Reach(
+    "restores, alarms", lambda scenario: CLOCKS.reaches(scenario) and scenario.archive is not None and scenario.archive.restored
+)
 OUTLIVED_ARCHIVES = Reach(
     "archives, recovered shards", lambda scenario: scenario.archive is not None and scenario.archive.recovers
 )
@@ -200,6 +208,7 @@ DAMAGED_CODE = Reach(
         _damages(scenario, Family.BUNDLES) and not (_damages(scenario, Family.LOG) or _damages(scenario, Family.META))
     ),
 )
+DAMAGED_FILES = _faulty("damaged files", faults.FileRot)
 CLOCK_JUMPS = _faulty("clocks that jump", faults.ClockJump)
 FULL_DISKS = _faulty("full disks", faults.NoRoom)
 FAILED_READS = _faulty("failed reads", faults.ReadsFail)

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from chaos.mutants.mutant import Patch, collector
+from chaos.mutants.reach import WIPES
 from cluster.ids import ShardId
+from cluster.pump.liveness import NodeLiveness
 from cluster.pump.replicas.unquiesce import Unquiescer
 from cluster.pump.schedule import Schedule
 from cluster.raft import quiescence
@@ -61,3 +63,8 @@ def sleeper_keeps_its_room(patch: Patch) -> None:
             replica.resting = True
 
     original = patch.set(Schedule, "ring", ring)
+
+
+@mutant("a leader begins one snapshot after the other for a node that is gone", WIPES)
+def snapshots_for_the_dead(patch: Patch) -> None:
+    patch.set(NodeLiveness, "responds", lambda liveness, node: True)

@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import OLDER_CODE, REMADE, UPGRADES
+from chaos.mutants.reach import OLDER_CODE, REMADE, ROLLOUTS, UPGRADES
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.runtime import UPGRADE_CHANNEL, Outcome
 from cluster.session.operations import Kind, Operation
@@ -17,7 +17,7 @@ from cluster.shard.apply.applier import Applier
 from cluster.shard.apply.run import Run
 from cluster.shard.apply.upgrades import Upgrades
 from cluster.shard.messages.turn import StreamKey
-from cluster.shard.model.deployments import Space
+from cluster.shard.model.deployments import Plan, Space
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import Command, CommandKind
 from cluster.shard.proposals.batcher import Batcher
@@ -142,3 +142,17 @@ def semantics_of_the_replica(patch: Patch) -> None:
         original(applier, live, offsets, task)
 
     original = patch.set(Applier, "_run_share", run_share)
+
+
+@mutant("code for some keys goes to all documents", ROLLOUTS)
+def plan_ignored(patch: Patch) -> None:
+    patch.set(Plan, "includes", lambda plan, space, key: True)
+
+
+@mutant("documents keep code that was rolled back", ROLLOUTS)
+def rollback_only_for_new_documents(patch: Patch) -> None:
+    def rolled_back(space: Space, by: str, now_ms: int, *, returns: bool) -> Space:
+        after: Space = original(space, by, now_ms, returns=False)
+        return after
+
+    original = patch.set(Space, "rolled_back", rolled_back)
