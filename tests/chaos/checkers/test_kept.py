@@ -31,7 +31,7 @@ def test_history_that_a_split_deletes_is_missed(deletes: bool, monkeypatch: pyte
     nodes = {name: SimpleNamespace(name=name, pump=node.pump, disk=disk_of(node)) for name, node in world.nodes.items()}
     shard_map = world.others(only)[0].pump.router.map
     seen = SimpleNamespace(nodes=nodes, running=nodes.values, story=SimpleNamespace(leaving=()))
-    seen.scenario = SimpleNamespace(faults=(), archive=None, history_ms=math.inf)
+    seen.scenario = SimpleNamespace(faults=(), archive=None, history_ms=math.inf, splits_ms=(0.0,))
     seen.splits = SimpleNamespace(shard_map=shard_map)
     seen.documents_of = lambda shard: [("tally", key) for key in KEYS if shard_map.shard_of("tally", key) == shard]
     checker = Kept(seen)  # type: ignore[arg-type]

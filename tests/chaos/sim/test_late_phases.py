@@ -7,12 +7,13 @@ from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any
 
+from chaos.sim.bounds import bounded
 from chaos.sim.days import Story, draw_story
 from chaos.sim.faults import SAFETY_MS, ClockJump
 from chaos.sim.guard import sealed
 from chaos.sim.operator import Errand
 from chaos.sim.randomness import Streams
-from chaos.sim.run import _converge, _counted_in_pieces, _warm_up, run
+from chaos.sim.run import _converge, _warm_up, run
 from chaos.sim.scenario import Scenario, draw
 from chaos.sim.store import ArchivePlan
 from chaos.sim.workload import Work
@@ -34,7 +35,7 @@ def scenario(*work: Work, nodes: int = 3, shards: int = 1, **more: Any) -> Scena
 @contextmanager
 def cluster(given: Scenario) -> Iterator[World]:
     """A cluster that has done its work."""
-    with sealed(), _counted_in_pieces(given):
+    with sealed(), bounded(given.bounds):
         world = World(given)
         _warm_up(world)
         for each in given.work:

@@ -62,7 +62,7 @@ RARE = {
     "asks_timed_out",
 }
 """Marks that THOROUGH_SEEDS meet together. A mark that no seed meets tests nothing."""
-THOROUGH_SEEDS = (24007511, 24007595)
+THOROUGH_SEEDS = (29000007, 29000048)
 UNCOMMON = {"leaders_demoted_by_disk", "replaced_in_flight"}
 """Less than a third of all seeds have these, so the fresh ones may lack them."""
 PROCESSES = 1 if "PYTEST_XDIST_WORKER" in os.environ else 2
