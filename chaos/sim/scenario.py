@@ -41,7 +41,7 @@ from chaos.sim.gateway_partition import GATEWAY_PARTITION
 from chaos.sim.gathering import GATHERING
 from chaos.sim.old_code import SHORT_TIMELINES
 from chaos.sim.operator import Errand
-from chaos.sim.operator_edits import STEPS
+from chaos.sim.operator_edits import CLOCK, STEPS
 from chaos.sim.overload import OVERLOADED
 from chaos.sim.placement import PlacementScenario, draw_placement
 from chaos.sim.power_cuts import CUT_OFF
@@ -349,6 +349,8 @@ def draw(seed: int, story: StoryPlan | None = None) -> Scenario:
         scenario = replace(scenario, work=tuple(sorted((*scenario.work, *flows, *remains), key=lambda each: each.at_ms)))
     if theme is not Theme.LEASES:
         used = {(work.space, work.key) for work in scenario.work} | set(uploading.ALBUMS if scenario.uploads else ())
+        if operator_edits:  # the operator expects a certain position of a clock, and an upgrade would take one
+            used = {name for name in used if name[0] != CLOCK}
         scenario = replace(_with_greed(scenario, streams), rollouts=draw_rollouts(streams, used))
     if scenario.uploads:
         scenario = replace(scenario, faults=with_file_rot(scenario.faults, streams, names))
