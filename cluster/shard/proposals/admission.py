@@ -139,13 +139,16 @@ class _Space(_Queue):
 
 
 class _Principal(_Queue):
-    """The commands of one principal in one space. batches: with the number of each in the order of arrival."""
+    """The commands of one principal in one space. batches: with the number of each in the order of arrival. counted: how many
+    of the first ones were put back, and so have raised the levels already.
+    """
 
-    __slots__ = ("batches", "space")
+    __slots__ = ("batches", "counted", "space")
 
     def __init__(self, account: Account, space: _Space) -> None:
         super().__init__(account)
         self.space = space
+        self.counted = 0
         self.batches: deque[tuple[int, StreamKey, list[Operation]]] = deque()
 
     @property
@@ -243,7 +246,9 @@ class Admission:
                 continue
             for payer, batch in reversed([(payer, list(group)) for payer, group in groupby(operations, _payer)]):
                 self._first_number -= 1
-                self._queue(payer, len(batch), now_ms).batches.appendleft((self._first_number, stream, batch))
+                who = self._queue(payer, len(batch), now_ms)
+                who.batches.appendleft((self._first_number, stream, batch))
+                who.counted += len(batch)
 
     def take_all(self) -> Arrived:
         """Everything that waits, in the order of its arrival."""
@@ -322,10 +327,12 @@ class Admission:
                 operations = operations[:count]
             self._count(who, -len(operations))
             taken.append((stream, operations))
-            work_ms = each_ms * len(operations)
-            self._taken_ms += work_ms
-            who.level_ms = raised(who.level_ms, now_ms, work_ms)
-            who.space.level_ms = raised(who.space.level_ms, now_ms, work_ms)
+            self._taken_ms += each_ms * len(operations)
+            counted = min(who.counted, len(operations))
+            who.counted -= counted
+            if work_ms := each_ms * (len(operations) - counted):
+                who.level_ms = raised(who.level_ms, now_ms, work_ms)
+                who.space.level_ms = raised(who.space.level_ms, now_ms, work_ms)
         for put_back in resting:
             put_back()
         return taken

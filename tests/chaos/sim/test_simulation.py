@@ -185,6 +185,7 @@ FOUND_BUGS = {
     28200089: "documents with too many links took turns without a pause",
     28300076: "a small command was put back again and again behind dear ones that filled an entry each",
     29000073: "the simulator's own: its operator expected a position that an upgrade had taken",
+    29001071: "commands that a full entry had left over counted twice towards their sender's share",
 }
 """Seeds that failed once, and the bug that each found."""
 

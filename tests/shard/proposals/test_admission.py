@@ -193,6 +193,25 @@ def test_a_single_message_overtakes_large_ones_that_fill_an_entry_each():
     assert small in [operation.id for entry in leader.entries[before : before + 2] for operation in entry]
 
 
+def test_who_is_put_back_does_not_pay_twice():
+    """Each command of one sender is taken in vain once, as if it came behind one that fills the entry."""
+    leader = Leader({"ann": 0.6 * SLICE_MS, "bob": 0.6 * SLICE_MS})
+    leader.send("ann")
+    leader.send("bob")
+    leader.finish()
+    unlucky = set(leader.send("ann", 40))
+    leader.send("bob", 40)
+    proposed: Counter[str] = Counter()
+    while proposed.total() < 40:
+        for stream, (operation,) in leader.admission.take(leader.now_ms):
+            if operation.id in unlucky:
+                unlucky.remove(operation.id)
+                leader.admission.put_back([(stream, [operation])], leader.now_ms)
+            else:
+                proposed[operation.principal] += 1
+    assert abs(proposed["ann@acme"] - proposed["bob@acme"]) <= 2
+
+
 def test_the_commands_of_a_session_stay_in_order():
     leader = Leader({"ann": 7.0})
     numbers = [number for _ in range(5) for number in [*leader.send("ann", 9), *leader.send("ann", 2)]]
