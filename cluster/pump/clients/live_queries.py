@@ -293,6 +293,7 @@ class LiveQueries:
             if not self._begun[live.first]:
                 del self._begun[live.first]
             self._stirred.pop(live, None)
+            live.wakes_ms = math.inf  # so that no timer stirs it again
             self._close(live.number)
 
     # -- what shards have --------------------------------------------------------------------------------------------

@@ -75,6 +75,20 @@ def test_credit_counts_that_is_granted_in_the_turn_in_which_a_page_is_opened() -
     assert page.keys == KEYS[1:4]
 
 
+def test_timers_of_pages_that_were_left_do_not_keep_a_node_busy(monkeypatch: pytest.MonkeyPatch) -> None:
+    """More of them rang than a turn looks at. Without any question, no later turn looked at the rest."""
+    monkeypatch.setattr(live_queries, "LOOKED_AT_ONCE", 1)
+    world, client = started()
+    pages, queries = [first_page(client, limit) for limit in (2, 3)], client.node.pump.live_queries
+    world.run(1_000)
+    for live in queries._lives.values():
+        queries._wake(live, world.now_ms + 100)
+    for page in pages:
+        page.end()
+    world.run(1_000)
+    assert not queries.busy
+
+
 def test_nobody_is_told_what_changes_elsewhere() -> None:
     world, client = started()
     page = first_page(client, 3)
