@@ -55,6 +55,8 @@ class HeldReplicas:
         """Replicas that run here although the shard map does not name them. They may have been removed."""
         self.erased_at: dict[ShardId, int] = {}
         """For each erased replica, the newest batch that was handed out then. Its data are on disk until a later batch is."""
+        self.opening: set[ShardId] = set()
+        """New shards that a split has created here. They are opened in the next turn."""
         self.reopening: dict[ShardId, int] = {}
         """Recovered replicas, each with the newest batch that was handed out at that time. They are opened again after a later
         one: it has the new entry.
@@ -90,8 +92,8 @@ class HeldReplicas:
     def _intervals_beside(self, shard: ShardId) -> list[Interval]:
         """What the replicas of other shards here own."""
         here = [replica.cache.interval for each, replica in self._replicas.items() if each != shard]
-        stopped = [self.records[each].shard for each in self.reopening if each != shard]
-        return here + [(each.start, each.end) for each in stopped]
+        closed = [self.records[each].shard for each in (*self.opening, *self.reopening) if each != shard]
+        return here + [(each.start, each.end) for each in closed]
 
     def stop(self, shard: ShardId) -> None:
         """End a replica. Its data stay on disk."""

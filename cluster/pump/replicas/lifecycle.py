@@ -176,6 +176,7 @@ class ReplicaLifecycle:
             self._liveness.accept(child.shard.shard)
             self._held.save(Held(child.shard, child.replica, child.replica, child.configuration, child.term))
             self._children.append(child)
+            self._held.opening.add(child.shard.shard)
 
     @property
     def busy(self) -> bool:
@@ -187,6 +188,7 @@ class ReplicaLifecycle:
         once; it wins if the other replicas have been created too.
         """
         children, self._children = self._children, []
+        self._held.opening.clear()
         for child in children:
             replica = self._held.open(self._held.records[child.shard.shard], now_ms)
             replica.cache.copied_through = child.copied_through

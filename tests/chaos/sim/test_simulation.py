@@ -186,6 +186,8 @@ FOUND_BUGS = {
     28300076: "a small command was put back again and again behind dear ones that filled an entry each",
     29000073: "the simulator's own: its operator expected a position that an upgrade had taken",
     29001071: "commands that a full entry had left over counted twice towards their sender's share",
+    29002278: "a node took an invitation to a part of a shard that it had just split off, and not opened yet",
+    29003148: "timers of live queries that had ended kept a node busy for ever",
 }
 """Seeds that failed once, and the bug that each found."""
 

@@ -408,6 +408,20 @@ def ignore(node: SimulatedNode, kind: type, which: Callable[[Any], bool]) -> Non
     node.pump._inbox.rows[kind] = row._replace(handle=lambda peer, item, now: which(item) or row.handle(peer, item, now))
 
 
+def test_a_node_takes_no_invitation_to_a_part_of_a_shard_that_it_opens_in_the_next_turn() -> None:
+    """It then had that part twice, and ended when its log came to the second split."""
+    world, _ = started()
+    leader, third = world.leader_of(PARENT), ShardId(3)
+    late = world.others(leader)[0]
+    world.tell_system("split", {"shard": PARENT, "at": AT})
+    world.run_until(lambda: CHILD in late.pump._held.records)
+    assert CHILD not in late.pump.replicas
+    child = late.pump._held.records[CHILD]
+    part = msgspec.structs.replace(child.shard, shard=third, start=AT + 1, replicas=())
+    late.receive(leader.name, Lane.RAFT, InviteItem(part, child.replica, child.term))
+    assert third not in late.pump.replicas
+
+
 def test_a_voter_that_has_only_the_upper_half_of_a_shard_gets_the_lower_when_its_vote_is_needed() -> None:
     """The other survivor does not know that the split is committed. It invites to the whole shard, and cannot go on alone."""
     third, above = ShardId(3), sorted(key_hash("tally", key) for key in KEYS)[9]
