@@ -232,7 +232,7 @@ async def test_a_connection_that_fails_under_many_users_costs_few_new_ones_and_n
         watches = [client.acting_as(f"u{user}@acme").watch("text", "a") for user in range(50)]
         for watch in watches:
             await anext(watch)
-        cluster.backend.lose_replies = 20
+        cluster.backend.lose_replies = 40  # of all: a user whose answer outruns the cut has no reason to come back
         pending = [client.acting_as(f"u{user}@acme").send_nowait("text", "a", "echo", b"7") for user in range(30, 70)]
         await eventually(lambda: cluster.backend.documents["text", "a"].count == 190)
         relay.cut()
