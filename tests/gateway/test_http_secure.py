@@ -36,9 +36,11 @@ class SecureBrowser:
         reader, writer = await asyncio.open_connection("127.0.0.1", self.port, ssl=TRUSTING, server_hostname="moot.example")
         writer.write(f"{method} {path} HTTP/1.1\r\n{head}\r\n".encode())
         self.received = b""
-        while piece := await asyncio.wait_for(reader.read(1 << 16), TIMEOUT_S):
-            self.received += piece
-        writer.close()
+        try:
+            while piece := await asyncio.wait_for(reader.read(1 << 16), TIMEOUT_S):
+                self.received += piece
+        finally:
+            writer.close()
         first, _, body = self.received.partition(b"\r\n\r\n")
         status, *named = first.decode("latin-1").split("\r\n")
         return Answered(int(status.split()[1]), dict(line.split(": ", 1) for line in named), body)
