@@ -19,6 +19,7 @@ from cluster.pump.snapshot.transfers import Transfers
 from cluster.shard.persistence.snapshot import erase_stored
 from cluster.shard.persistence.split_data import forget_staged
 from cluster.shard.replica import ShardReplica
+from cluster.shard.split import Child
 from cluster.shardmap.hashing import Interval
 from cluster.shardmap.map import Shard
 
@@ -55,7 +56,7 @@ class HeldReplicas:
         """Replicas that run here although the shard map does not name them. They may have been removed."""
         self.erased_at: dict[ShardId, int] = {}
         """For each erased replica, the newest batch that was handed out then. Its data are on disk until a later batch is."""
-        self.opening: set[ShardId] = set()
+        self.opening: dict[ShardId, Child] = {}
         """New shards that a split has created here. They are opened in the next turn."""
         self.reopening: dict[ShardId, int] = {}
         """Recovered replicas, each with the newest batch that was handed out at that time. They are opened again after a later

@@ -36,7 +36,6 @@ from cluster.shard.messages.turn import AbsentItem, InquiryItem, InviteItem, Raf
 from cluster.shard.persistence.split_data import forget_staged
 from cluster.shard.removal import removal_of
 from cluster.shard.replica import ShardReplica
-from cluster.shard.split import Child
 from cluster.shardmap.map import ShardMap
 
 NO_REPLICA = ReplicaId(0)
@@ -66,9 +65,7 @@ class ReplicaLifecycle:
         """New replicas, of shards that are led here, whose nodes have answered that they do not run yet. They are invited once
         their configuration is committed.
         """
-        self._children: list[Child] = []
         self.deadline_ms = math.inf  # nothing here waits for a time
-        """Replicas of new shards that the last batch created. They are opened in the next turn."""
         self._strays: dict[ShardId, tuple[NodeId, RaftItem]] = {}
         """The last message to each replica that does not run here yet, without its entries. The replica handles it as soon as
         it is created, so the sender need not wait until it asks again.
@@ -175,19 +172,18 @@ class ReplicaLifecycle:
             # A blank node may have been told that it lost this replica. It never ran, so it has promised nothing.
             self._liveness.accept(child.shard.shard)
             self._held.save(Held(child.shard, child.replica, child.replica, child.configuration, child.term))
-            self._children.append(child)
-            self._held.opening.add(child.shard.shard)
+            self._held.opening[child.shard.shard] = child
 
     @property
     def busy(self) -> bool:
         """Whether the next turn opens replicas of new shards."""
-        return bool(self._children)
+        return bool(self._held.opening)
 
     def tick(self, now_ms: float) -> None:
         """Open the replicas of new shards that the last batch created. Where the old shard is led, the new replica campaigns at
         once; it wins if the other replicas have been created too.
         """
-        children, self._children = self._children, []
+        children = list(self._held.opening.values())
         self._held.opening.clear()
         for child in children:
             replica = self._held.open(self._held.records[child.shard.shard], now_ms)
