@@ -1,8 +1,9 @@
-"""The checker of kept history excuses a leader that has asked in vain, and no split that deletes what it has asked for."""
+"""The checker of kept history excuses what a leader could not get, and no move or split that deletes what it could."""
 
 from __future__ import annotations
 
 import math
+from contextlib import nullcontext
 from types import SimpleNamespace
 
 import pytest
@@ -79,3 +80,20 @@ def test_a_row_that_passes_two_splits_is_excused_by_a_move_of_where_it_was_last(
     checker = Kept(seen)  # type: ignore[arg-type]
     checker._passed = {("n1", shard, 1, 0): {b"mark"} for shard in passed}  # type: ignore[misc]
     assert checker._left_by_split(("tally", "k"), b"mark") is missed
+
+
+@pytest.mark.parametrize("replaced", [False, True])
+def test_a_member_that_was_away_excuses_lost_history_only_if_it_was_replaced(replaced: bool, monkeypatch) -> None:
+    """If it has stayed, then a healthy replica was removed with the only copy."""
+    leader = SimpleNamespace(id=1, replica=1, leads=True, stored=SimpleNamespace(lacking=True, asked_in_vain=False))
+    leader.raft = SimpleNamespace(configuration=SimpleNamespace(places=[(1, "n1"), (2, "n2")]))
+    waiting = SimpleNamespace(name="n1", pump=SimpleNamespace(replicas={1: leader}, liveness=SimpleNamespace(_peers={})))
+    away = SimpleNamespace(name="n2", pump=SimpleNamespace(replicas={} if replaced else {1: SimpleNamespace(id=1, replica=2)}))
+    seen = SimpleNamespace(nodes={}, running=lambda: [waiting, away], story=SimpleNamespace(leaving=()))
+    seen.scenario = SimpleNamespace(faults=(), archive=None, history_ms=math.inf, splits_ms=())
+    seen.splits = SimpleNamespace(shard_map=SimpleNamespace(shard_of=lambda space, key: 1))
+    checker = Kept(seen)
+    monkeypatch.setattr(checker, "_documents", lambda: [(("tally", "k"), b"a chain that no row leads to", b"")])
+    checker.turned(waiting)
+    with nullcontext() if replaced else pytest.raises(Violation, match="no node has the last command"):
+        checker.finished()
