@@ -20,7 +20,7 @@ from cluster.shard.model.document import decode_record
 from cluster.shard.model.entries import Command, CommandKind
 from cluster.storage import keys
 from cluster.storage.engine import Batch, Family
-from cluster.storage.files import part_count
+from cluster.storage.files import RECEIPT_BYTES, part_count
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode
@@ -91,6 +91,7 @@ class Files(Checker):
             if node.pump.archiver is not None and node.pump.archiver.files.behind:
                 found.append(f"{node.name} still ships files")
             found += [f"{node.name} still has file {hash[:8]}" for hash in sorted(here - named - files.held.keys())]
+            found += [f"{node.name} still has parts of no file, under receipt {each.hex()}" for each in _orphans(node, here)]
         return found
 
     def _promises(self) -> list[str]:
@@ -140,6 +141,17 @@ class Files(Checker):
 
 def _hash(parts: list[bytes]) -> str:
     return hashlib.sha256(b"".join(parts)).hexdigest()
+
+
+def _orphans(node: SimulatedNode, hashes: set[str]) -> list[bytes]:
+    """The receipts with parts that are neither on their way, nor of one of these files."""
+    try:
+        owned = {file.receipt for file in map(node.pump.directory.files.store.find, hashes) if file}
+    except StorageDamaged:
+        return []  # the node has not read that note yet
+    parts = [key.removeprefix(keys.FILE_PARTS) for key in node.disk.keys(Family.BUNDLES) if key.startswith(keys.FILE_PARTS)]
+    others = {part[:RECEIPT_BYTES] for part in parts} - owned
+    return sorted(receipt for receipt in others if node.disk.peek(Family.BUNDLES, keys.file_receipt(receipt)) is None)
 
 
 def _named(replica: ShardReplica) -> set[str]:

@@ -11,6 +11,7 @@ from cluster.shard.intake import Intake
 from cluster.shard.model.files import Files
 from cluster.shard.persistence.snapshot import StoredShard
 from cluster.shard.replica import ShardReplica
+from cluster.storage.files import FileStore
 
 MUTANTS, mutant = collector()
 
@@ -65,3 +66,8 @@ def files_of_the_lost_cluster_forgotten(patch: Patch) -> None:
 @mutant("a file that a reader has found damaged is not fetched again", DAMAGED_FILES)
 def damaged_file_kept(patch: Patch) -> None:
     patch.set(Files, "note_damaged", lambda files, hash: None)
+
+
+@mutant("the parts of a file stay on the disk if its note is damaged", DAMAGED_FILES)
+def orphaned_parts_kept(patch: Patch) -> None:
+    patch.set(FileStore, "erase_orphans", lambda store, batch, receipts: None)

@@ -142,7 +142,7 @@ def _fetch_files(world: World, node: LoneNode, *, all_there: bool) -> None:
         lambda: not (files.unread or files.away or files.lacking.keys() - files.not_archived),
     )
     world.files.restored(node.pump, all_there=all_there)
-    world.marks["files_restored"] += bool(files.store.after(""))
+    world.marks["files_restored"] += any(files.store.hashes())
 
 
 def _replayed(world: World, node: LoneNode) -> dict[Name, Record]:

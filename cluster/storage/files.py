@@ -7,10 +7,14 @@ They share a family with bundles, so that a directory has the families that ever
 
 Invariant: `find` names a file only when all of its parts are stored, in the same batch or earlier ones, and its bytes have that
 hash. A receipt that was begun is noted until then, so what a crash leaves of it is found.
+
+Parts are orphans if the note of their file was damaged: nothing says where they are, so they must be searched for.
 """
 
 from __future__ import annotations
 
+from collections.abc import Generator, Iterator
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 import msgspec
@@ -23,6 +27,8 @@ PART_BYTES: Final = 256 * 1024
 """As much as a message may bring: so a part holds up nobody, and a stranger may send one."""
 RECEIPT_BYTES: Final = 16
 FILES_AT_ONCE: Final = 256
+_ORPHANS: Final = bytes(RECEIPT_BYTES)
+"""A receipt that no file gets. It is unfinished while there are orphans, so that a restart does not forget them."""
 _FILES: Final = Family.BUNDLES
 _encode: Final = msgspec.msgpack.Encoder().encode
 
@@ -51,7 +57,7 @@ def part_bytes(size: int, number: int) -> int:
 class FileStore:
     """The files on this node."""
 
-    __slots__ = ("_engine", "_unwritten", "_unwritten_parts")
+    __slots__ = ("_engine", "_unwritten", "_unwritten_parts", "has_orphans")
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
@@ -59,6 +65,8 @@ class FileStore:
         """What was completed or erased in a batch that is not written yet."""
         self._unwritten_parts: dict[bytes, bytes] = {}
         """The parts in such a batch, by key. A file is found before its last one is written."""
+        self.has_orphans = False
+        """Whether there are any for which no search has begun."""
 
     def written(self) -> None:
         """Whoever has the batches writes them before anything is asked here."""
@@ -96,10 +104,41 @@ class FileStore:
         _erase_parts(batch, receipt)
         batch.delete(_FILES, keys.file_receipt(receipt))
 
-    def unfinished(self) -> list[bytes]:
-        """The receipts that were begun and not completed."""
+    def recover(self, batch: Batch) -> None:
+        """Give up the receipts that the last process has begun and not completed."""
         prefix = keys.file_receipt(b"")
-        return [key[len(prefix) :] for key, _ in self._engine.scan(_FILES, prefix, keys.after_prefix(prefix))]
+        for key, _ in self._engine.scan(_FILES, prefix, keys.after_prefix(prefix)):
+            if key == keys.file_receipt(_ORPHANS):
+                self.has_orphans = True
+            else:
+                self.give_up(batch, key[len(prefix) :])
+
+    def find_orphans(self) -> Generator[None, None, list[bytes]]:
+        """Search for their receipts. Each step looks at one file, and files may come and go in between: notes are read last, so
+        a receipt that was complete before has its own among them. Raises StorageDamaged.
+        """
+        self.has_orphans = False
+        complete: set[bytes] = set()
+        start, end = keys.FILE_PARTS, keys.after_prefix(keys.FILE_PARTS)
+        while first := [key for key, _ in self._engine.scan(_FILES, start, end, limit=1)]:
+            receipt = first[0].removeprefix(keys.FILE_PARTS)[:RECEIPT_BYTES]
+            if self._engine.get(_FILES, keys.file_receipt(receipt)) is None:
+                complete.add(receipt)
+            start = keys.file_part(receipt, keys.PARTS_MAX)
+            yield
+        for hash in self.hashes():
+            with suppress(StorageDamaged):
+                if file := self.find(hash):
+                    complete.discard(file.receipt)
+            yield
+        return sorted(complete)
+
+    def erase_orphans(self, batch: Batch, receipts: list[bytes]) -> None:
+        """Erase what a search has found."""
+        for receipt in receipts:
+            _erase_parts(batch, receipt)
+        if not self.has_orphans:
+            batch.delete(_FILES, keys.file_receipt(_ORPHANS))
 
     def find(self, hash: str) -> StoredFile | None:
         """A file, if all of it is here. Raises StorageDamaged."""
@@ -125,6 +164,8 @@ class FileStore:
             file = self.find(hash)
         except StorageDamaged:
             file = None
+            self.has_orphans = True
+            self.begin(batch, _ORPHANS)
         batch.delete(_FILES, keys.file_whole(hash))
         self._unwritten[hash] = None
         if file is None:
@@ -132,12 +173,12 @@ class FileStore:
         _erase_parts(batch, file.receipt)
         return file.size
 
-    def after(self, hash: str) -> list[str]:
-        """The next files in the order of their hashes. Empty at the end."""
-        prefix = keys.file_whole("")
-        start = keys.file_whole(hash) + b"\0" if hash else prefix
-        found = self._engine.scan(_FILES, start, keys.after_prefix(prefix), limit=FILES_AT_ONCE)
-        return [key[len(prefix) :].hex() for key, _ in found]
+    def hashes(self) -> Iterator[str]:
+        """All files, in the order of their hashes. A few are read at a time, so the caller may take its time."""
+        start = prefix = keys.file_whole("")
+        while found := [key for key, _ in self._engine.scan(_FILES, start, keys.after_prefix(prefix), limit=FILES_AT_ONCE)]:
+            yield from (key[len(prefix) :].hex() for key in found)
+            start = found[-1] + b"\0"
 
     def put_note(self, batch: Batch, name: bytes, body: bytes | None) -> None:
         """Store what somebody was promised about a file, or delete it with None."""

@@ -228,6 +228,8 @@ def waits_files(shard: ShardId, generation: int, hash: str = "") -> bytes:
 FILE_HASH_BYTES = 32
 PARTS_MAX = 0xFFFF_FFFF
 _FILES = b"\0files"
+FILE_PARTS = _FILES + b"\x02"
+"""The prefix in BUNDLES of the parts of all large files."""
 NAMED_CODE = b"\0code"
 """The prefix in BUNDLES of the hashes of code that records and history from peers have named."""
 
@@ -239,7 +241,7 @@ def file_whole(hash: str) -> bytes:
 
 def file_part(receipt: bytes, number: int) -> bytes:
     """The BUNDLES key of a part of a large file."""
-    return _FILES + b"\x02" + receipt + _U32.pack(number)
+    return FILE_PARTS + receipt + _U32.pack(number)
 
 
 def file_receipt(receipt: bytes) -> bytes:

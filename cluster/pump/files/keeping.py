@@ -54,13 +54,13 @@ class Keeping:
         """Those that are under way, step by step."""
         self._late: dict[ShardReplica, Hold] = {}
         """Those with a promise that needs a later command."""
-        for receipt in self._files.store.unfinished():
-            self._files.store.give_up(self._turn.batch, receipt)
+        self._files.store.recover(self._turn.batch)
 
     @property
     def busy(self) -> bool:
         """Whether something is to be looked at now."""
-        return bool(self._files.unread or self._looks or self._files.damaged or self._files.size_lost)
+        files = self._files
+        return bool(files.unread or self._looks or files.damaged or files.size_lost or files.store.has_orphans)
 
     @property
     def deadline_ms(self) -> float:
@@ -85,8 +85,10 @@ class Keeping:
         if now_ms >= self._all_ms:
             spares = now_ms < self._spared_ms
             self._all_ms = self._spared_ms if spares else math.inf
-            self._looks.append(self._look_at(self._all(), now_ms if spares else None))
+            self._looks.append(self._look_at(self._files.store.hashes(), now_ms if spares else None))
             self._files.doubtful |= dict.fromkeys([*self._files.lacking, *self._files.away])  # or they are sought for ever
+        if self._files.store.has_orphans and not self._looks:
+            self._looks.append(self._erase_orphans())
         if self._files.size_lost and not self._files.unread:
             self._files.size_lost, self._files.unread = False, dict.fromkeys(self._replicas)
         while self._files.unread:  # before anything is erased
@@ -114,12 +116,11 @@ class Keeping:
         if time_ms >= item.until_ms:  # the clock of the follower may be ahead
             replica.intake.propose_time(now_ms, time_ms, self._turn)
 
-    def _all(self) -> Iterator[str]:
-        """All files here."""
-        hashes = self._files.store.after("")
-        while hashes:
-            yield from hashes
-            hashes = self._files.store.after(hashes[-1])
+    def _erase_orphans(self) -> Iterator[None]:
+        """Erase the parts of files whose notes were damaged."""
+        with suppress(StorageDamaged):  # the next start searches again
+            receipts = yield from self._files.store.find_orphans()
+            self._files.store.erase_orphans(self._turn.batch, receipts)
 
     def _look_at(self, hashes: Iterable[str], sparing_ms: float | None = None) -> Iterator[None]:
         """Erase those of these files that nobody needs. sparing_ms: the time, if they go only after an hour without a name."""

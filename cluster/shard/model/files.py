@@ -253,7 +253,7 @@ class Files:
         try:
             self.store.find(hash)
         except StorageDamaged:
-            self.store.erase(batch, hash)
+            self.found_damaged(hash, batch)
         self.store.complete(batch, hash, file)
         self.lacks_no_more(hash)
 

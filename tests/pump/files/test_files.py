@@ -201,6 +201,29 @@ def test_a_file_whose_note_is_damaged_comes_again(then: str) -> None:
     assert has(damaged, sent["hash"])
 
 
+@pytest.mark.parametrize("crashes", [False, True])
+def test_the_parts_of_a_file_go_although_its_note_is_damaged(crashes: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Nothing said where they were. So they stayed on the disk for ever, also after an erasure."""
+    world, client, sent = with_upload()
+    kept = uploaded(client, "wall", film(2))
+    hang(client, "wall", "a", kept)
+    node = world.others(world.leader("wall", "album"))[0]
+    world.run_until(lambda: has(node, sent["hash"]) and has(node, kept["hash"]))
+    receipt = node.directory.files.store.find(kept["hash"]).receipt
+    node.engine.corrupt(Family.BUNDLES, keys.file_whole(sent["hash"]), b"rotten")
+    with monkeypatch.context() as patch:
+        if crashes:
+            patch.setattr(file_keeping.Keeping, "_erase_orphans", lambda keeping: iter(()))
+        later(world, HOLD_MS)
+    if crashes:
+        node.engine.sync()
+        node.crash()
+        node.boot()
+        world.run(1_000)
+    parts = [key for key, _ in node.engine.scan(Family.BUNDLES, keys.FILE_PARTS, keys.after_prefix(keys.FILE_PARTS))]
+    assert parts == [keys.file_part(receipt, 0), keys.file_part(receipt, 1)]
+
+
 def test_a_file_is_not_damaged_in_the_turn_in_which_its_last_part_comes() -> None:
     """That part was not written yet. So the node erased the file if somebody asked for it at once."""
     world, client, sent = with_upload()
