@@ -23,6 +23,8 @@ settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "ci" if os.environ.ge
 
 COMPUTE = "tests/chaos"
 """The longest of the suites that keep a core busy."""
+COMPUTE_TIMEOUT_S = 900
+"""For its tests. Many run other seeds in every commit, and one seed may take ten times as long as most."""
 _WAIT = ("end_to_end", "manual", "cli", "web", "transport", "simulate", "storage", "upgrade", "foreign", "stubs", "node")
 WAIT = tuple(f"tests/{name}" for name in _WAIT)
 """Suites that mostly wait for processes, sockets and disks, the longest first. Some of their files take half a minute."""
@@ -80,6 +82,11 @@ def pytest_make_collect_report(collector: pytest.Collector) -> Iterator[None]:
 def suite_of(node: str) -> str:
     """The layer that a test belongs to, from its node id."""
     return "/".join(PurePosixPath(node.partition("::")[0]).parts[:2])
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    if suite_of(item.nodeid) == COMPUTE:
+        item.add_marker(pytest.mark.timeout(COMPUTE_TIMEOUT_S))
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

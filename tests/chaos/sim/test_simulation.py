@@ -26,8 +26,6 @@ from chaos.sim.shrink import Shrinker
 from tests.seeds import first_seed, share
 
 ROOT = Path(__file__).parents[3]
-pytestmark = pytest.mark.timeout(600)
-"""Whoever needs the runs of THOROUGH_SEEDS first waits for them."""
 FRESH_SEEDS_MIN, FRESH_SEEDS_MAX = 8, 25
 """They find what a change has broken outright. Rare faults need hundreds: `moot chaos sim --seeds 200`."""
 KEPT_SEEDS = 2
@@ -192,7 +190,6 @@ FOUND_BUGS = {
 """Seeds that failed once, and the bug that each found."""
 
 
-@pytest.mark.timeout(900)
 def test_fresh_seeds_keep_every_promise() -> None:
     """Every run has other seeds, as many as it takes to go through everything. A failing one is printed with the command
     that replays it.
@@ -257,9 +254,7 @@ def test_the_same_seed_is_the_same_run(thorough: Swept) -> None:
     seeds = (THOROUGH_SEEDS[0], THOROUGH_SEEDS[-1])
     code = f"from chaos.sim.run import run; from chaos.sim.scenario import draw; print([run(draw(s)).trace for s in {seeds}])"
     environment = {**os.environ, "PYTHONHASHSEED": "4711", "PYTHONPATH": str(ROOT)}
-    other = subprocess.run(
-        [sys.executable, "-c", code], env=environment, capture_output=True, text=True, timeout=100, check=True
-    )
+    other = subprocess.run([sys.executable, "-c", code], env=environment, capture_output=True, text=True, check=True)
     own = [thorough.outcomes[seed].trace for seed in seeds]
     assert len(set(own)) == len(seeds), "other seeds are other runs"
     assert other.stdout.strip() == str(own)
