@@ -11,6 +11,8 @@ from cluster.overview.calls import Place, ask_one
 
 AMBIGUOUS: Final = "0.1.0"
 """Nodes of 0.2.0 say this of themselves, too."""
+MISREPORTED: Final = {"0.3.0.dev0": "0.3.0"}
+"""Releases that shipped with a development version number, by the number that their nodes report."""
 
 
 async def release_of(place: Place, told: str) -> str:
@@ -20,7 +22,7 @@ async def release_of(place: Place, told: str) -> str:
     So the node is asked for something that 0.1.0 does not know.
     """
     if told != AMBIGUOUS:
-        return told
+        return release_heard(told)
     try:
         await ask_one(place, "GetCounters")
     except PermissionDenied:
@@ -34,7 +36,7 @@ async def release_of(place: Place, told: str) -> str:
 
 def release_heard(told: str) -> str:
     """The release of a node that cannot be asked. told: what others have heard of it."""
-    return "0.1.0 or 0.2.0" if told == AMBIGUOUS else told
+    return "0.1.0 or 0.2.0" if told == AMBIGUOUS else MISREPORTED.get(told, told)
 
 
 def mixture(releases: Iterable[str | None]) -> str:

@@ -4,7 +4,7 @@
 
 That packs `cluster/` of the commit, without what no test needs, into `releases/VERSION-COMMIT.tar.bz2`. The file is committed,
 because a checkout may be shallow, and an unpacked source distribution has no history at all. VERSION is for a commit that calls
-itself something else: the code of 0.2.0 says that it is 0.1.0.
+itself something else: the code of 0.2.0 says that it is 0.1.0, and that of 0.3.0 that it is 0.3.0.dev0.
 """
 
 from __future__ import annotations

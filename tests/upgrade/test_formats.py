@@ -50,6 +50,8 @@ from tests.upgrade.showcase import Showcase
 from tests.upgrade.voyage import Voyage
 
 RELEASES = sorted(path.name for path in SAMPLES.iterdir())
+ANSWERS_OF = {"0.2.0": 1, "0.3.0": 2}
+"""The `NodeCall.answers` that the nodes of each release send."""
 FORMATS = formats()
 PAGE = Path(__file__).parents[2] / "docs" / "internals" / "formats.md"
 
@@ -315,12 +317,16 @@ def gained(answer: Any, known: frozenset[str], path: tuple[str, ...] = ()) -> It
             yield from gained(field.message_type, known, (*path, field.name))
 
 
-def test_answers_to_nodes_of_the_last_release_lack_what_their_gateways_would_refuse() -> None:
+@pytest.mark.parametrize("release", [each for each in RELEASES if each != "0.1.0"])  # 0.1.0 relays no calls
+def test_answers_to_nodes_of_a_release_lack_what_their_gateways_would_refuse(release: str) -> None:
     """A call that names a node is passed on to it, and its answer goes through the gateway that was asked."""
-    lines = (SAMPLES / "0.2.0" / "proto.txt").read_text().splitlines()
+    lines = (SAMPLES / release / "proto.txt").read_text().splitlines()
     known = frozenset(line.partition(" = ")[0] for line in lines)
     methods = {line.partition("(")[0].rpartition(".")[2] for line in lines if ".AdminService." in line}
     service = admin_pb2.DESCRIPTOR.services_by_name["AdminService"]
     answers = {method.name: sorted(gained(method.output_type, known)) for method in service.methods if method.name in methods}
-    left_out = {method: sorted(fields) for method, fields in ADDED_TO_ANSWERS.items()}
-    assert {method: fields for method, fields in answers.items() if fields} == left_out
+    left_out = {
+        method: sorted(path for path, since in ADDED_TO_ANSWERS.get(method, {}).items() if since > ANSWERS_OF[release])
+        for method in answers
+    }
+    assert answers == left_out
