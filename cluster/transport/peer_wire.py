@@ -32,8 +32,13 @@ from cluster.transport.peer import Refusal
 
 MAGIC: Final = b"MOOTPEER"
 PROTOCOL_VERSION_MIN: Final = 1
-PROTOCOL_VERSION_MAX: Final = 3
-"""Version 2 knows the channels `join` and `access` of the system document, and compressed frames."""
+PROTOCOL_VERSION_MAX: Final = 4
+"""The newest protocol version that this node speaks. Each version includes the earlier ones, so test for a feature with `>=`.
+
+Version 2 (release 0.2) adds compressed frames, and the channels `join` and `access` of the system document.
+Version 3 (release 0.3) adds bundle format 3, and the commands that need `LIMITS_PROTOCOL_VERSION`.
+Version 4 (release 0.4) adds no messages. It identifies the nodes that can run code deployed by that release.
+"""
 HELLO_BYTES_MAX: Final = 4096
 """The largest frame that a peer may send before its Hello was accepted."""
 
