@@ -32,6 +32,18 @@ def loaded_from(path: Path, settings: Settings | None = None) -> DocumentProgram
     return BundleLoader(settings).load(bundle.from_path(path).encode())
 
 
+def handler_source(body: str, top: str = "", result: str = "None") -> str:
+    """The source of a document whose only handler, `go`, runs these statements."""
+    return (
+        "from cluster import Command, Document, OrderedSet, Record, Refused, Table, Text, anyone, field, on, read\n"
+        + textwrap.dedent(top)
+        + "\nclass Stage(Document):\n    gate = anyone\n    title: str = field.public('before')\n"
+        + f"    @on.message\n    def go(self, ctx: Command) -> {result}:\n        self.title = 'after'\n"
+        + textwrap.indent(textwrap.dedent(body).strip(), " " * 8)
+        + "\n"
+    )
+
+
 class Stage:
     """One document of a deployed source, and the log it was fed."""
 
@@ -107,15 +119,7 @@ def handler(stage: Callable[..., Stage]) -> Callable[..., Outcome]:
     """Runs statements as the body of one handler."""
 
     def run(body: str, settings: Settings | None = None, top: str = "", result: str = "None") -> Outcome:
-        source = (
-            "from cluster import Command, Document, OrderedSet, Record, Refused, Table, Text, anyone, field, on, read\n"
-            + textwrap.dedent(top)
-            + "\nclass Stage(Document):\n    gate = anyone\n    title: str = field.public('before')\n"
-            + f"    @on.message\n    def go(self, ctx: Command) -> {result}:\n        self.title = 'after'\n"
-            + textwrap.indent(textwrap.dedent(body).strip(), " " * 8)
-            + "\n"
-        )
-        made = stage(source, settings)
+        made = stage(handler_source(body, top, result), settings)
         before = made.instance.dump()
         outcome = made.run("go")
         if outcome.code is not Code.OK:

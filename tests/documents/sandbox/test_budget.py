@@ -1,11 +1,13 @@
-"""Handlers that would run, grow or recurse without end cost their budget, in bounded time and memory, and nothing else."""
+"""Handlers that would run, grow or recurse without end use up their budget, in bounded memory, and change nothing.
+
+`python -m tests.documents.sandbox.benchmark` measures how much CPU time each of them gets for its budget.
+"""
 
 from __future__ import annotations
 
 import json
 import resource
 import textwrap
-import time
 from collections.abc import Callable
 from typing import Any
 
@@ -13,11 +15,12 @@ import pytest
 
 from cluster.documents.runtime import Code, Outcome
 
-SECONDS_MAX = 3.0
 MEMORY_MAX = 512 * 1024 * 1024
 
 Handler = Callable[..., Outcome]
 
+# A loop around an expensive operation runs a few times as many rounds as the budget pays for. If the operation were charged too
+# little, the loop would finish, whereas `while True` would still use up the budget, only later.
 WITHOUT_END = {
     "loop": "while True:\n    pass",
     "loop that continues": "while True:\n    continue",
@@ -70,29 +73,33 @@ WITHOUT_END = {
     "join": "('x' * 100000).join([''] * 100000)",
     "join of range": "','.join(str(number) for number in range(10**12))",
     "to_bytes": "(1).to_bytes(10**12, 'big')",
-    "sort again and again": "xs = list(range(100000))\nwhile True:\n    xs.sort(key=lambda x: -x)",
-    "search again and again": "xs = list(range(100000))\nwhile True:\n    10**9 in xs",
-    "count again and again": "xs = [0] * 1000000\nwhile True:\n    xs.count(1)",
-    "insert in front again and again": "xs = [0] * 1000000\nwhile True:\n    xs.insert(0, 1)",
-    "pop in front again and again": "xs = [0] * 1000000\nwhile True:\n    xs.pop(0)\n    xs.append(1)",
-    "delete in front again and again": "xs = [0] * 1000000\nwhile True:\n    del xs[0]\n    xs.append(1)",
-    "copy by slice": "xs = [0] * 1000000\nwhile True:\n    ys = xs[:]",
-    "compare again and again": "a = [0] * 1000000\nb = [0] * 1000000\nwhile True:\n    a == b",
+    "sort again and again": "xs = list(range(100000))\nfor _ in range(10):\n    xs.sort(key=lambda x: -x)",
+    "search again and again": "xs = list(range(100000))\nfor _ in range(50):\n    10**9 in xs",
+    "count again and again": "xs = [0] * 1000000\nfor _ in range(10):\n    xs.count(1)",
+    "insert in front again and again": "xs = [0] * 1000000\nfor _ in range(200):\n    xs.insert(0, 1)",
+    "pop in front again and again": "xs = [0] * 1000000\nfor _ in range(200):\n    xs.pop(0)\n    xs.append(1)",
+    "delete in front again and again": "xs = [0] * 1000000\nfor _ in range(200):\n    del xs[0]\n    xs.append(1)",
+    "copy by slice": "xs = [0] * 1000000\nfor _ in range(20):\n    ys = xs[:]",
+    "compare again and again": "a = [0] * 1000000\nb = [0] * 1000000\nfor _ in range(10):\n    a == b",
     "strings compared in a search": "a = 'x' * 1000000\nxs = [a + 'y'] * 1000000\na + 'z' in xs",
-    "dictionary merged again and again": "d = {n: n for n in range(10000)}\nwhile True:\n    e = d | d",
-    "reversed copy": "xs = [0] * 1000000\nwhile True:\n    list(reversed(xs))",
-    "int of text again and again": "text = '1' * 600\nwhile True:\n    int(text)",
-    "text of int again and again": "n = 10**600\nwhile True:\n    str(n)",
-    "multiply again and again": "n = 10**300\nwhile True:\n    n * n",
-    "decimal functions": "from decimal import Decimal\nd = Decimal('1.23456789012345678901')\nwhile True:\n    d.ln()",
-    "decimal powers": "from decimal import Decimal\nd = Decimal('1.23456789012345678901')\nwhile True:\n    d ** 999",
+    "dictionary merged again and again": "d = {n: n for n in range(10000)}\nfor _ in range(1000):\n    e = d | d",
+    "reversed copy": "xs = [0] * 1000000\nfor _ in range(10):\n    list(reversed(xs))",
+    "int of text again and again": "text = '1' * 600\nfor _ in range(30000):\n    int(text)",
+    "text of int again and again": "n = 10**600\nfor _ in range(200000):\n    str(n)",
+    "multiply again and again": "n = 10**300\nfor _ in range(100000):\n    n * n",
+    "decimal functions": (
+        "from decimal import Decimal\nd = Decimal('1.23456789012345678901')\nfor _ in range(10000):\n    d.ln()"
+    ),
+    "decimal powers": (
+        "from decimal import Decimal\nd = Decimal('1.23456789012345678901')\nfor _ in range(30000):\n    d ** 999"
+    ),
     "long decimals": "from decimal import Decimal\nd = Decimal('9' * 1000)\nwhile True:\n    d / d",
     "long divisions": "n = 3 ** 1200\nm = 7 ** 300\nwhile True:\n    n // m",
-    "modular powers": "n = 3 ** 1200\nm = 7 ** 700\nwhile True:\n    pow(n, n, m)",
-    "modular inverses": "n = 2 ** 2047 - 1\nm = 3 ** 1290\nwhile True:\n    pow(n, -1, m)",
+    "modular powers": "n = 3 ** 1200\nm = 7 ** 700\nfor _ in range(20):\n    pow(n, n, m)",
+    "modular inverses": "n = 2 ** 2047 - 1\nm = 3 ** 1290\nfor _ in range(4000):\n    pow(n, -1, m)",
     "statistics of decimals": (
         "from decimal import Decimal; from statistics import stdev\nfar = [Decimal('1e600'), Decimal('1e-600')]\n"
-        "while True:\n    stdev(far)"
+        "for _ in range(6000):\n    stdev(far)"
     ),
     "itertools count": "from itertools import count\nfor n in count():\n    pass",
     "itertools product": "from itertools import product\nlist(product(range(10), repeat=30))",
@@ -103,43 +110,43 @@ WITHOUT_END = {
     "filter": "list(filter(None, range(10**12)))",
     "exponential sharing, compared": "a = [1]\nb = [1]\nfor n in range(60):\n    a = [a, a]\n    b = [b, b]\na == b",
     "exponential sharing, shown": "a = [1]\nfor n in range(60):\n    a = [a, a]\nstr(a)",
-    "text field growth": "while True:\n    self.title = self.title + 'x' * 1000",
-    "print": "while True:\n    print('x' * 1000)",
+    "text field growth": "for _ in range(5000):\n    self.title = self.title + 'x' * 1000",
+    "print": "for _ in range(10000):\n    print('x' * 1000)",
     "nested quantifiers": "while True:\n    'a,b,c'.split(',')",
-    "match star": "xs = [0] * 1000000\nwhile True:\n    match xs:\n        case [first, *rest]:\n            pass",
-    "shuffle": "xs = list(range(100000))\nwhile True:\n    ctx.random.shuffle(xs)",
+    "match star": "xs = [0] * 1000000\nfor _ in range(20):\n    match xs:\n        case [first, *rest]:\n            pass",
+    "shuffle": "xs = list(range(100000))\nfor _ in range(10):\n    ctx.random.shuffle(xs)",
     "random bytes": "ctx.random.bytes(10**12)",
     "text that is cut before its position": (
         "from io import StringIO\ntext = StringIO()\ntext.write('x' * 10**6)\n"
-        "while True:\n    text.seek(0, 2)\n    text.truncate(0)\n    text.write('x')"
+        "for _ in range(20):\n    text.seek(0, 2)\n    text.truncate(0)\n    text.write('x')"
     ),
     "long text that is no member": (
         "from enum import Enum\ntext, Suit = 'x' * 10**6, Enum('Suit', 'HEART')\n"
-        "while True:\n    try:\n        Suit(text)\n    except ValueError:\n        pass"
+        "for _ in range(20):\n    try:\n        Suit(text)\n    except ValueError:\n        pass"
     ),
     "long text that is no date": (
         "from contextlib import suppress; from datetime import date\ntext = 'x' * 10**6\n"
-        "while True:\n    with suppress(ValueError):\n        date.fromisoformat(text)"
+        "for _ in range(20):\n    with suppress(ValueError):\n        date.fromisoformat(text)"
     ),
-    "short lines": "from io import StringIO\nwhile True:\n    StringIO('\\n' * 10**6).readlines()",
-    "short texts": "from io import StringIO\ntexts = [''] * 10**6\nwhile True:\n    StringIO().writelines(texts)",
+    "short lines": "from io import StringIO\nfor _ in range(5):\n    StringIO('\\n' * 10**6).readlines()",
+    "short texts": "from io import StringIO\ntexts = [''] * 10**6\nfor _ in range(5):\n    StringIO().writelines(texts)",
     "short rows": (
         "from csv import writer; from io import StringIO\nrows = [[]] * 10**6\n"
-        "while True:\n    writer(StringIO()).writerows(rows)"
+        "for _ in range(2):\n    writer(StringIO()).writerows(rows)"
     ),
-    "merge of many": "from heapq import merge\nrows = [[]] * 10**4\nwhile True:\n    list(merge(*rows))",
+    "merge of many": "from heapq import merge\nrows = [[]] * 10**4\nfor _ in range(100):\n    list(merge(*rows))",
     "rows with long names": (
-        "from csv import DictReader\nname = tuple(range(10**5))\nlist(DictReader((str(n) for n in range(10**12)), [name]))"
+        "from csv import DictReader\nname = tuple(range(10**5))\nlist(DictReader((str(n) for n in range(50)), [name]))"
     ),
     "written rows with long names": (
         "from csv import DictWriter; from io import StringIO\nname = tuple(range(10**5))\n"
-        "table = DictWriter(StringIO(), [name])\nwhile True:\n    table.writerow({})"
+        "table = DictWriter(StringIO(), [name])\nfor _ in range(20):\n    table.writerow({})"
     ),
 }
 
 LONG_TEXT = """
 text = '-' * 1_000_000
-while True:
+for _ in range(100):
     try:
         {}
     except Exception:
@@ -156,29 +163,33 @@ WITHOUT_END |= {
 }
 
 WITHOUT_END |= {
-    f"{change} for long sets": f"xs = list(range(60000))\na, b = OrderedSet(xs), OrderedSet(xs)\nwhile True:\n    {change}"
+    f"{change} for long sets": (
+        f"xs = list(range(60000))\na, b = OrderedSet(xs), OrderedSet(xs)\nfor _ in range(100):\n    {change}"
+    )
     for change in ("a.update(xs)", "a |= b", "a &= b", "a -= b", "a ^= b", "a - b", "b - xs", "xs - a", "a & xs")
 }
 WITHOUT_END |= {
-    f"{kind}.fromkeys": f"from collections import {kind}\nxs = list(range(60000))\nwhile True:\n    {kind}.fromkeys(xs)"
+    f"{kind}.fromkeys": (
+        f"from collections import {kind}\nxs = list(range(60000))\nfor _ in range(200):\n    {kind}.fromkeys(xs)"
+    )
     for kind in ("OrderedDict", "defaultdict")
 }
 
 
+def imports_and_body(name: str) -> tuple[str, str]:
+    """The two parts of a handler in `WITHOUT_END`. Its first line may hold imports, which belong at the top of the module."""
+    first, _, rest = WITHOUT_END[name].partition("\n")
+    return (first, rest) if first.startswith("from ") else ("", WITHOUT_END[name])
+
+
 @pytest.mark.parametrize("name", WITHOUT_END)
 def test_work_without_end_uses_up_the_steps_and_is_rolled_back(handler: Handler, name: str) -> None:
-    body = WITHOUT_END[name]
-    top = ""
-    if body.startswith("from "):
-        top, _, body = body.partition("\n")
+    top, body = imports_and_body(name)
     memory = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024
-    started = time.process_time()
     outcome = handler(body, top=top)
-    elapsed = time.process_time() - started
     assert outcome.code is Code.BUDGET, (outcome.code, outcome.answer, outcome.error)
     assert json.loads(outcome.answer) == {"limit": "steps"}
     assert outcome.steps == 1_000_000
-    assert elapsed < SECONDS_MAX
     assert resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024 - memory < MEMORY_MAX
 
 
