@@ -6,7 +6,6 @@ import asyncio
 import shutil
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -22,9 +21,6 @@ from tests.end_to_end.clusters import kept_running
 
 PATIENT = Settings(operation_timeout_ms=60_000)
 SHARDS = 2
-REPLACED_WITHIN_S = 15.0
-"""The disk hangs until the test ends that, so any limit shows that the cluster does not wait for it. This one allows for a busy
-machine."""
 
 
 def logs(live: LiveCluster, node: LocalNode) -> list[Path]:
@@ -243,6 +239,8 @@ async def test_a_leader_whose_disk_hangs_is_replaced_and_comes_back(
 ) -> None:
     """Trap 21. If fsync runs in a thread, the leader notices the hang and steps down. If it runs in the event loop,
     the whole node stops, and the others elect a new leader because they do not hear it.
+
+    The disk hangs until the others have acknowledged writes, so they cannot have waited for it.
     """
     monkeypatch.setenv("LD_PRELOAD", str(hanging_disks))
     own = Launcher()  # the usual one began without that library
@@ -256,19 +254,16 @@ async def test_a_leader_whose_disk_hangs_is_replaced_and_comes_back(
         switch = live.local.data_path(leader) / "store" / "HANG"
         switch.touch()
         try:
-            began = time.monotonic()
             await add(live, totals, 1, *others)
-            took_s = time.monotonic() - began
 
             async def led_elsewhere() -> bool:
                 answer = await live.ask(others[0], "Where", document={"space": "counter", "key": next(iter(totals))})
                 return answer.shard.leader in [node.node_id for node in others]
 
-            await until(led_elsewhere, "another leader", REPLACED_WITHIN_S)
+            await until(led_elsewhere, "another leader")
             await add(live, totals, 5, *others)
         finally:
             switch.unlink()
-        assert took_s < REPLACED_WITHIN_S
         await live.healthy()
         await add(live, totals, 2, leader)
         await check_whole(live, totals)

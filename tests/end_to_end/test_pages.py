@@ -15,8 +15,6 @@ from tests.web.test_live_page import NOTES
 pytestmark = pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed; this test is about pages in a browser")
 
 NAMES = ("ann@acme", "ben@acme")
-HANG_MS = 10_000
-"""A page tries another node after 2 to 4 s without a word. If the leader hangs, there is an election too."""
 COUNT_WHOLE_VIEWS = """
 window.wholeViews = 0;
 window.WebSocket = class extends WebSocket {
@@ -29,7 +27,7 @@ window.WebSocket = class extends WebSocket {
 };
 """
 WRITE = """
-Object.assign(window, { sent: 0, answered: 0, longest: 0, wrong: [], writing: true });
+Object.assign(window, { sent: 0, answered: 0, wrong: [], writing: true });
 const name = new URLSearchParams(location.search).get("as");
 notes.subscribe((view) => {
   const own = view.said.filter((text) => text.startsWith(name));
@@ -38,10 +36,8 @@ notes.subscribe((view) => {
 const write = () => {
   if (!writing) return;
   const text = `${name} ${sent++}`;
-  const began = performance.now();
   notes.send("say", { text }, { optimistic: (view) => ({ ...view, said: [...view.said, text] }) }).then(() => {
     answered++;
-    longest = Math.max(longest, performance.now() - began);
   });
   area.setRangeText(name[0], area.selectionEnd, area.selectionEnd, "end");
   area.dispatchEvent(new InputEvent("input"));
@@ -58,7 +54,11 @@ async def goes_on(tabs: list[Tab]) -> None:
 
 
 async def fail_in_turn(live: LiveCluster, tabs: list[Tab]) -> None:
-    """Kill one node, pause the next and stop the third, until each was everything. So each fault meets a node with a page."""
+    """Kill one node, pause the next and stop the third, until each was everything. So each fault meets a node with a page.
+
+    A fault lasts until both pages have made progress. `tests/gateway/hung_gateways.mjs` checks, in simulated time, how soon a
+    page leaves a silent node.
+    """
     for first in range(3):
         killed, paused, stopped = live.nodes[first:] + live.nodes[:first]
         await live.kill(killed)
@@ -108,7 +108,6 @@ async def test_pages_lose_nothing_whatever_happens_to_the_nodes(folder: Path, tm
             assert await tab.run("notes.view") == {**document.value, "cursors": {}}
             assert await tab.run("area.value") == document.value["body"]
             assert await tab.run("wrong") == []
-            assert await tab.run("longest") < HANG_MS
             assert await tab.run("wholeViews") <= 2
             assert tab.complaints == []
         assert sorted(document.value["said"]) == sorted(

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import shutil
-import time
 from pathlib import Path
 from typing import Any
 
@@ -35,22 +34,19 @@ async def settled(live: LiveCluster) -> bool:
 
 
 async def test_replicas_of_a_dead_node_are_rebuilt_while_clients_write(tmp_path: Path) -> None:
+    """`tests/pump/placement` checks, in simulated time, that the rebuild does not start early."""
     async with LiveCluster(tmp_path / "cluster", 5, shards=4, settings=SETTINGS) as live:
         await live.deploy("ledger", LEDGER)
         async with Load(live, [f"rebuilt-{number}" for number in range(3)]) as load:
             await until(lambda: settled(live), "the replicas are where they should be")
             answer = await until(lambda: placement(live), "a controller")
             dead = next(node for node in live.nodes if node.node_id != answer.node_id)
-            killed = time.monotonic()
             await live.kill(dead)
             await until(lambda: _left(live, dead.node_id), f"nothing is on {dead.node_id} any more", 90)
-            took_s = time.monotonic() - killed
-            assert took_s > DEAD_AFTER_MS / 1000
             await until(lambda: settled(live), "the replicas are where they should be", 60)
             await load.flows()
             await load.settle()
             assert await load.verify() > 0
-        print(f"\n  rebuilt {took_s - DEAD_AFTER_MS / 1000:.1f} s after the node counted as dead")
 
         async def commands_show_it() -> None:
             listed = await moot_tells(live, "shards", "list", that=bool)

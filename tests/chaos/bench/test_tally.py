@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import time
+import itertools
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
-from chaos.bench.tally import _add
+from chaos.bench import tally
 
 
 class Tally:
@@ -28,8 +29,9 @@ class Tally:
 
 
 @pytest.mark.parametrize("rate", [1.0, 50.0, 5_000.0])
-async def test_every_addition_is_counted(rate: float) -> None:
+async def test_every_addition_is_counted(rate: float, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(tally, "time", SimpleNamespace(perf_counter=itertools.count(0.0, 0.01).__next__))
     client: Any = Tally()
-    added, took_ms = await _add(client, rate, time.perf_counter() + 0.1)
+    added, took_ms = await tally._add(client, rate, until_s=0.1)
     assert added == client.value >= 1
     assert took_ms

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import time
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -17,20 +17,27 @@ from cluster.overview.calls import Way
 async def test_it_is_not_healthy_before_its_faults_have_ended(monkeypatch: pytest.MonkeyPatch) -> None:
     """A cut link alone may show in no status: gossip goes on, and the shards keep their leaders."""
     asked: list[tuple[str, dict[str, Any]]] = []
+    checked_at_s: list[float] = []
+    now_s = 0.0
 
     async def ask(node: str, method: str, **fields: Any) -> None:
         asked.append((node, fields))
 
+    async def sleep(seconds: float) -> None:
+        nonlocal now_s
+        now_s += seconds
+
     async def looks_healthy(places: object) -> None:
-        """It always does."""
+        checked_at_s.append(now_s)
 
     way = Way([], lambda who: {})
     tested = RunningCluster(way, {name: way.at(name) for name in ("n1", "n2")})
     monkeypatch.setattr(tested, "ask", ask)
     monkeypatch.setattr(running_cluster, "until_healthy", looks_healthy)
-    began_s = time.monotonic()
+    monkeypatch.setattr(running_cluster, "time", SimpleNamespace(monotonic=lambda: now_s))
+    monkeypatch.setattr(running_cluster.asyncio, "sleep", sleep)
     cut = PlannedFault(at_s=0, for_s=0.2, cut="n1 > n2")
     await tested.fail({0: FaultOn(cut, frozenset(), frozenset({("n1", "n2")}))})
     await tested.healthy()
-    assert time.monotonic() - began_s >= cut.for_s
+    assert checked_at_s == [running_cluster.ANSWER_S + cut.for_s]
     assert asked == [("n1", {"fault": FAULTS["cut"], "duration_ms": 200, "peers": ["n2"], "delay_ms": 0})]
