@@ -105,13 +105,14 @@ class InboundConnections:
         room = INTRODUCTIONS_MAX // 2 if stranger else INTRODUCTIONS_MAX
         if self._on_introduction is None or len(self._introductions) >= room:
             return False
-        task = asyncio.ensure_future(self._answer(self._on_introduction(introduction, inbound.shown), inbound))
+        task = asyncio.ensure_future(self._answer(self._on_introduction, introduction, inbound))
         self._introductions.add(task)
         task.add_done_callback(self._introductions.discard)
         return True
 
-    async def _answer(self, answer: Awaitable[Introduced], inbound: Inbound) -> None:
-        inbound.finish(encode_introduced(await answer))
+    async def _answer(self, respond: OnIntroduction, introduction: Introduction, inbound: Inbound) -> None:
+        # The task calls `respond` itself: if it is cancelled before its first step, no coroutine is left that nothing awaits.
+        inbound.finish(encode_introduced(await respond(introduction, inbound.shown)))
 
     def opened(self, inbound: Inbound) -> Refusal | None:
         now = asyncio.get_running_loop().time()
