@@ -7,6 +7,7 @@ with the output that the page shows, to tell equal commands apart. Commands with
 from __future__ import annotations
 
 import asyncio
+import re
 import shutil
 import time
 from collections.abc import Callable, Mapping
@@ -363,3 +364,5 @@ OTHER_OUTPUT: Final = {
     "moot shards move 1 --from n1": "a step that ends between two questions to the leader is not shown",
 }
 """Why a command runs, but shows something else here than on the page."""
+PROGRESS: Final = re.compile(r"(\d+ shards?|nothing is) left on n\d")
+"""Lines that a command prints only if it polls while the work is in that state. tests/cli checks them with a scripted node."""

@@ -117,7 +117,7 @@ def attempted(reader: Reader, clusters: Clusters, typed: Typed) -> str:
     reader.local = clusters.secure if entry(stages.SECURE, typed) else clusters.plain
     if before := entry(stages.BEFORE, typed):
         before(reader)
-    shown = () if entry(stages.OTHER_OUTPUT, typed) else typed.shown
+    shown = () if entry(stages.OTHER_OUTPUT, typed) else [line for line in typed.shown if not stages.PROGRESS.match(line)]
     if begun := entry(stages.FOLLOWED, typed):
         following = reader.follow(typed.text, begun)
         if meanwhile := entry(stages.MEANWHILE, typed):
