@@ -53,7 +53,7 @@ async def test_an_object_that_hangs_holds_up_no_other_and_errors_are_passed_on()
 
 
 async def test_what_nobody_waits_for_any_more_is_not_read_when_the_store_is_back() -> None:
-    away, answered = threading.Event(), asyncio.Event()
+    away, answers = threading.Event(), asyncio.Semaphore(0)
     downloads, read = Downloads(), []
 
     def answer_late(name: str) -> bytes:
@@ -67,11 +67,12 @@ async def test_what_nobody_waits_for_any_more_is_not_read_when_the_store_is_back
     reads = ArchiveReads(loop, archiver, store)
     first = [f"first {number}" for number in range(THREADS)]
     for name in (*first, "given up", "wanted"):
-        downloads.add(Download(name, bytes.upper), lambda content, now_ms, name=name: name == "wanted" and answered.set())
+        downloads.add(Download(name, bytes.upper), lambda content, now_ms: answers.release())
     reads.begin()
     downloads.drop("given up")
     away.set()
-    await answered.wait()
+    for _ in (*first, "wanted"):  # the threads finish in any order
+        await answers.acquire()
     assert sorted(read) == [*first, "wanted"]
     reads.stop()
 
