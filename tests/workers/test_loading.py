@@ -36,7 +36,7 @@ def names(path: Path) -> list[str]:
         ("queue.py", TILL.encode(), r"queue\.py has the name of another module"),
         ("till.sync-conflict.py", TILL.encode(), r"sync-conflict\.py cannot be imported"),
         ("till.py", TILL.encode("utf-16"), r"till\.py is in UTF-16"),
-        ("till.py", TILL.replace("paid", "gebührenfrei").encode("cp1252"), r"utf-8.*till\.py"),
+        ("till.py", TILL.replace("paid", "gebührenfrei").encode("cp1252"), r"(?i)utf-8.*till\.py"),
         ("till.py", TILL.replace("def ", "def\N{NO-BREAK SPACE}").encode(), r"U\+00A0.*till\.py, line 5"),
     ],
     ids=["taken", "copy", "utf-16", "cp1252", "pasted"],
