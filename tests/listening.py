@@ -11,6 +11,7 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 TIMEOUT_S = 60.0
+"""A guard against hangs. It is far longer than any wait on a busy machine."""
 
 Serve = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 

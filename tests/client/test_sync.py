@@ -21,6 +21,7 @@ from cluster.errors import InvalidName, OutcomeUnknown, Unavailable, UnknownDocu
 from cluster.ids import Position
 from cluster.sync import Client, Handle, WrongLoop, connect
 from tests.client.cluster_of_gateways import Gateways, gateways
+from tests.listening import TIMEOUT_S
 
 ALICE = "alice@acme"
 
@@ -42,7 +43,7 @@ def client(cluster: Gateways) -> Iterator[Client]:
 
 def until(condition: Callable[[], bool]) -> None:
     """Wait for what another thread does."""
-    deadline = time.monotonic() + 10
+    deadline = time.monotonic() + TIMEOUT_S
     while not condition():
         assert time.monotonic() < deadline, "the condition did not come true in time"
         time.sleep(0.005)
@@ -95,7 +96,7 @@ def test_a_watch_is_an_iterator_that_can_have_a_time_limit(cluster: Gateways, cl
         with pytest.raises(TimeoutError):
             watch.next(timeout=0.01)
         client.send("text", "a", "echo", b"7")
-        assert watch.next(timeout=10).view["last"] == 7
+        assert watch.next(timeout=TIMEOUT_S).view["last"] == 7
         threading.Timer(0.05, watch.close).start()
         assert list(watch) == [], "whoever closes it ends the iteration"
     until(lambda: not cluster.backend.documents["text", "a"].watchers)
@@ -111,7 +112,7 @@ def test_a_time_limit_loses_no_step_of_a_watch(client: Client) -> None:
             try:
                 change = watch.next(timeout=0)
             except TimeoutError:
-                change = watch.next(timeout=2)
+                change = watch.next(timeout=TIMEOUT_S)
             assert change.view["last"] == number
 
 

@@ -2,12 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+import asyncio
+from collections.abc import AsyncIterator, Callable, Mapping
 
 import pytest
 
 from cluster.gateway import audit
 from tests.gateway.serving import Caller, serving
+from tests.idle_time import IdleTimeLoop
+
+
+def pytest_asyncio_loop_factories() -> Mapping[str, Callable[[], asyncio.AbstractEventLoop]]:
+    """These tests set short timeouts, which a busy machine must not use up."""
+    return {"asyncio": IdleTimeLoop}
 
 
 @pytest.fixture(autouse=True)

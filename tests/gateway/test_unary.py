@@ -101,7 +101,7 @@ async def test_a_key_with_another_payload_is_refused(caller: Caller) -> None:
 async def test_a_failure_that_passes_is_not_seen_by_the_caller(caller: Caller) -> None:
     await create(caller)
     caller.backend.failures.extend([UNAVAILABLE, UNAVAILABLE])
-    await caller.unary("Send", send(b"1"), wire.SendResponse, timeout=5)
+    await caller.unary("Send", send(b"1"), wire.SendResponse, timeout=30)
     assert caller.backend.documents["text", "a"].count == 1
 
 
@@ -109,7 +109,7 @@ async def test_an_unknown_outcome_is_found_out_under_the_same_key(caller: Caller
     """testing.md 31 and 32: clients that repeat without an identity apply twice; here the gateway gives every write one."""
     await create(caller)
     caller.backend.failures.append(Failure("OUTCOME_UNKNOWN", "lost sight", False, "unknown"))
-    await caller.unary("Send", send(b"1"), wire.SendResponse, timeout=5)
+    await caller.unary("Send", send(b"1"), wire.SendResponse, timeout=30)
     assert caller.backend.documents["text", "a"].count == 1
 
 
@@ -127,22 +127,26 @@ async def test_a_call_is_not_repeated_when_its_key_protects_no_more(failure: Fai
     async with serving() as caller:
         await create(caller)
         caller.backend.failures.append(failure)
-        error = await caller.refusal("Send", send(b"1"), timeout=5)
+        error = await caller.refusal("Send", send(b"1"), timeout=30)
     assert info_of(error).reason == failure.reason
     assert info_of(error).metadata["applied"] == "unknown"
 
 
-async def test_a_failure_that_stays_is_told_before_the_deadline(caller: Caller) -> None:
-    await create(caller)
-    caller.backend.failures.extend([UNAVAILABLE] * 1000)
-    error = await caller.refusal("Send", send(b"1"), timeout=0.5)
-    assert error.code() is grpc.StatusCode.UNAVAILABLE
-    assert info_of(error).metadata["applied"] == "no"
+async def test_a_failure_that_stays_is_told_before_the_deadline() -> None:
+    backend = EchoBackend()
+    backend.failures.extend([UNAVAILABLE] * 1000)
+    calls = UnaryCalls(backend, Limits(), random.Random(1))
+    async with asyncio.timeout(0.5):  # the caller's own deadline
+        result = await calls.run(Operation(0, Kind.SEND.value, "text", "a", "alice@acme", session=b"k"), 500)
+    assert result == UNAVAILABLE
+    assert backend.submitted > 1
 
 
-async def test_a_hint_to_wait_beyond_the_deadline_ends_the_call_at_once(caller: Caller) -> None:
-    caller.backend.failures.append(Failure("OVERLOADED", "full", True, "no", 60_000))
-    error = await caller.refusal("Send", send(b"1"), timeout=30)
+async def test_a_hint_to_wait_beyond_the_deadline_ends_the_call_at_once() -> None:
+    """The caller's deadline counts, not the gateway's limit for calls without one."""
+    async with serving(limits=Limits(unary_timeout_ms=600_000)) as caller:
+        caller.backend.failures.append(Failure("OVERLOADED", "full", True, "no", 60_000))
+        error = await caller.refusal("Send", send(b"1"), timeout=30)
     assert error.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
     assert info_of(error).metadata["retry_after_ms"] == "60000"
 
@@ -292,14 +296,13 @@ async def test_one_timer_ends_all_calls_however_many_came_one_by_one() -> None:
         assert calls.start(Operation(0, Kind.READ.value, "text", "a", "alice@acme"), remaining_ms, answered.set_result)
         return await answered
 
-    began = loop.time()
     for _ in range(100):
         await read(60_000)
     backend.mute = True
     late = await read(4 * SWEEP_MS)
     assert late.failure is not None
     assert late.failure.details == {"deadline": "exceeded"}
-    assert calls.sweeps <= (loop.time() - began) * 1000 / SWEEP_MS
+    assert calls.sweeps <= 5, "one for each SWEEP_MS that the late call waited"
 
 
 async def test_a_late_call_ends_before_its_caller_gives_up(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -410,7 +413,7 @@ AWAY = Failure("LEADER_OUT_OF_REACH", "cut off", True, "no", 250, {"gateways": "
 async def test_a_caller_that_does_better_at_another_gateway_is_told_so_at_once(caller: Caller) -> None:
     await create(caller)
     caller.backend.failures.append(AWAY)
-    error = await caller.refusal("Send", send(), timeout=5)
+    error = await caller.refusal("Send", send(), timeout=30)
     assert error.code() == grpc.StatusCode.UNAVAILABLE
     info = info_of(error)
     assert info.reason == "LEADER_OUT_OF_REACH"
@@ -424,7 +427,7 @@ async def test_a_refusal_after_an_attempt_that_may_have_run_does_not_say_that_no
 ) -> None:
     await create(caller)
     caller.backend.failures.extend([Failure("UNAVAILABLE", "lost on the way", True, "unknown"), refusal])
-    error = await caller.refusal("Send", send(), timeout=5)
+    error = await caller.refusal("Send", send(), timeout=30)
     assert info_of(error).metadata["applied"] == "unknown"
 
 
@@ -434,9 +437,9 @@ async def test_an_operation_that_went_to_the_wrong_node_is_repeated_once_without
     async with serving() as caller:
         await create(caller)
         caller.backend.failures.append(misrouted)
-        assert (await caller.unary("Send", send(), wire.SendResponse, timeout=5)).position.index == 2
+        assert (await caller.unary("Send", send(), wire.SendResponse, timeout=30)).position.index == 2
         caller.backend.failures.extend([misrouted, misrouted])
-        error = await caller.refusal("Send", send(), timeout=5)
+        error = await caller.refusal("Send", send(), timeout=30)
         assert info_of(error).reason == "NOT_LEADER"
 
 

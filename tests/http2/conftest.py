@@ -1,11 +1,20 @@
-"""A certificate for tests with TLS."""
+"""The event loop of the HTTP/2 tests, and a certificate for those with TLS."""
 
 from __future__ import annotations
 
+import asyncio
 import subprocess
+from collections.abc import Callable, Mapping
 from pathlib import Path
 
 import pytest
+
+from tests.idle_time import IdleTimeLoop
+
+
+def pytest_asyncio_loop_factories() -> Mapping[str, Callable[[], asyncio.AbstractEventLoop]]:
+    """These tests set short timeouts, which a busy machine must not use up."""
+    return {"asyncio": IdleTimeLoop}
 
 
 @pytest.fixture(scope="module")

@@ -18,6 +18,7 @@ from cluster.node.call_times import CallTimes
 from cluster.node.figures import COUNTERS, GAUGES
 from cluster.node.labelled_figures import LABELLED
 from cluster.node.metrics import HISTOGRAMS, NodeCollector
+from tests.listening import TIMEOUT_S
 from tests.transport.recorder import free_port
 
 METRICS_PAGE = Path(__file__).parents[2] / "docs/metrics.md"
@@ -29,7 +30,7 @@ def test_every_metric_is_described_in_the_manual() -> None:
 
 
 def read(port: int) -> dict[str, float]:
-    with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics", timeout=10) as answer:
+    with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics", timeout=TIMEOUT_S) as answer:
         families = text_string_to_metric_families(answer.read().decode())
         samples = [sample for family in families for sample in family.samples]
         return {sample.name: sample.value for sample in samples if sample.name not in LABELLED}

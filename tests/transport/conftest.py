@@ -8,8 +8,10 @@ from collections.abc import Callable, Mapping
 import pytest
 import uvloop
 
+from tests.idle_time import IdleTimeLoop
+
 
 def pytest_asyncio_loop_factories(
     config: pytest.Config, item: pytest.Item
 ) -> Mapping[str, Callable[[], asyncio.AbstractEventLoop]]:
-    return {"asyncio": asyncio.SelectorEventLoop, "uvloop": uvloop.new_event_loop}
+    return {"asyncio": IdleTimeLoop, "uvloop": uvloop.new_event_loop}

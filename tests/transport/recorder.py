@@ -14,6 +14,7 @@ from cluster.transport.peer import LaneBounds
 from cluster.transport.proof import PeerProof
 from cluster.transport.tcp import TcpPeerTransport
 from cluster.transport.tcp_inbound import OnIntroduction
+from tests.listening import TIMEOUT_S
 
 HOST = "127.0.0.1"
 CLUSTER = "cluster-one"
@@ -57,7 +58,7 @@ class Recorder:
     def payloads(self, lane: Lane) -> list[bytes]:
         return [frame for _, of, frame in self.frames if of is lane]
 
-    async def until(self, condition: Callable[[], bool], seconds: float = 5.0) -> None:
+    async def until(self, condition: Callable[[], bool], seconds: float = TIMEOUT_S) -> None:
         async with asyncio.timeout(seconds):
             while not condition():
                 self._changed.clear()
@@ -130,7 +131,7 @@ def more_than(count: int, of: Sized) -> Callable[[], bool]:
     return lambda: len(of) > count
 
 
-async def eventually(condition: Callable[[], bool], seconds: float = 5.0) -> None:
+async def eventually(condition: Callable[[], bool], seconds: float = TIMEOUT_S) -> None:
     """For what no event announces, such as counters: look again every few milliseconds until a deadline."""
     async with asyncio.timeout(seconds):
         while not condition():  # noqa: ASYNC110 - there is no event to wait for

@@ -37,7 +37,7 @@ async def test_what_was_held_arrives_in_order_when_the_fault_ends_by_itself() ->
                 time.sleep(0.06)  # noqa: ASYNC251 - the fault ends, and the event loop has not let go what was held
             n1.transport.send(n2.name, Lane.RAFT, frame)
             n1.transport.flush()
-        await n2.events.until(lambda: len(n2.events.frames) == len(sent), seconds=30)
+        await n2.events.until(lambda: len(n2.events.frames) == len(sent))
         assert n2.events.payloads(Lane.RAFT) == sent
 
 

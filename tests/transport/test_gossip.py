@@ -24,12 +24,12 @@ from cluster.ids import NodeId
 from cluster.security.sealing import Drop, Seal
 from cluster.transport import gossip
 from cluster.transport.gossip import GossipTransport, clock_ms
+from tests.listening import TIMEOUT_S
 from tests.transport.recorder import HOST, eventually
 
 QUICK = GossipConfig(
     probe_interval_ms=200, probe_timeout_ms=80, gossip_interval_ms=20, sync_interval_ms=3_000, reconnect_interval_ms=400
 )
-SECONDS = 15.0
 KEY = bytes(range(32))
 
 
@@ -108,7 +108,7 @@ def trio(host: str = HOST, keys: tuple[bytes, bytes, bytes] = (b"", b"", b"")) -
 
 
 async def all_see_all(*members: Member) -> None:
-    await eventually(lambda: all(a.holds(b) is State.ALIVE for a in members for b in members if a is not b), SECONDS)
+    await eventually(lambda: all(a.holds(b) is State.ALIVE for a in members for b in members if a is not b))
 
 
 async def test_a_stopped_node_is_declared_dead_and_a_restarted_one_alive_again() -> None:
@@ -116,8 +116,8 @@ async def test_a_stopped_node_is_declared_dead_and_a_restarted_one_alive_again()
     async with n0, n1:
         async with n2:
             await all_see_all(n0, n1, n2)
-        await eventually(lambda: n0.holds(n2) is n1.holds(n2) is State.DEAD, SECONDS)
-        await eventually(lambda: any(cut.down for cut in n0.cuts), SECONDS)
+        await eventually(lambda: n0.holds(n2) is n1.holds(n2) is State.DEAD)
+        await eventually(lambda: any(cut.down for cut in n0.cuts))
         assert n0.holds(n1) is n1.holds(n0) is State.ALIVE
         async with Member("n2", [n0.port], port=n2.port, generation=2) as again:
             await all_see_all(n0, n1, again)
@@ -138,7 +138,7 @@ async def test_what_a_node_says_about_itself_reaches_the_others() -> None:
             member = by.transport.core.member(n2.name)
             return member is not None and member.hints == b"leads 7"
 
-        await eventually(lambda: heard(n0) and heard(n1), SECONDS)
+        await eventually(lambda: heard(n0) and heard(n1))
         seen = n0.transport.core.member(n2.name)
         assert seen is not None
         assert (seen.address.peer_port, seen.address.client_port, seen.tags) == (1, 2, Tags("host", "zone"))
@@ -150,7 +150,7 @@ async def test_a_node_that_says_good_bye_has_left() -> None:
         async with n2:
             await all_see_all(n0, n1, n2)
             await n2.transport.leave()
-        await eventually(lambda: n0.holds(n2) is n1.holds(n2) is State.LEFT, SECONDS)
+        await eventually(lambda: n0.holds(n2) is n1.holds(n2) is State.LEFT)
         assert n0.holds(n1) is n1.holds(n0) is State.ALIVE
 
 
@@ -158,7 +158,7 @@ async def test_who_is_alone_leaves_without_waiting(monkeypatch: pytest.MonkeyPat
     monkeypatch.setattr(gossip, "LEAVE_MS_MAX", 3_600_000)
     n0, _, _ = trio()
     async with n0:
-        await asyncio.wait_for(n0.transport.leave(), SECONDS)
+        await asyncio.wait_for(n0.transport.leave(), TIMEOUT_S)
         assert n0.transport.core.news_waiting, "nobody was told"
 
 
@@ -167,7 +167,7 @@ async def test_removed_ids_are_forgotten_for_good() -> None:
     async with n0, n1, n2:
         await all_see_all(n0, n1, n2)
         n0.transport.remove([n2.name], 1)
-        await eventually(lambda: n0.transport.core.refusals[Refusal.REMOVED] > 0, SECONDS)
+        await eventually(lambda: n0.transport.core.refusals[Refusal.REMOVED] > 0)
         assert n0.holds(n2) is None
 
 
@@ -199,14 +199,14 @@ async def test_a_node_that_only_the_data_path_reaches_is_alive_and_the_broken_wa
             paths, _ = observer.transport.core.why(n2.name)  # type: ignore[misc]
             assert (paths.datagram, paths.stream, paths.data) == (False, False, True)
         n0.data_paths[n2.name] = n1.data_paths[n2.name] = (1, False)
-        await eventually(lambda: n0.holds(n2) is n1.holds(n2) is State.DEAD, SECONDS)
+        await eventually(lambda: n0.holds(n2) is n1.holds(n2) is State.DEAD)
 
 
 async def test_host_names_are_resolved() -> None:
     n0, n1, n2 = trio("localhost")
     async with n0, n1, n2:
         await all_see_all(n0, n1, n2)
-        await eventually(lambda: all(n.transport.counters.datagrams_received > 5 for n in (n0, n1, n2)), SECONDS)
+        await eventually(lambda: all(n.transport.counters.datagrams_received > 5 for n in (n0, n1, n2)))
         assert n0.holds(n1) is n1.holds(n2) is n2.holds(n0) is State.ALIVE
 
 
@@ -251,11 +251,11 @@ async def test_garbage_is_counted_and_harms_nobody() -> None:
             reader, writer = await asyncio.open_connection(HOST, n0.port)
             writer.write(written)
             writer.write_eof()
-            async with asyncio.timeout(5):
+            async with asyncio.timeout(TIMEOUT_S):
                 assert await reader.read() in (b"", bytes(4))
             writer.close()
-        await eventually(lambda: n0.transport.core.refusals.total() >= 8, SECONDS)
-        await eventually(lambda: n0.transport.counters.streams_refused >= 4, SECONDS)
+        await eventually(lambda: n0.transport.core.refusals.total() >= 8)
+        await eventually(lambda: n0.transport.counters.streams_refused >= 4)
         await all_see_all(n0, n1, n2)
 
 
@@ -267,7 +267,7 @@ def test_probes_of_a_load_balancer_leave_nothing_in_the_log(caplog: pytest.LogCa
             for _ in range(20):
                 with socket.create_connection((HOST, node.port)) as probing:
                     probing.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-            await eventually(lambda: node.transport.counters.streams_refused >= 20, SECONDS)
+            await eventually(lambda: node.transport.counters.streams_refused >= 20)
 
     uvloop.run(probe())
     gc.collect()  # tasks tell then of errors that nobody has asked for
@@ -299,7 +299,7 @@ async def test_nothing_is_reported_after_stop() -> None:
             await all_see_all(n0, n1, n2)
         count = len(n0.changes)
         deadline_ms = n0.transport.core.deadline_ms
-        await eventually(lambda: n1.holds(n0) is n2.holds(n0) is State.DEAD, SECONDS)
+        await eventually(lambda: n1.holds(n0) is n2.holds(n0) is State.DEAD)
         assert len(n0.changes) == count
         assert n0.transport.core.deadline_ms == deadline_ms
 
@@ -308,7 +308,7 @@ async def test_sealed_gossip_tells_the_members_and_nobody_else() -> None:
     n0, n1, n2 = members = trio(keys=(KEY, KEY, KEY))
     async with n0, n1, n2:
         await all_see_all(*members)
-        await eventually(lambda: all(member.transport.counters.datagrams_received > 3 for member in members), SECONDS)
+        await eventually(lambda: all(member.transport.counters.datagrams_received > 3 for member in members))
         assert not sum((member.seal.dropped for member in members), Counter())
     sent = [data for member in members for data in member.seal.sent]
     assert not any(HOST.encode() in data for data in sent)
@@ -318,7 +318,7 @@ async def test_sealed_gossip_tells_the_members_and_nobody_else() -> None:
 async def test_whoever_has_not_the_key_is_not_heard_and_hears_nothing(key: bytes, caplog: pytest.LogCaptureFixture) -> None:
     n0, stranger, _ = trio(keys=(KEY, key, KEY))
     async with n0, stranger:
-        await eventually(lambda: n0.seal.dropped[Drop.OTHER_KEY] > 1, SECONDS)
+        await eventually(lambda: n0.seal.dropped[Drop.OTHER_KEY] > 1)
         assert n0.transport.core.members() == stranger.transport.core.members() == []
     assert caplog.text.count(Drop.OTHER_KEY) == 1
 
@@ -327,17 +327,17 @@ async def test_recorded_gossip_does_nothing_when_it_is_sent_again() -> None:
     n0, n1, _ = trio(keys=(KEY, KEY, KEY))
     async with n0, n1:
         await all_see_all(n0, n1)
-        await eventually(lambda: n0.transport.counters.datagrams_received > 3, SECONDS)
+        await eventually(lambda: n0.transport.counters.datagrams_received > 3)
         await n1.transport.stop()
-        await eventually(lambda: n0.holds(n1) is State.DEAD, SECONDS)
+        await eventually(lambda: n0.holds(n1) is State.DEAD)
         recorded, before = list(n0.seal.heard), n0.seal.dropped.total()
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as thief:
             for data in recorded:
                 thief.sendto(data, (HOST, n0.port))
-        await eventually(lambda: n0.seal.dropped.total() == before + len(recorded), SECONDS)
+        await eventually(lambda: n0.seal.dropped.total() == before + len(recorded))
         reader, writer = await asyncio.open_connection(HOST, n0.port)
         writer.write(struct.pack("<I", len(recorded[0])) + recorded[0])
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(TIMEOUT_S):
             assert await reader.read() == b""
         writer.close()
         assert n0.holds(n1) is State.DEAD

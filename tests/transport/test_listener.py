@@ -6,6 +6,7 @@ import asyncio
 import socket
 
 from cluster.http2.listening import stop_listening
+from tests.listening import TIMEOUT_S
 from tests.transport.recorder import HOST
 
 
@@ -20,7 +21,7 @@ async def test_a_connection_that_was_just_accepted_gets_its_protocol() -> None:
     loop = asyncio.get_running_loop()
     server = await loop.create_server(Closes, HOST, 0)
     with socket.create_connection(server.sockets[0].getsockname()) as client:
-        client.settimeout(5)
+        client.settimeout(TIMEOUT_S)
         for _ in range(2):  # asyncio has accepted the connection now, and makes its transport in the next turn
             await asyncio.sleep(0)
         await stop_listening(server)

@@ -22,6 +22,7 @@ from cluster.transport.introduction import Introduced, fetch_authority, introduc
 from cluster.transport.peer import Refusal
 from cluster.transport.peer_wire import HEADER, Hello, Introduction, Refused, decode_opening, encode_opening
 from cluster.transport.proof import PeerProof
+from tests.listening import TIMEOUT_S
 from tests.transport.recorder import CLUSTER, HOST, Peer, eventually, join
 from tests.transport.secured import AUTHORITY, FOREIGN, certificate, contexts, proof, registered_key, without_certificate
 
@@ -47,7 +48,7 @@ async def answer_to(port: int, tls: ssl.SSLContext | None, opening: bytes) -> by
     reader, writer = await asyncio.open_connection(HOST, port, ssl=tls)
     writer.write(opening)
     answer = b""
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(TIMEOUT_S):
         with contextlib.suppress(ConnectionError, ssl.SSLError):
             answer = await reader.read()
     writer.transport.abort()

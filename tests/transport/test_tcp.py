@@ -33,6 +33,7 @@ from cluster.transport.peer_wire import (
 from cluster.transport.proof import PeerProof
 from cluster.transport.tcp_inbound import Inbound
 from cluster.transport.tcp_outbound import RETRY_FIRST_MS, RETRY_MAX_MS, STABLE_AFTER_MS, Backoff
+from tests.listening import TIMEOUT_S
 from tests.transport.recorder import CLUSTER, HOST, Peer, eventually, free_port, join, more_than
 from tests.transport.secured import proof
 
@@ -61,7 +62,7 @@ async def raw(peer: Peer, chunks: Iterable[bytes]) -> bytes:
     for chunk in chunks:
         writer.write(chunk)
         await writer.drain()
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(TIMEOUT_S):
         try:
             answer = await reader.read()
         except ConnectionResetError:
@@ -400,7 +401,7 @@ async def test_an_oversize_frame_after_the_handshake_ends_its_connection_before_
     async with Peer("n1") as n1:
         reader, writer = await greeted(n1)
         writer.write(HEADER.pack(FRAME_BYTES_MAX + 1, 0))
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(TIMEOUT_S):
             await reader.read()
         writer.close()
         assert n1.transport.counters.refusals == {Refusal.FRAME_TOO_LARGE: 1}
@@ -438,7 +439,7 @@ async def test_a_newer_process_silences_the_former_one_on_every_lane() -> None:
         writer.write(framed(b"of the newer"))
         await n1.events.until(lambda: bool(n1.events.frames))
         with pytest.raises((ConnectionError, asyncio.IncompleteReadError)):
-            await asyncio.wait_for(former_reader.readexactly(1000), 5)
+            await asyncio.wait_for(former_reader.readexactly(1000), TIMEOUT_S)
         assert [frame for _, _, frame in n1.events.frames] == [b"of the newer"]
         former.close()
         writer.close()
@@ -482,7 +483,7 @@ async def test_a_later_dial_silences_the_earlier_connection() -> None:
         later.write(framed(b"current"))
         await n1.events.until(lambda: bool(n1.events.frames))
         with pytest.raises((ConnectionError, asyncio.IncompleteReadError)):
-            await asyncio.wait_for(reader.readexactly(1000), 5)
+            await asyncio.wait_for(reader.readexactly(1000), TIMEOUT_S)
         assert n1.events.payloads(Lane.RAFT) == [b"current"]
         writer.close()
         later.close()
@@ -617,7 +618,7 @@ async def test_peers_of_the_first_release_are_heard_until_a_newer_version_is_req
 
         n1.transport.require_version(2)
         assert n1.transport.versions == {n2.name: PROTOCOL_VERSION_MAX}
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(TIMEOUT_S):
             with contextlib.suppress(ConnectionError):
                 await reader.read()
         writer.close()

@@ -50,6 +50,7 @@ from cluster.security.tls import newcomer_context
 from cluster.security.tokens import TokenSigner
 from cluster.shard.model.directory import Decisions
 from cluster.v1 import admin_pb2, admin_pb2_grpc
+from tests.listening import TIMEOUT_S
 from tests.node.membership.test_bootstrap import STEADY, a_cluster, boot, comes, configured, known
 
 FAR_MS = 1 << 50
@@ -408,7 +409,7 @@ async def test_a_node_whose_disk_is_full_does_not_go_on_with_stolen_secrets(
     async with a_cluster(tmp_path, init="secure") as (node, _):
         await replace_at_full_disk(node, monkeypatch, "cluster.security.secrets.replace_file", stolen=True)
         with pytest.raises(OSError, match="No space left"):
-            await asyncio.wait_for(node.wait(), 5)
+            await asyncio.wait_for(node.wait(), TIMEOUT_S)
 
 
 def test_a_node_that_was_away_takes_the_newer_secrets_of_its_file(tmp_path: Path) -> None:

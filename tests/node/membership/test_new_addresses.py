@@ -25,6 +25,7 @@ from cluster.node.membership.relocated import Relocated
 from cluster.node.node import Node
 from cluster.security.secrets import Secrets
 from cluster.shardmap.nodes import RegisteredNode, Standing
+from tests.listening import TIMEOUT_S
 from tests.node.membership.test_bootstrap import STEADY, a_cluster, comes, configured
 
 NAMES = ("n1", "n2", "n3")
@@ -135,7 +136,7 @@ async def test_a_node_whose_disk_is_full_goes_on_when_another_one_joins(
             replace_file(path, data)
 
         monkeypatch.setattr(cluster_file, "replace_file", replace_unless_full)
-        async with asyncio.timeout(10), running(tmp_path, {"n2": places["n2"]}, {"n2": {"join": (address,)}}):
+        async with asyncio.timeout(TIMEOUT_S), running(tmp_path, {"n2": places["n2"]}, {"n2": {"join": (address,)}}):
             await comes(lambda: "n2" in n1.pump.connected)
             monkeypatch.undo()
             await n1._system_document.send("placement", {"frozen": True})

@@ -1,0 +1,13 @@
+"""The event loop of the client's tests."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping
+
+from tests.idle_time import IdleTimeLoop
+
+
+def pytest_asyncio_loop_factories() -> Mapping[str, Callable[[], asyncio.AbstractEventLoop]]:
+    """These tests set short timeouts, which a busy machine must not use up."""
+    return {"asyncio": IdleTimeLoop}
