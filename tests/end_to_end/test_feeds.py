@@ -7,6 +7,8 @@ import sqlite3
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 import chaos.sim.documents
 import cluster.examples.market
 from chaos.live.processes import LiveCluster
@@ -51,12 +53,13 @@ async def test_a_feed_goes_on_after_a_leader_was_killed_and_a_command_where_it_h
     assert refused.code == Exit.REFUSED
 
 
-async def test_words_are_found_in_a_copy_of_the_titles(live: LiveCluster) -> None:
+async def test_words_are_found_in_a_copy_of_the_titles(live: LiveCluster, request: pytest.FixtureRequest) -> None:
     """With the program of docs/authoring/queries.md."""
     (program,) = [block for block in blocks(MANUAL, "python") if block.startswith("# titles.py")]
     names: dict[str, Any] = {}
     exec(program, names)
     titles = sqlite3.connect(":memory:")
+    request.addfinalizer(titles.close)
     await live.deploy("auctions", Path(cluster.examples.market.__file__))
     async with live.client() as client:
         for key, title in {"a1": "A green vase", "a2": "Vases from Delft", "a3": 'The "green" door'}.items():

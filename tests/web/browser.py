@@ -167,7 +167,7 @@ async def browsing(url: str, folder: Path, ready: str = TWO_VIEWERS, *, trusted_
             await tab.close()
         with contextlib.suppress(ProcessLookupError):
             os.killpg(process.pid, signal.SIGKILL)
-        await process.wait()
+        await process.communicate()  # reads stderr to its end: `wait` may return while a child still holds the pipe
 
 
 async def _port(process: asyncio.subprocess.Process) -> int:

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import sqlite3
+from collections.abc import Iterator
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
@@ -11,9 +14,18 @@ from chaos.bench.services import code_lines
 
 
 @pytest.fixture
-def stock(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Stock:
-    """One with three packets of tea."""
+def databases(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """A directory for the services' databases. They are closed after the test; a real service holds its own until it exits."""
     monkeypatch.chdir(tmp_path)
+    connect = sqlite3.connect
+    with ExitStack() as opened:
+        monkeypatch.setattr(sqlite3, "connect", lambda path, **options: opened.enter_context(closing(connect(path, **options))))
+        yield
+
+
+@pytest.fixture
+def stock(databases: None) -> Stock:
+    """One with three packets of tea."""
     stock = Stock()
     stock.open("tea", 3)
     return stock
