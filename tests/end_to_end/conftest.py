@@ -44,6 +44,9 @@ class EndAfterLastUse:
 @pytest.fixture(name="live")
 async def whole_cluster(shared_cluster: LiveCluster) -> AsyncIterator[LiveCluster]:
     """The cluster that tests share. Each uses its own keys, and may kill and pause nodes: they are started again after it."""
+    if not shared_cluster.running():  # tests run in another order than they were collected in, so it was killed too early
+        shared_cluster.start_all()
+        await shared_cluster.healthy()
     before = [node.pid for node in shared_cluster.nodes]
     yield shared_cluster
     for node in shared_cluster.nodes:
