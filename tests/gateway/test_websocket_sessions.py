@@ -26,6 +26,7 @@ from tests.gateway.http_serving import Browser, MemoryBackend, browsing
 from tests.gateway.live_serving import BINARY, CLOSE, HELLO, PING, PONG, TEXT, Socket, session, socket
 from tests.gateway.secure import SIGNER, TRUSTING, bearer, identity, serving_securely, token_of
 from tests.gateway.serving import NOW_MS, SESSION, Caller, eventually, serving
+from tests.nesting import TOO_DEEP
 
 SOCKET_BYTES = 64 * 1024
 """So few wait in the system; by default it could take megabytes."""
@@ -74,8 +75,8 @@ async def test_a_closed_tab_leaves_nothing_behind(caller: Caller) -> None:
         (b"garbage", "cannot be read"),
         (b"[]", "cannot be read"),
         (b"\xff", "cannot be read"),
-        (b'{"operations":' + b"[" * 100_000 + b"]" * 100_000 + b"}", "too deep"),
-        (b'{"x":' + b"[" * 100_000 + b"]" * 100_000 + b"}", "too deep"),
+        (b'{"operations":' + b"[" * TOO_DEEP + b"]" * TOO_DEEP + b"}", "too deep"),
+        (b'{"x":' + b"[" * TOO_DEEP + b"]" * TOO_DEEP + b"}", "too deep"),
         (b'{"operations":{}}', "cannot be read"),
         (b'{"operations":[{"id":-1}]}', "cannot be read"),
         (b'{"operations":[{"id":1,"read":{"consistency":"whatever"}}]}', "cannot be read"),

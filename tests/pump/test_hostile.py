@@ -37,6 +37,7 @@ from cluster.shard.reads.changes import cursor_of
 from cluster.shardmap.hashing import HASH_SPACE
 from cluster.storage.bundles import bundle_hash
 from cluster.storage.engine import Family
+from tests.nesting import TOO_DEEP
 from tests.pump.tally import BUNDLE, session_id
 from tests.pump.world import SimulatedNode, World, failure_of, tallies
 
@@ -164,7 +165,7 @@ def test_a_message_that_contradicts_raft_stops_that_replica_and_not_the_node() -
         b"\xc1",
         msgspec.msgpack.encode([[0, 0, [[], []]], -1]),
         msgspec.msgpack.encode([1, 2]),
-        b"\x96" + msgspec.msgpack.encode([[1, 1, [[], []]], 0, False, 0, 0])[1:] + b"\x91" * 100_000 + b"\xc0",
+        b"\x96" + msgspec.msgpack.encode([[1, 1, [[], []]], 0, False, 0, 0])[1:] + b"\x91" * TOO_DEEP + b"\xc0",
     ],
     ids=range(5),
 )
@@ -458,7 +459,7 @@ def test_a_watch_that_nobody_can_serve_is_answered_in_the_end() -> None:
 def test_a_frame_that_is_nested_too_deeply_is_garbage(lane: Lane, frame: bytes) -> None:
     """Members that a newer release may have added are skipped, and that fails in another way than reading."""
     world, leader, follower = started()
-    one_member_more = frame[:1] + bytes([frame[1] + 1]) + frame[2:] + b"\x91" * 100_000 + b"\xc0"
+    one_member_more = frame[:1] + bytes([frame[1] + 1]) + frame[2:] + b"\x91" * TOO_DEEP + b"\xc0"
     leader.pump.on_frame(follower.name, lane, one_member_more, world.now_ms)
     assert leader.pump.garbage_frames == 1
 

@@ -14,6 +14,7 @@ from cluster.raft.configuration import TAG, members_of
 from cluster.raft.effects import Effects, Role
 from cluster.raft.events import Campaign, ChangeConfiguration, Compact, LeaderLost, PeerAcked, Read, Transfer
 from cluster.raft.messages import AppendEntries, Configuration, HardState, TimeoutNow
+from tests.nesting import TOO_DEEP
 from tests.raft.network import TEST_CONFIG, Cluster, led_cluster
 from tests.raft.solo import (
     Solo,
@@ -284,7 +285,7 @@ def test_proposal_that_would_be_taken_for_a_configuration_is_refused() -> None:
 def test_append_with_a_configuration_that_is_not_sound_is_refused_before_anything_changes() -> None:
     solo = Solo(term=1)
     sound = entry([1])
-    too_deep = bytes([TAG, sound[1] + 1]) + sound[2:] + b"\x91" * 100_000 + b"\xc0"
+    too_deep = bytes([TAG, sound[1] + 1]) + sound[2:] + b"\x91" * TOO_DEEP + b"\xc0"
     for payload in (bytes([TAG]), bytes([TAG]) + b"\xff", too_deep, entry([]), entry([2, 1]), entry([1], [1])):
         with pytest.raises(InvalidRequest):
             solo.receive(2, append(3, (0, 0), run(1, 3, b"a", payload)))

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import random
 from collections.abc import AsyncIterator
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -18,7 +19,8 @@ from cluster.transport.introduction import Introduced, introduce
 from cluster.transport.peer import Refusal
 from cluster.transport.peer_wire import MAGIC, Introduction, encode_opening, frame_header
 from cluster.transport.tcp import TcpPeerTransport
-from cluster.transport.tcp_inbound import INTRODUCTIONS_MAX
+from cluster.transport.tcp_inbound import INTRODUCTIONS_MAX, InboundConnections
+from tests.nesting import TOO_DEEP
 from tests.transport.recorder import CLUSTER, HOST, Peer, Recorder, eventually, free_port, join
 
 NEWCOMER = Introduction(1, 1, "1", "", "n9", "ab" * 16, HOST, 1, 2, 3, "", "", 5)
@@ -90,13 +92,16 @@ async def test_what_listens_and_is_no_member_is_told_apart() -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "changed"), [(b"\xa1Q", b"\xa1\xff"), (b"\xa1Q", b"\x07"), (b"\xa1Z", b"\x91" * 100_000 + b"\x07")]
+    ("text", "changed"),
+    [(b"\xa1Q", b"\xa1\xff"), (b"\xa1Q", b"\x07"), (b"\xa1Z", b"\x91" * TOO_DEEP + b"\x07")],
+    ids=["not UTF-8", "wrong type", "too deep"],
 )
 async def test_an_answer_that_cannot_be_read_is_no_answer(text: bytes, changed: bytes) -> None:
     """Z: a field of a later release."""
     payload = MAGIC + msgspec.msgpack.encode(["Q", b"", 0, "1", None, "", "Z"]).replace(text, changed)
 
     async def other(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.readuntil(encode_opening(NEWCOMER))  # closing with unread data would reset the connection
         writer.write(frame_header(payload) + payload)
         writer.close()
 
@@ -104,6 +109,16 @@ async def test_an_answer_that_cannot_be_read_is_no_answer(text: bytes, changed: 
     async with server:
         with pytest.raises(Unavailable, match="does not understand"):
             await introduce(HOST, server.sockets[0].getsockname()[1], NEWCOMER)
+
+
+async def test_an_introduction_is_dropped_if_the_node_stops_before_it_responds() -> None:
+    """The handler is not even called: a coroutine that is never awaited would cause a warning."""
+    handler = Mock()
+    connections = InboundConnections(Mock(), Mock(), handler, connections_max=1)
+    assert connections.answer_introduction(Mock(), NEWCOMER)
+    connections.abort_all()
+    await asyncio.sleep(0)
+    handler.assert_not_called()
 
 
 async def test_a_connection_introduces_itself_once() -> None:

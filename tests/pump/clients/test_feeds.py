@@ -20,6 +20,7 @@ from cluster.shard.reads import totals
 from cluster.shard.reads.changes import Cursor, NextChanges, cursor_of
 from cluster.shardmap.hashing import HASH_SPACE, key_hash
 from cluster.shardmap.map import Shard
+from tests.nesting import TOO_DEEP
 from tests.pump.recoveries import recover
 from tests.pump.waiting import AnyLoader
 from tests.pump.world import Client, World, failure_of, tallies
@@ -268,7 +269,7 @@ def test_what_is_no_token_of_this_feed_is_refused_with_the_reason() -> None:
 def test_a_token_that_is_nested_deeply_is_refused() -> None:
     """The decoder has an error of its own for that, and it ended the node."""
     _, client = started(nodes=1)
-    token = msgspec.msgpack.encode([b"", 0, False, [], None])[:-1] + b"\x91" * 100_000 + b"\xc0"
+    token = msgspec.msgpack.encode([b"", 0, False, [], None])[:-1] + b"\x91" * TOO_DEEP + b"\xc0"
     assert failure_of(asked(client, base64.urlsafe_b64encode(token).decode())).reason == "INVALID_REQUEST"
 
 
