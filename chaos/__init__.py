@@ -10,3 +10,8 @@ bench/      the measurements of `moot bench`
 demo/       `moot demo`
 play/       `moot play`
 """
+
+from cluster.python_support import require_supported_python
+
+# Every harness runs nodes, real or simulated. Fail here, before a submodule imports a package that only nodes have.
+require_supported_python()

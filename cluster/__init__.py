@@ -47,9 +47,11 @@ The folders, in the order in which a request passes them. A module imports only 
     errors.py         every error
     config.py         the settings of a node
     access.py         who may do what in a secure cluster
+    python_support.py the Python versions that run nodes and documents
     ids.py            names of nodes, shards, documents, principals
     empty.py          shared empty containers
     decoding.py       what decoders raise for bytes of others
+    zstd.py           Zstandard compression, imported on first use
     text_files.py     reads text files as people save them
     other_name.py     gives the package two names, `moot` and `cluster`
     durable_files.py  replaces small files so that a crash leaves the old content or the new

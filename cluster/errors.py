@@ -604,3 +604,11 @@ class ConfigurationInvalid(OperatorError):
     legal: what would be legal.
     source: where the value came from.
     """
+
+
+class UnsupportedPython(ConfigurationInvalid):
+    """This Python interpreter can run clients, but not nodes or documents.
+
+    running: its implementation and version.
+    supported: the interpreters that can.
+    """

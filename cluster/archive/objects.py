@@ -16,8 +16,8 @@ from hashlib import blake2b
 from typing import Final, NamedTuple, Protocol, TypeVar
 
 import msgspec
-import zstandard
 
+from cluster import zstd
 from cluster.errors import ArchiveDamaged
 
 MAGIC: Final = b"MOOT"
@@ -90,7 +90,7 @@ class Download(NamedTuple):
 def seal(cluster: str, semantics: int, index: object, frames: list[bytes], *, compressed: bool = True) -> bytes:
     """The bytes of an object. compressed: whether the frames are; who reads it must know that."""
     if compressed:
-        compress = zstandard.ZstdCompressor(level=LEVEL).compress
+        compress = zstd.compressor(LEVEL)
         frames = [compress(frame) for frame in frames]
     return assemble(Header(cluster, semantics, "", [len(frame) for frame in frames], _encode(index)), frames)
 
@@ -103,10 +103,10 @@ def unseal(name: str, body: bytes, cluster: str, index: type[Index], *, compress
         frames = []
         for length in header.sizes:
             frame = body[at : at + length]
-            frames.append(_decompressed(frame) if compressed else frame)
+            frames.append(zstd.decompress(frame, FRAME_BYTES_MAX) if compressed else frame)
             at += length
         return msgspec.msgpack.decode(header.index, type=index), frames
-    except (msgspec.DecodeError, zstandard.ZstdError, UnicodeDecodeError) as error:
+    except (msgspec.DecodeError, zstd.InvalidFrame, UnicodeDecodeError) as error:
         raise ArchiveDamaged(f"{name} cannot be read: {error}", object=name) from error
 
 
@@ -173,12 +173,6 @@ def _checked_header(name: str, body: bytes, cluster: str) -> tuple[Header, int]:
 def _header(body: bytes) -> Header:
     _, _, size = _START.unpack_from(body)
     return msgspec.msgpack.decode(memoryview(body)[_START.size : _START.size + size], type=Header)
-
-
-def _decompressed(frame: bytes) -> bytes:
-    if zstandard.get_frame_parameters(frame).content_size > FRAME_BYTES_MAX:
-        raise zstandard.ZstdError("a frame is too large")
-    return zstandard.ZstdDecompressor().decompress(frame)
 
 
 def _digest(body: bytes | memoryview) -> bytes:

@@ -36,6 +36,7 @@ from cluster.errors import ArchiveDamaged, InvalidRequest
 from cluster.ids import NodeId, check_node
 from cluster.overview.words import counted, moment, size
 from cluster.own_folders import ONLY_OWNER
+from cluster.python_support import require_supported_python
 from cluster.restore.catalog import Archive, Catalog, read_catalog
 
 Store = Annotated[
@@ -132,6 +133,7 @@ def restore(
 
     Example: moot backup restore s3://backups/moot /var/lib/moot/n1
     """
+    require_supported_python()
     from cluster.node.membership.restored import write_directory
     from cluster.restore.restore import plan_restore
 

@@ -27,6 +27,7 @@ from cluster.cli.output import (
 )
 from cluster.documents.deploy.bundle import split_class
 from cluster.errors import InvalidBundle
+from cluster.python_support import require_supported_python
 from cluster.typescript.building import build
 
 PORT: Final = 7480
@@ -56,6 +57,7 @@ def dev(
 
     Example: moot dev guestbook.py --port 7480
     """
+    require_supported_python()
     if not split_class(path)[0].exists():
         raise WrongUsage(f"there is no {path}", state="nothing was started")
     from cluster.web.development_node import DevelopmentNode

@@ -173,7 +173,7 @@ def _serve(requests: socket.socket) -> None:
 
 
 if __name__ == "__main__":
-    from cluster.cli import node  # noqa: F401
+    from cluster.cli import node, node_process  # noqa: F401
     from cluster.cli.app import main
     from cluster.gateway import http_server  # noqa: F401
     from cluster.node.node import Node  # noqa: F401

@@ -29,6 +29,7 @@ from cluster.ids import Principal
 from cluster.overview.calls import ask_one
 from cluster.overview.status import overview_data
 from cluster.overview.words import counted
+from cluster.python_support import require_supported_python
 from cluster.v1 import admin_pb2
 
 EXAMPLES: Final = ("text", "chat", "tictactoe", "counter", "cards", "poll", "auction", "assistant", "visitors")
@@ -77,6 +78,7 @@ def up(
 
     Example: moot up --nodes 3 --detach && moot status
     """
+    require_supported_python()
     with preferred(PORT_BASE) as near:
         local = _made(folder, nodes, shards, secure, near)
         local.check_ports(*local.nodes)
@@ -366,6 +368,7 @@ def restart(name: NodeName, folder: Folder = DEFAULT_FOLDER, timeout: Within = H
     if before == "paused":
         local.resume(node)
     else:
+        require_supported_python()  # before the node is stopped
         local.stop(node)
         local.start(node)
     run(_back(local, node, timeout))

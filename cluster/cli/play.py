@@ -19,6 +19,7 @@ from rich.text import Text
 from cluster.cli.output import CommandFailed, WrongUsage, cannot_listen, command, note, out, print_line, say, wants_json
 from cluster.cli.ports import HOST
 from cluster.cli.reach import run
+from cluster.python_support import require_supported_python
 
 PORT: Final = 7470
 BACKLOG: Final = 64
@@ -48,6 +49,7 @@ def play(
 
     Example: moot play; moot play --lan
     """
+    require_supported_python()
     hosts = [HOST, *(_addresses() if lan else [])]
     if lan and len(hosts) == 1:
         raise WrongUsage("this machine is in no local network", state="nothing was started", next_step="leave out --lan")

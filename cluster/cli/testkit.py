@@ -10,6 +10,7 @@ from typing import Annotated, Final
 import typer
 
 from cluster.cli.output import command
+from cluster.python_support import require_supported_python
 
 HERE: Final = Path()
 
@@ -27,6 +28,7 @@ def testkit(
 
     Example: moot testkit tally
     """
+    require_supported_python()
     from cluster.simulate.importing import load
     from cluster.simulate.kit import TestKit
 

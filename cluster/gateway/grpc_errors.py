@@ -129,6 +129,7 @@ CODES: Final[dict[type[ClusterError], StatusCode]] = {
     errors.ArchiveDamaged: StatusCode.DATA_LOSS,
     errors.WrongCluster: StatusCode.FAILED_PRECONDITION,
     errors.ConfigurationInvalid: StatusCode.INVALID_ARGUMENT,
+    errors.UnsupportedPython: StatusCode.FAILED_PRECONDITION,
 }
 
 _CODE_BY_REASON: Final = {error.reason: code for error, code in CODES.items()}

@@ -10,7 +10,7 @@
                                   (`cluster.storage.reserve_log`).
 
 The room includes the reserve. Reads go on all the time. If the reserve is full too, the node ends, and begins again when there
-is room (`cluster.cli.node`).
+is room (`cluster.cli.node_process`).
 """
 
 from __future__ import annotations

@@ -83,6 +83,7 @@ from cluster.pump.assembly import PumpSurroundings, open_pump
 from cluster.pump.deploy.analyses import AnalysedLoader
 from cluster.pump.lanes import Lane
 from cluster.pump.pump import Pump, PumpConfig
+from cluster.python_support import require_supported_python
 from cluster.raft.config import RaftConfig
 from cluster.session.operations import Kind, Operation, Reply
 from cluster.shard.messages.turn import Turn
@@ -123,6 +124,7 @@ class Node:
     """Build with a configuration, `start`, then `wait` until it is stopped or cannot go on."""
 
     def __init__(self, config: NodeConfig) -> None:
+        require_supported_python()
         self.config = config
         self.node = NodeId(config.node_id)
         self._source = random.Random()

@@ -36,6 +36,7 @@ NEXT_STEPS: Final = {
     "DOCUMENT_EXISTS": "read it: moot doc read SPACE/KEY",
     "DOCUMENT_DELETED": "moot doc create SPACE/KEY makes a new one in a later epoch",
     "DOCUMENT_FROZEN": "reads go on; moot shards list --halted or moot doc divergences says why",
+    "UNSUPPORTED_PYTHON": "run it on a supported Python; client commands, such as moot status, work on this one",
     "BALANCE_EXHAUSTED": "an operator can pay for more: moot space fund SPACE STEPS",
     "INVALID_BUNDLE": "moot space explain CODE has an example",
     "INVALID_PATCH": "moot doc show SPACE/KEY shows the whole state, --dry-run what the patch would change",

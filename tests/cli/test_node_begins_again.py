@@ -15,16 +15,16 @@ from tests.cli.terminal import environment
 BEGINS = """
 import os, sys
 from dataclasses import replace
-from cluster.cli import node
+from cluster.cli import node_process
 from cluster.config import NodeConfig
 from cluster.security.invitation import Invitation
 
 Invitation.parse = staticmethod(lambda line: type("Parsed", (), {"text": line.strip()}))
 asked = NodeConfig(node_id="n1", data_dir=sys.argv[1], invitation="-")
-print(node._with_invitation(asked).invitation, node.READ_INVITATION in os.environ, sys.argv[2:], flush=True)
+print(node_process._with_invitation(asked).invitation, node_process.READ_INVITATION in os.environ, sys.argv[2:], flush=True)
 if sys.argv[2:] != ["again"]:
     os.execv = lambda program, arguments: exec_again(program, [program, __file__, sys.argv[1], "again"])
-    node._begin_again("secret")
+    node_process._begin_again("secret")
 """
 
 
@@ -41,7 +41,7 @@ def test_an_invitation_that_stdin_had_is_not_lost(tmp_path: Path) -> None:
 def test_a_node_that_was_told_to_stop_does_not_begin_again(error: str) -> None:
     code = f"""
 import asyncio
-from cluster.cli.node import _end
+from cluster.cli.node_process import _end
 from cluster.errors import {error}
 
 async def ends():
@@ -62,9 +62,9 @@ def test_a_program_of_the_user_with_the_same_name_is_not_started(tmp_path: Path)
     program = tmp_path / "bin" / "moot"
     program.parent.mkdir()
     program.write_text(
-        "import os, sys\nfrom cluster.cli import node\n"
+        "import os, sys\nfrom cluster.cli import node_process\n"
         "print(sys.argv[1:], flush=True)\n"
-        "os.environ.pop('FIRST', None) and node._begin_again()\n"
+        "os.environ.pop('FIRST', None) and node_process._begin_again()\n"
     )
     done = subprocess.run(
         [sys.executable, program, "start"],

@@ -140,7 +140,7 @@ def test_a_node_that_fails_by_a_bug_prints_the_error_and_the_next_step() -> None
     """In a new process, because it ends the process at once, as `kill -9` does."""
     code = """
 import asyncio
-from cluster.cli.node import _end
+from cluster.cli.node_process import _end
 
 async def ends():
     ended = asyncio.get_running_loop().create_future()

@@ -143,7 +143,7 @@ def test_wheel_names_its_command_license_and_oldest_python(wheel: Path) -> None:
     metadata = message_from_bytes(read["METADATA"])
     assert b"moot = moot.cli.app:main" in read["entry_points.txt"]
     assert metadata["License-Expression"] == "Apache-2.0"
-    assert metadata["Requires-Python"] == "<3.15,>=3.11"
+    assert metadata["Requires-Python"] == ">=3.11"
     assert read["LICENSE"] == (ROOT / "LICENSE").read_bytes()
 
 

@@ -7,8 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-import zstandard
-
+from cluster import zstd
 from cluster.documents.wasm.guest import UnfitModule
 
 PACKED_BYTES_MIN: Final = 128 * 1024
@@ -20,17 +19,16 @@ LEVEL: Final = 6
 
 def packed(module: bytes) -> bytes:
     """The module as it is in a bundle."""
-    return zstandard.ZstdCompressor(level=LEVEL).compress(module) if len(module) >= PACKED_BYTES_MIN else module
+    return zstd.compressor(LEVEL)(module) if len(module) >= PACKED_BYTES_MIN else module
 
 
 def unpacked(module: bytes) -> bytes:
     """The module as it was built. Raises UnfitModule."""
-    if not module.startswith(zstandard.FRAME_HEADER):
+    if not module.startswith(zstd.MAGIC):
         return module
     try:
-        size = zstandard.get_frame_parameters(module).content_size
-        if size > MODULE_BYTES_MAX:  # also if it is not told
-            raise UnfitModule(f"it has at most {MODULE_BYTES_MAX >> 20} MiB")
-        return zstandard.ZstdDecompressor().decompress(module, allow_extra_data=False)
-    except zstandard.ZstdError as error:
+        return zstd.decompress(module, MODULE_BYTES_MAX, allow_extra_data=False)
+    except zstd.FrameTooLarge:
+        raise UnfitModule(f"it has at most {MODULE_BYTES_MAX >> 20} MiB") from None
+    except zstd.InvalidFrame as error:
         raise UnfitModule(f"it cannot be unpacked: {error}") from None

@@ -24,6 +24,7 @@ import os
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from cluster.durable_files import replace_file, sync_directory
 from cluster.errors import StorageDamaged, WrongCluster
@@ -35,7 +36,9 @@ from cluster.pump import node_metadata
 from cluster.pump.deploy.decisions import read_decisions
 from cluster.storage.format import NodeIdentity, begin_boot, ensure_format, load_identity, store_identity
 from cluster.storage.reserve import RESERVE_FILE
-from cluster.storage.rocks import RocksEngine, RocksSettings
+
+if TYPE_CHECKING:
+    from cluster.storage.rocks import RocksEngine, RocksSettings
 
 STORE = "store"
 SECRETS = "secrets"
@@ -82,7 +85,7 @@ def open_directory(
         if not replaceable:
             raise
         _set_aside(path, error)
-        engine = RocksEngine.open(path / STORE, settings)
+        engine = _open_engine(path, settings)
     try:
         ensure_format(engine)
         if known is not None and load_identity(engine) is None:
@@ -138,12 +141,19 @@ def _check_present(store: Path) -> None:
         raise StorageDamaged(f"{store} is gone, and too few other nodes have copies of what it held", path=str(store))
 
 
+def _open_engine(path: Path, settings: RocksSettings) -> RocksEngine:
+    # The CLI reads IDENTITY through this module, even on a Python for which RocksDB is not installed.
+    from cluster.storage.rocks import RocksEngine
+
+    return RocksEngine.open(path / STORE, settings)
+
+
 def _open(path: Path, settings: RocksSettings, node: NodeId) -> RocksEngine:
     """Raises StorageDamaged also when the node's own metadata cannot be read, and after `note_failure` if other nodes have
     copies of all shards.
     """
     noted = path / STORE / CORRUPT_FILE
-    engine = RocksEngine.open(path / STORE, settings)
+    engine = _open_engine(path, settings)
     try:
         node_metadata.verify(engine)
         if noted.exists():

@@ -1,0 +1,181 @@
+"""The process of a node: its event loop, signals, restarts after a full disk, and exit codes."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import errno
+import logging
+import os
+import shutil
+import signal
+import sys
+from dataclasses import replace
+from pathlib import Path
+from typing import Final, NoReturn
+
+import uvloop
+
+from cluster import logs
+from cluster.cli.output import CommandFailed, Exit, err, failure_of, report
+from cluster.config import NodeConfig
+from cluster.errors import ClusterError, OperatorError, Overloaded, StorageError, StorageFull, Unavailable
+from cluster.logs import log_event
+from cluster.node.disk_space import reserve_bytes
+from cluster.node.membership.cluster_file import CLUSTER_FILE
+from cluster.own_folders import ONLY_OWNER
+from cluster.storage.rocks import FULL, MIB
+
+DISK_ERRORS: Final = (*FULL, errno.EIO)
+"""An error of a write names no file."""
+READ_INVITATION: Final = "_MOOT_READ_INVITATION"
+"""The environment variable with what stdin had, for a process that begins again."""
+ROOM_LOOK_S: Final = 1.0
+ROOM_BYTES_MIN: Final = 16 * MIB
+_log = logging.getLogger(__name__)
+
+
+def run_node(configuration: NodeConfig, *, tied: bool) -> None:
+    """Run a node until it is told to stop. tied: also stop when stdin closes. Raises CommandFailed if it cannot start."""
+    configuration = _with_invitation(configuration)
+    os.umask(ONLY_OWNER)  # for the files of RocksDB, and the archive if it is a folder
+    logs.begin(sys.stderr, node=configuration.node_id, level=configuration.log_level, form=configuration.log_format)
+    try:
+        uvloop.run(_serve(configuration, tied))
+    except (OSError, Unavailable) as error:
+        if isinstance(error, OSError) and (error.filename is not None or error.errno in DISK_ERRORS):
+            raise CommandFailed(
+                f"{configuration.node_id} cannot start: {error.strerror}: {error.filename or configuration.data_dir}",
+                state="nothing changed",
+                next_step="give the node a data_dir that the user who runs it can read and write",
+                code=Exit.OPERATOR,
+                reason="PERMISSION_DENIED" if isinstance(error, PermissionError) else StorageError.reason,
+            ) from None
+        raise CommandFailed(
+            f"{configuration.node_id} cannot start: {error}",
+            state="its directory is as it was",
+            next_step="free the address or configure another one",
+            code=Exit.UNREACHABLE,
+            reason="ADDRESS_TAKEN",
+        ) from None
+
+
+def _with_invitation(configuration: NodeConfig) -> NodeConfig:
+    """Read the invitation from stdin if the configuration says so. Later starts do not need it, and do not wait for it."""
+    if configuration.invitation != "-":
+        return configuration
+    if (Path(configuration.data_dir) / CLUSTER_FILE).exists():
+        return replace(configuration, invitation="")
+    from cluster.security.invitation import Invitation
+
+    line = os.environ.pop(READ_INVITATION, "")
+    if not line:
+        if sys.stdin.isatty():
+            err.print("Paste what `moot node invite` printed, and press Enter:")
+        line = sys.stdin.readline()
+    return replace(configuration, invitation=Invitation.parse(line).text)
+
+
+async def _serve(configuration: NodeConfig, tied: bool) -> None:
+    from cluster.node.node import Node
+
+    node = Node(configuration)
+    told = asyncio.Event()
+    loop = asyncio.get_running_loop()
+    for number in (signal.SIGTERM, signal.SIGINT):
+        loop.add_signal_handler(number, told.set)
+    if tied:
+        loop.add_reader(sys.stdin.fileno(), _end_of_stdin, loop, told)
+    started, stopped = asyncio.ensure_future(node.start()), asyncio.ensure_future(told.wait())
+    await asyncio.wait((started, stopped), return_when=asyncio.FIRST_COMPLETED)
+    if not started.done():  # it still waits for a cluster to join
+        started.cancel()
+        await asyncio.wait((started,))
+        if started.cancelled():
+            return
+    try:
+        await started
+    except (StorageFull, OSError) as error:
+        if not _is_full(error):
+            raise
+        _log.error(
+            "the disk is full, and this node begins again when it has room: %(why)s",
+            log_event("start_waits_for_disk", why=error),
+        )
+        if await _has_room(configuration, told):
+            _begin_again(configuration.invitation)
+        return
+    ended = asyncio.ensure_future(node.wait())
+    await asyncio.wait((ended, stopped), return_when=asyncio.FIRST_COMPLETED)
+    if ended.done():
+        await asyncio.sleep(0)  # a signal that came at the same time is handled now
+        _end(configuration.node_id, ended, told=told.is_set())
+    await node.stop()
+    await ended
+
+
+def _is_full(error: BaseException) -> bool:
+    return isinstance(error, StorageFull) or (isinstance(error, OSError) and error.errno in FULL)
+
+
+async def _has_room(configuration: NodeConfig, told: asyncio.Event) -> bool:
+    """Wait until the disk has room to start, which is as much as the reserve. False if the node was told to stop."""
+    least = max(reserve_bytes(configuration.disk_free_bytes_min), ROOM_BYTES_MIN)
+    while True:
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(told.wait(), ROOM_LOOK_S)
+            return False
+        if shutil.disk_usage(configuration.data_dir).free >= least:
+            return True
+
+
+def _begin_again(invitation: str = "") -> NoReturn:
+    """Replace this process by a new one with the same id, settings and stdin, which finds out what is on the disk.
+
+    invitation: may have come from stdin, which does not have it twice.
+    """
+    if invitation:
+        os.environ[READ_INVITATION] = invitation
+    logging.shutdown()
+    for name in os.listdir("/dev/fd"):
+        if int(name) > 2:
+            with contextlib.suppress(OSError):  # the one that listed them is closed
+                os.set_inheritable(int(name), False)
+    os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
+
+
+def _end(node_id: str, ended: asyncio.Future[None], *, told: bool = False) -> NoReturn:
+    """Print the error that ended the node, and end the process at once, as kill -9 does. The disk stays as it is.
+
+    The usual exit of Python frees objects that threads of gRPC and RocksDB still use. It sometimes crashed, and then the exit
+    code did not tell operators the reason.
+
+    If the disk was only full or slow, the node begins again instead, unless it was told to stop.
+    """
+    error = ended.exception()
+    assert error is not None, "the node ended by itself"
+    if _is_full(error) or isinstance(error, Overloaded):
+        if told:
+            logging.shutdown()
+            os._exit(Exit.DONE)
+        _begin_again()
+    if isinstance(error, OperatorError):
+        failed = failure_of(error)
+    else:
+        failed = CommandFailed(
+            f"{node_id} cannot go on: {error}",
+            state="everything acknowledged is on the other nodes",
+            next_step="read the log above",
+            code=Exit.OPERATOR,
+            reason=error.reason if isinstance(error, ClusterError) else type(error).__name__,
+        )
+    report(failed, as_json=False)
+    logging.shutdown()
+    sys.stderr.flush()
+    os._exit(failed.code)
+
+
+def _end_of_stdin(loop: asyncio.AbstractEventLoop, told: asyncio.Event) -> None:
+    if not os.read(sys.stdin.fileno(), 4096):
+        loop.remove_reader(sys.stdin.fileno())
+        told.set()
