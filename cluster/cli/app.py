@@ -82,7 +82,7 @@ COMMANDS: Final[dict[str, Listed | Group]] = {
         "dashboard", "Any cluster", "Show a cluster in a browser: its problems, nodes, shards, rates and documents."
     ),
     "nodes": Listed(
-        "status", "Any cluster", "List the nodes: state, address, number of leaders and replicas, release, labels."
+        "status", "Any cluster", "List the nodes: state, address, number of leaders and replicas, release, Python, labels."
     ),
     "where": Listed("status", "Any cluster", "Show where a document is, or would be: its shard, the leader, and the replicas."),
     "shards": Group(

@@ -16,7 +16,7 @@ from cluster.cli.output import Exit, command, if_json, out, print_json, print_li
 from cluster.cli.overview import not_shown, overview
 from cluster.cli.reach import Cluster, document_of, run
 from cluster.overview.calls import Place
-from cluster.overview.releases import mixture
+from cluster.overview.releases import mixture, python_mixture
 from cluster.overview.rows import value_of
 from cluster.overview.status import overview_data
 
@@ -102,9 +102,9 @@ def nodes(
     cluster: Cluster,
     why: Annotated[str, typer.Option("--why", metavar="NODE", help="What each node believes about this node, and why.")] = "",
 ) -> Exit:
-    """List the nodes: state, address, number of leaders and replicas, release, labels.
+    """List the nodes: state, address, number of leaders and replicas, release, Python, labels.
 
-    While they have different releases, a line below says how many have which.
+    If their releases or minor versions of Python differ, a line below the table says how many nodes have each.
 
     Each node has its own opinion about which nodes are alive. With --why every node that answers shows its opinion about one
     node, and the reasons: which nodes could not reach it (directly, through helpers, by stream, on the data path), which node
@@ -127,13 +127,15 @@ def nodes(
     out.print(_nodes_table(data["nodes"]))
     if mixed := mixture(row["version"] for row in data["nodes"]):
         say(mixed)
+    if mixed := python_mixture(row["python_version"] for row in data["nodes"]):
+        say(mixed)
     return Exit.DONE
 
 
 def _nodes_table(rows: list[dict[str, Any]]) -> RenderableType:
     """The nodes of the cluster with their standing."""
     labels = sorted({label for row in rows for label in row["labels"]})
-    shown = table("node", "state", "standing", "gateway", ">leads", ">replicas", "release", *labels)
+    shown = table("node", "state", "standing", "gateway", ">leads", ">replicas", "release", "python", *labels)
     for row in rows:
         shown.add(
             styled(row["node_id"], "bold"),
@@ -143,6 +145,7 @@ def _nodes_table(rows: list[dict[str, Any]]) -> RenderableType:
             row["shards_led"],
             row["replicas"],
             row["version"],
+            row["python_version"] or "unknown",
             *[row["labels"].get(label, "") for label in labels],
         )
     return shown

@@ -6,7 +6,7 @@
     hindrances.py   what else does: disks, the network, failing code, workers, other clients
     busy.py         what the nodes work on now: `moot top`
     support.py      what a bug report needs
-    releases.py     which releases the nodes have
+    releases.py     which releases and Python versions the nodes have
     history.py      the history of one document with its code, ready to be run again
     links.py        what a document has of others, and why something is missing
     gateways.py     finds a way to every node, from some addresses

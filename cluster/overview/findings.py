@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from cluster.overview.hindrances import failing_code, hoarding_clients, lost_packets, slow_disks, slow_workers
-from cluster.overview.releases import mixture
+from cluster.overview.releases import mixture, python_mixture
 from cluster.overview.slowness import long_work, slow_answers, waiting_answers
 from cluster.overview.words import counted, duration, numbers, size
 
@@ -293,9 +293,11 @@ def _maintenance(data: dict[str, Any], now_ms: int) -> Iterator[Finding]:
 
 
 def _releases(data: dict[str, Any]) -> Iterator[Finding]:
-    """How far an upgrade is."""
+    """The progress of an upgrade of Moot or of Python."""
     if text := mixture(row["version"] for row in data["nodes"]):
         yield _finding("note", "releases", text, "moot nodes")
+    if text := python_mixture(row["python_version"] for row in data["nodes"]):
+        yield _finding("note", "pythons", text, "moot nodes")
 
 
 def _slowness(data: dict[str, Any]) -> Iterator[Finding]:

@@ -1,4 +1,4 @@
-"""Which releases the nodes of a cluster have, and so how far an upgrade is."""
+"""Which releases and Python versions the nodes of a cluster have, and so how far an upgrade is."""
 
 from __future__ import annotations
 
@@ -41,13 +41,21 @@ def release_heard(told: str) -> str:
 
 def mixture(releases: Iterable[str | None]) -> str:
     """How many nodes have which release, for people; empty if there is only one. releases: of each node, None if not known."""
-    every = list(releases)
-    counts = Counter(release for release in every if release is not None).most_common()
+    return _summary("release", list(releases))
+
+
+def python_mixture(versions: Iterable[str | None]) -> str:
+    """Like `mixture`, for the minor versions of Python. versions: the full version of each node, None if not known."""
+    return _summary("Python", [".".join(version.split(".")[:2]) if version else None for version in versions])
+
+
+def _summary(what: str, versions: list[str | None]) -> str:
+    counts = Counter(version for version in versions if version is not None).most_common()
     if len(counts) < 2:
         return ""
-    (release, count), *others = counts
-    first = f"{count} of {len(every)} nodes {_have(count)} release {release}"
-    return ", ".join([first, *[f"{count} {_have(count)} {release}" for release, count in others]])
+    (version, count), *others = counts
+    first = f"{count} of {len(versions)} nodes {_have(count)} {what} {version}"
+    return ", ".join([first, *[f"{count} {_have(count)} {version}" for version, count in others]])
 
 
 def _have(count: int) -> str:

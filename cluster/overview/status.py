@@ -164,6 +164,7 @@ def _node_row(node: Any, answer: Any, local: Processes | None) -> dict[str, Any]
         **row_of(node),
         **(value_of(node, "vitals") or dict.fromkeys(row_of(node.vitals))),
         "version": release or None,
+        "python_version": (answer[0].python_version or None) if answer is not None else None,
         "documents_in_memory": answer[0].documents_in_memory if answer is not None else None,
         "uptime_ms": answer[0].uptime_ms if answer is not None else None,
     }

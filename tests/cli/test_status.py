@@ -243,6 +243,25 @@ async def test_nodes_that_report_the_development_version_of_0_3_0_are_shown_as_t
         assert [row["version"] for row in found.json["nodes"]] == ["0.3.0", "0.4.0.dev0", "0.3.0"]
 
 
+@pytest.mark.parametrize(
+    ("second", "summary"), [("3.11.9", []), ("3.14.0", ["1 of 3 nodes has Python 3.11, 1 has 3.14"])], ids=["patch", "minor"]
+)
+async def test_python_versions_are_listed_and_different_minor_versions_are_noted(
+    second: str, summary: list[str], tmp_path: Path
+) -> None:
+    async with scripted("n1", "n2", "n3") as nodes:
+        well(nodes, version="0.4.0")
+        said(nodes[0], "GetStatus")["python_version"] = "3.11.7"
+        said(nodes[1], "GetStatus")["python_version"] = second
+        found = await asyncio.to_thread(called, "nodes", "--json", "--address", nodes[0].address, cwd=tmp_path)
+        assert [row["python_version"] for row in found.json["nodes"]] == ["3.11.7", second, None]
+        lines = (await asyncio.to_thread(called, "nodes", "--address", nodes[0].address, cwd=tmp_path)).out.splitlines()
+        assert [line.split()[-1] for line in lines[:4]] == ["python", "3.11.7", second, "unknown"]
+        assert lines[4:] == summary
+        status = (await typed(nodes, tmp_path, "--json")).json
+        assert (status["state"], [each["text"] for each in status["findings"]]) == ("healthy", summary)
+
+
 async def test_a_cluster_of_one_release_has_no_line_about_releases(tmp_path: Path) -> None:
     async with scripted("n1", "n2") as nodes:
         well(nodes, version="0.3.0")
@@ -277,7 +296,8 @@ def test_certificates_that_expire_are_named_in_time() -> None:
 def cluster_of(**row: Any) -> dict[str, Any]:
     """The data of `moot status` for a cluster with one node. row: the known values of the node."""
     names = ("clock_ahead_ms", "disk_free_bytes", "disk_free_bytes_min", "memory_bytes", "memory_free_bytes", "files_short")
-    node = {"node_id": "n1", "state": "alive", "gateway_address": "h:1", "version": None, **dict.fromkeys(names), **row}
+    names += ("version", "python_version")
+    node = {"node_id": "n1", "state": "alive", "gateway_address": "h:1", **dict.fromkeys(names), **row}
     lists = ("shards_without_quorum", "shards_leaderless", "shards_under_replicated", "halted", "unreachable")
     lists += ("replicas_lagging", "peer_problems", "recent_work", "expiries")
     placement: dict[str, Any] = {"standstill": None, "automatic": True, "shards": [], "remaining_ms": None}

@@ -31,7 +31,7 @@ Answer = Callable[[str, Row, str], Awaitable[Row]]
 """Runs a method of AdminService for a principal. Raises ClusterError."""
 
 
-ANSWERS: Final = 2
+ANSWERS: Final = 3
 """Raised with each release that adds fields to answers."""
 ADDED: Final = {
     "GetStatus": {
@@ -44,6 +44,7 @@ ADDED: Final = {
         "archive.replaces": 2,
         "archive.lacks_files": 2,
         "archive.files_to_fetch": 2,
+        "python_version": 3,
     },
     "ListNodes": {"nodes.vitals.files_short": 2},
     "DeploySpace": {"warnings": 2},

@@ -9,6 +9,7 @@ Invariant: what is not known is missing in the answer, never 0.
 from __future__ import annotations
 
 import math
+import platform
 import time
 from collections import Counter
 from collections.abc import Iterator, Mapping
@@ -61,6 +62,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
         "cluster_id": context.cluster_id,
         "node_id": pump.node,
         "version": cluster.__version__,
+        "python_version": platform.python_version(),
         "nodes_alive": len(alive),
         "nodes_total": len(nodes),
         "shards_total": len(shards),

@@ -98,6 +98,7 @@ function showNodes() {
   const last = samples.at(-1);
   const rates = last?.nodes ?? {};
   const releases = new Set(status.nodes.map((node) => node.version));
+  const pythons = new Set(status.nodes.map((node) => node.python_version).filter(Boolean));
   const zones = status.nodes.some((node) => node.labels.zone);
   const number = { number: true };
   const work = Object.fromEntries(status.busy.nodes.map((each) => [each.name, each]));
@@ -121,6 +122,7 @@ function showNodes() {
   ];
   if (zones) columns.splice(1, 0, ["zone", (node) => node.labels.zone ?? ""]);
   if (releases.size > 1) columns.push(["release", (node) => node.version]);
+  if (pythons.size > 1) columns.push(["Python", (node) => node.python_version]);
   const silent = Object.entries(last?.silent ?? {});
   const shape = [status.nodes, rates, work, silent];
   put(byId("nodes"), shape, () => [
