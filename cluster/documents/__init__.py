@@ -12,6 +12,7 @@ it knows no class of this package but those of that file. Read it first.
     views/              what each viewer sees, as a whole and as patches
     state/              typed fields, tracked writes, undo, patches
     sandbox/            author code is rewritten so that its work is counted; the builtins that it sees
+    portable/           what replaces behaviour of the interpreter that changes with its version
     wasm/               documents whose handlers are in WebAssembly: from their manifest to a document class
     meter.py            the budget of the running command
     source.py           reads the source of authors

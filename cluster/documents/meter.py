@@ -34,7 +34,7 @@ PRINTED_CHARACTERS_MAX: Final = 16 * 1024
 FIXED_DECIMALS: Final = decimal.Context(prec=34, rounding=decimal.ROUND_HALF_EVEN, Emin=-6143, Emax=6144, capitals=1, clamp=0)
 """The context of all decimal arithmetic in documents: precision and range of decimal128, rounding half to even."""
 
-SEMANTICS: Final = 3
+SEMANTICS: Final = 4
 """The newest rules of author code. Code keeps those that it was deployed with, so that every replay comes to the same results:
 they are the format of its bundle. Where results were wrong under older rules, the sandbox looks at `METER.semantics`.
 """

@@ -17,6 +17,7 @@ What these use:
     allowed_modules.py    the modules of Python's library that a bundle may import, and their names
     findings.py           a reason not to deploy, with its file and line
     lint_rules.py         the names that the source may not use, with reasons
+    newer_syntax.py       finds source that only some of the supported Pythons accept
     names.py              finds names that nothing binds
     patterns.py           refuses `case` patterns that would take a method of a built-in type
     registries.py         finds the code that runs only while a bundle loads, and may fill a registry

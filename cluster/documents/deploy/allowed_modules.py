@@ -33,6 +33,7 @@ from cluster.documents.handlers.context import Command, Maybe, Random
 from cluster.documents.handlers.flow_calls import Cancelled
 from cluster.documents.http.requests import BadRequest, Request, Response
 from cluster.documents.meter import SEMANTICS
+from cluster.documents.portable import PORTABLE_SINCE
 from cluster.documents.sandbox import standard_library
 from cluster.documents.sandbox.angles import ANGLES
 from cluster.documents.sandbox.author_types import AuthorUuid
@@ -108,9 +109,9 @@ NAMES: Final[dict[str, Mapping[str, object]]] = {
     "contextlib": CONTEXTLIB,
     "copy": COPY,
     "csv": CSV,
-    "dataclasses": _from(dataclasses, "KW_ONLY FrozenInstanceError dataclass field is_dataclass replace")
+    "dataclasses": _from(dataclasses, "KW_ONLY FrozenInstanceError is_dataclass")
     | {"asdict": asdict, "astuple": astuple, "fields": fields}
-    | {"dataclass": standard_library.dataclass, "replace": standard_library.replace},
+    | {"dataclass": standard_library.dataclass, "field": standard_library.field, "replace": standard_library.replace},
     "datetime": _from(datetime, "UTC date datetime time timedelta timezone"),
     "decimal": _from(
         decimal,
@@ -122,10 +123,11 @@ NAMES: Final[dict[str, Mapping[str, object]]] = {
         "cache": standard_library.cache,
         "cached_property": standard_library.CachedProperty,
         "lru_cache": standard_library.lru_cache,
+        "partial": standard_library.partial,
         "reduce": standard_library.reduce,
         "wraps": standard_library.wraps,
     }
-    | _from(functools, "cmp_to_key partial total_ordering"),
+    | _from(functools, "cmp_to_key total_ordering"),
     "heapq": standard_library.HEAPQ,
     "html": {"escape": escape_html},
     "io": IO,
@@ -140,8 +142,9 @@ NAMES: Final[dict[str, Mapping[str, object]]] = {
     "typing": _from(
         typing,
         "Annotated Any ClassVar Final Generic Literal NamedTuple Never NewType NoReturn Optional Protocol Self TYPE_CHECKING "
-        "TypeAlias TypeVar TypedDict Union assert_never cast final overload",
+        "TypeAlias TypeVar TypedDict Union cast final overload",
     )
+    | {"assert_never": standard_library.assert_never}
     | _from(typing, CONTAINERS)
     | _from(typing, PROTOCOLS),
     "urllib.parse": {"quote": quote},
@@ -193,6 +196,8 @@ def _build(semantics: int) -> dict[str, ModuleType]:
             for each, value in held.items():
                 if each not in later:
                     module.__dict__[each] = value if semantics >= 2 else named_as_in_format_1(f"{name}.{each}", value)
+    if "operator" in built and semantics >= PORTABLE_SINCE:
+        built["operator"].__dict__.update(standard_library.PORTABLE_OPERATOR)
     built["collections"].__dict__["abc"] = built["collections.abc"]
     if "urllib.parse" in built:
         built["urllib"] = ModuleType("urllib")

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import ast
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
 from itertools import chain
@@ -28,6 +28,7 @@ from cluster.documents.deploy.stored_twice import StoredAgain, stored_again
 from cluster.documents.deploy.subclasses import StoredNew, stored_new
 from cluster.documents.deploy.used_names import names_used, only_after_sends
 from cluster.documents.http.static_files import StaticFile, static_files
+from cluster.documents.portable.truth import reaches_not_implemented
 from cluster.documents.sandbox.author_types import PREFIX
 from cluster.documents.sandbox.flows import flows_in, lower, plain, records_in
 from cluster.documents.sandbox.instrument import instrument
@@ -135,9 +136,14 @@ def analyse(data: bytes, origins: Mapping[str, str] = MappingProxyType({})) -> A
     sources = {name: plain(parsed(source)) if name in flows else parsed(source) for name, _, source in files if newer}
     renamed = private & FRAMEWORK_PRIVATE - NAMED_TUPLE
     run = trees if findings else trees | flows
-    code = {
-        name: _code(run[name], filename_of(path, code_hash, origins), renamed, mixins, bundle.format) for name, path, _ in files
-    }
+    rules = partial(
+        instrument,
+        renamed=renamed,
+        mixins=mixins,
+        semantics=bundle.format,
+        has_not_implemented=reaches_not_implemented(run.values()),
+    )
+    code = {name: _code(run[name], filename_of(path, code_hash, origins), rules) for name, path, _ in files}
     return Analysis(
         bundle=bundle,
         code_hash=code_hash,
@@ -180,11 +186,9 @@ def _lowered(flows: Mapping[str, ast.Module], trees: Mapping[str, ast.Module], p
         yield from (Finding(paths[name], *found) for found in lower(tree, names, documents, records))
 
 
-def _code(
-    tree: ast.Module, filename: str, renamed: frozenset[str], mixins: frozenset[str], semantics: int
-) -> CodeType | Exception:
+def _code(tree: ast.Module, filename: str, instrumented: Callable[[ast.Module], ast.Module]) -> CodeType | Exception:
     """Instrument and compile a module. An error is one of the module: whoever executes it gets it."""
     try:
-        return compile(instrument(tree, renamed, mixins, semantics), filename, "exec", dont_inherit=True, optimize=0)
+        return compile(instrumented(tree), filename, "exec", dont_inherit=True, optimize=0)
     except Exception as error:
         return error

@@ -14,16 +14,14 @@ Code of an older format is checked as strictly as the release of that format did
 from __future__ import annotations
 
 import ast
-import io
 import string
-import sys
-import tokenize
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final, TypeGuard
 
 from cluster.documents.deploy import allowed_modules, lint_rules
 from cluster.documents.deploy.findings import Finding
 from cluster.documents.deploy.names import imported_modules, unbound
+from cluster.documents.deploy.newer_syntax import newer_syntax
 from cluster.documents.deploy.registries import run_when_loading
 from cluster.documents.meter import SEMANTICS
 from cluster.documents.sandbox.author_builtins import BUILTIN_NAMES
@@ -551,11 +549,7 @@ def parse(path: str, source: bytes, semantics: int = SEMANTICS) -> tuple[ast.Mod
     if deepest > NESTING_MAX or count > NODES_MAX:
         reason = f"is nested deeper than {NESTING_MAX} or has more than {NODES_MAX} elements"
         return None, [Finding(path, 1, "syntax", reason, "split it")]
-    line = newer_f_string(source)
-    reason = "this f-string is not part of the oldest supported Python"
-    return tree, [
-        Finding(path, line, "syntax", reason, "use other quotes inside it, and no backslash or comment")
-    ] if line else []
+    return tree, [Finding(path, line, "syntax", *why) for line, *why in newer_syntax(source, semantics)]
 
 
 def findings_in(
@@ -570,25 +564,6 @@ def findings_in(
     linter = Linter(path, modules, private, decorators, semantics)
     linter.visit(tree)
     return linter.findings
-
-
-def newer_f_string(source: bytes) -> int:
-    """The line of an f-string that only Python 3.12 and later accept (PEP 701), or 0. Older versions refuse it themselves."""
-    if sys.version_info < (3, 12):
-        return 0
-    enclosing: list[str] = []
-    for token in tokenize.tokenize(io.BytesIO(source).readline):
-        kind = tokenize.tok_name[token.type]
-        if kind == "FSTRING_END":
-            enclosing.pop()
-        elif enclosing and kind != "FSTRING_MIDDLE":
-            quote = enclosing[-1]
-            ends_it = quote in token.string if kind in ("STRING", "FSTRING_START") else kind == "NL" and len(quote) == 1
-            if ends_it or "\\" in token.string or kind == "COMMENT":
-                return token.start[0]
-        if kind == "FSTRING_START":
-            enclosing.append(token.string.lstrip("fFrRbBuU"))
-    return 0
 
 
 def private_names(trees: Iterable[ast.Module], semantics: int = SEMANTICS) -> frozenset[str]:

@@ -74,6 +74,7 @@ PYTHON: Final = (
     "- Powers, and functions such as `exp` and `sin`, are rounded correctly. CPython leaves that to the machine, and its last",
     "  digit is sometimes another one.",
     "- Letters that are newer than Unicode 3.2 are no letters for `isalpha`, `upper` and the like. `repr` shows them all.",
+    "- Python's types have the attributes of Python 3.11, whichever version runs. `fromisoformat` follows Python 3.13.",
 )
 
 

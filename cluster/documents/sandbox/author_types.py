@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import re
-from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType
+import typing
+from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType, UnionType
 from typing import Any, Final
 from uuid import UUID
 
 from cluster.documents.meter import ITEMS_PER_STEP, METER, charge
+from cluster.documents.portable.newer_letters import has_newer
 from cluster.documents.sandbox.constants import ORDINARY
 from cluster.documents.state import Dict, List, Text
 
@@ -22,6 +24,12 @@ TYPES_BY_GUARD: Final[dict[Any, type]] = {}
 _KNOWN_AS: Final[dict[type, type]] = {**ORDINARY, List: list, Dict: dict, Text: str}
 _ALSO: Final[dict[type, tuple[type, ...]]] = {dict: (dict, Dict), list: (list, List), str: (str, Text)}
 """Types whose instances are also of the first one, for authors."""
+_RENAMED: Final = {
+    "_LiteralSpecialForm": "_SpecialForm",
+    "_TypedCacheSpecialForm": "_SpecialForm",
+    "_UnionGenericAlias": "UnionType",
+    "builtin_method": "builtin_function_or_method",
+}
 _CLOSED: Final = (type, FunctionType, BuiltinFunctionType, MethodType, ModuleType)
 
 
@@ -47,7 +55,29 @@ def ordinary(kind: type) -> type:
 def name_of(value: Any) -> str:
     """The `__name__` of a class or a function. Raises AttributeError."""
     found = TYPES_BY_GUARD.get(value, value) if callable(value) else value
-    return str(_KNOWN_AS.get(found, found).__name__ if isinstance(found, type) else found.__name__).lstrip("@")
+    if isinstance(found, type):
+        return portable_name(_KNOWN_AS.get(found, found)).lstrip("@")
+    if (isinstance(found, property) or typing.get_origin(found) is typing.Union) and METER.semantics >= 4:
+        raise AttributeError("__name__")  # only some Pythons have one
+    if isinstance(found, UnionType):  # it has one since Python 3.14
+        raise AttributeError("__name__")
+    return str(found.__name__).lstrip("@")
+
+
+def portable_name(kind: type) -> str:
+    """The name of a class. Some of the interpreter's own have other names in other versions."""
+    if kind is UnionType:
+        return "UnionType"
+    renamed = METER.semantics >= 4 and kind.__module__ in ("builtins", "typing")
+    return _RENAMED.get(kind.__name__, kind.__name__) if renamed else kind.__name__
+
+
+def is_special_form(value: object) -> bool:
+    """Whether this is a member of `typing` that is a class in some versions of Python, and an object in others."""
+    if METER.semantics < 4:
+        return value is typing.Union
+    is_union = isinstance(value, type) and portable_name(value) == "UnionType"  # since Python 3.14 that is `typing.Union`
+    return is_union or value is typing.Union or value is typing.Annotated
 
 
 def instances_of(kind: Any) -> Any:
@@ -104,6 +134,10 @@ class _Alias(type):
         return hash(GUARDS_BY_TYPE[cls._moot_kind])
 
 
+_NEWER_UUID_VERSIONS: Final = (6, 7, 8)
+"""Versions that UUID() can set since Python 3.14."""
+
+
 class _ChargingUuid(type):
     """UUID(text) looks through all of the text before it refuses a long one."""
 
@@ -111,7 +145,12 @@ class _ChargingUuid(type):
         if METER.semantics >= 2:
             for given in (*arguments, *named.values()):
                 charge(len(given) // ITEMS_PER_STEP if isinstance(given, str) else 0)
-        return UUID(*arguments, **named)
+                if isinstance(given, str) and has_newer(given) and METER.semantics >= 4:
+                    raise ValueError("badly formed hexadecimal UUID string")
+        made = UUID(*arguments, **named)
+        if named.get("version", arguments[5] if len(arguments) > 5 else None) in _NEWER_UUID_VERSIONS:
+            raise ValueError("illegal version number")
+        return made
 
     def __instancecheck__(cls, value: object) -> bool:
         return isinstance(value, UUID)

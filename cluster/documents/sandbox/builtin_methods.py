@@ -18,6 +18,11 @@ from types import FunctionType, MethodType, ModuleType
 from typing import Any, Final
 
 from cluster.documents.meter import ITEMS_PER_STEP, METER, charge, charge_items, enter_call, leave_call
+from cluster.documents.portable import PORTABLE_SINCE
+from cluster.documents.portable.attributes import owner_of
+from cluster.documents.portable.newer_letters import JOINERS, NUMERALS, WITHOUT_CAPITALS
+from cluster.documents.portable.searches import search
+from cluster.documents.portable.sorting import sort
 from cluster.documents.sandbox import date_formats, formatting, moments, text_encodings
 from cluster.documents.sandbox.author_types import GUARDS_BY_TYPE, TYPES_BY_GUARD, name_of
 from cluster.documents.sandbox.costs import COMPARED_PER_STEP, FUNCTION_STEPS, SCALAR_TYPES, charge_hash, charge_traversal
@@ -40,14 +45,20 @@ def guarded_method(value: Any, name: str) -> Any:
     guards = _GUARDS.get(kind)
     if guards is not None:
         guard = guards.get(name)
-        return getattr(value, name) if guard is None else MethodType(guard, value)
+        if guard is not None:
+            return MethodType(guard, value)
+        if name == "fromhex" and kind is bytes and METER.semantics >= PORTABLE_SINCE:
+            return _uncharged_fromhex
+        return getattr(value, name)
+    if kind is range and name == "index" and METER.semantics >= PORTABLE_SINCE:
+        return MethodType(search, value.index)
     if name == "__name__":
         return name_of(value)
     if name in AMBIENT_METHODS and (kind in _DATES or (kind is type and issubclass(value, _DATES))):
         return _of_moment(value, name)
     if name in IMPORTING_METHODS and kind in _DATES and METER.semantics >= 2:
         return lambda: getattr(value, name)()
-    if kind is type:
+    if kind is type or (isinstance(value, type) and _inherits_guard(value, name)):
         return _of_type(value, name)
     if kind is ModuleType:
         found = getattr(value, name)
@@ -69,6 +80,17 @@ def guarded_method(value: Any, name: str) -> Any:
     elif callable(value) and value in TYPES_BY_GUARD:
         return _of_type(TYPES_BY_GUARD[value], name)
     return getattr(value, name)
+
+
+def attribute_of(value: Any, name: str) -> Any:
+    """`value.name`, for a name that the source does not show and the instrumentation has not seen."""
+    return guarded_method(owner_of(value, name) if METER.semantics >= PORTABLE_SINCE else value, name)
+
+
+def _inherits_guard(kind: type, name: str) -> bool:
+    """Whether a class with a metaclass, such as a StrEnum, has this method from a built-in type."""
+    owner = next((base for base in kind.__mro__ if name in vars(base) or base in _GUARDS), object)
+    return METER.semantics >= 4 and name in _GUARDS.get(owner, ())
 
 
 def guarded_method_of_format_1(value: Any, name: str) -> Any:
@@ -102,6 +124,8 @@ def _of_moment(value: Any, name: str) -> Any:
 
 def _of_type(kind: type, name: str) -> Any:
     """`str.join` and the like: the function, unbound."""
+    if kind is date and name == "replace" and METER.semantics >= 4:
+        return _replace_in_date
     if name in _CLASS_METHODS.get(kind, ()):
         return _CLASS_METHODS[kind][name]
     for base in kind.__mro__:
@@ -109,6 +133,13 @@ def _of_type(kind: type, name: str) -> Any:
         if guard is not None:
             return guard
     return getattr(kind, name)
+
+
+def _replace_in_date(value: date, /, *parts: Any, **named: Any) -> date:
+    """`date.replace`, unbound. Given a datetime, that of Python 3.11 reads memory that it has not written."""
+    if not isinstance(value, date):
+        raise TypeError("date.replace takes a date")
+    return value.replace(*parts, **named)
 
 
 def _linear(name: str, kinds: tuple[type, ...] = (str, bytes), share: int = ITEMS_PER_STEP) -> _Guard:
@@ -202,6 +233,13 @@ def _check_encoding(encoding: str, errors: str) -> None:
         raise ValueError("documents encode and decode strict utf-8 and ascii")
 
 
+_RECLASSIFIED: Final = {
+    "isidentifier": dict.fromkeys(map(ord, JOINERS), "0"),
+    "isnumeric": dict.fromkeys(map(ord, NUMERALS), "0"),
+}
+"""By method: characters that only some Pythons accept, and one that all do in their place."""
+
+
 def _cased(name: str) -> _Guard:
     native_bytes = getattr(bytes, name, None)
 
@@ -212,8 +250,10 @@ def _cased(name: str) -> _Guard:
         if value.isascii():
             return getattr(value, name)()
         known, restored = in_known_letters(value)
+        if name in _RECLASSIFIED and METER.semantics >= 4:
+            known = known.translate(_RECLASSIFIED[name])
         changed = getattr(known, name)()
-        return changed if isinstance(changed, bool) else restored(changed)
+        return changed if isinstance(changed, bool) else restored(changed.translate(WITHOUT_CAPITALS))
 
     return guarded
 
@@ -236,7 +276,10 @@ def in_known_letters(text: str) -> tuple[str, Callable[[str], str]]:
 
 def _to_bytes(value: int, /, length: int = 1, byteorder: Any = "big", *, signed: bool = False) -> bytes:
     charge_items(max(length, 0))
-    return value.to_bytes(length, byteorder, signed=signed)
+    packed = value.to_bytes(length, byteorder, signed=signed)
+    if value and not packed and METER.semantics >= 4:  # some Pythons fit -1 into no bytes
+        raise OverflowError("int too big to convert")
+    return packed
 
 
 def _from_bytes(bytes: Any, byteorder: Any = "big", *, signed: bool = False) -> int:
@@ -258,6 +301,12 @@ def _replace_fields(value: Any, /, **changes: Any) -> Any:
 
 def _fromhex(value: str, /) -> bytes:
     charge_items(len(value))
+    return _uncharged_fromhex(value)
+
+
+def _uncharged_fromhex(value: str, /) -> bytes:
+    if not isinstance(value, str):  # Python 3.14 takes bytes
+        raise TypeError(f"fromhex() argument must be str, not {name_of(type(value))}")
     return bytes.fromhex(value)
 
 
@@ -306,7 +355,7 @@ def _searched(name: str) -> _Guard:
         else:
             contains(item, ()) if value else None
             charge(len(value) // 2 * (1 + charge_traversal([item])))
-        return getattr(value, name)(item, *bounds)
+        return search(getattr(value, name), item, *bounds)
 
     return guarded
 
@@ -328,9 +377,10 @@ def sort_in_place(items: list[Any], by: Any = None, reverse: bool = False) -> No
             widest = max(widest, 1 + charge_traversal((one,)))
     charge(count * count.bit_length() // 16 * (1 + widest))
     if by is None:
-        items.sort(reverse=reverse)
+        sort(items, None, reverse)
         return
-    places = sorted(range(count), key=keys.__getitem__, reverse=reverse)
+    places = list(range(count))
+    sort(places, keys.__getitem__, reverse)
     items[:] = [items[place] for place in places]
 
 
@@ -373,13 +423,21 @@ def _split(name: str) -> _Guard:
     return guarded
 
 
+def _splitlines(value: Any, /, *arguments: Any, **named: Any) -> Any:
+    charge(1 + len(value) // 2)
+    if METER.semantics >= 4:  # Python 3.11 takes only an integer for `keepends`
+        return value.splitlines(*map(bool, arguments), **{name: bool(flag) for name, flag in named.items()})
+    return value.splitlines(*arguments, **named)
+
+
 _TEXT_AND_BYTES: Final[dict[str, _Guard]] = {
+    "splitlines": _splitlines,
     "join": _join,
     "replace": _replace,
     "expandtabs": _expandtabs,
     "translate": _translate,
     **{name: _padded(name) for name in ("ljust", "rjust", "center", "zfill")},
-    **{name: _split(name) for name in ("split", "rsplit", "splitlines")},
+    **{name: _split(name) for name in ("split", "rsplit")},
     **{
         name: _linear(name) for name in ("partition", "rpartition", "strip", "lstrip", "rstrip", "removeprefix", "removesuffix")
     },

@@ -9,7 +9,9 @@ import collections
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final
 
-from cluster.documents.meter import charge, charge_items
+from cluster.documents.meter import METER, charge, charge_items
+from cluster.documents.portable.searches import search
+from cluster.documents.portable.sorting import is_totally_ordered, sort
 from cluster.documents.sandbox.builtin_methods import guarded_method
 from cluster.documents.sandbox.costs import COMPARED_PER_STEP, charge_hash, charge_traversal
 from cluster.documents.sandbox.instrument import KEYED_METHODS
@@ -44,7 +46,11 @@ class Counter(collections.Counter[Any]):
         """The most common items first."""
         charge(len(self) * len(self).bit_length() // 16)
         charge_traversal(list(self.values()))
-        return super().most_common(n)
+        if METER.semantics < 4 or is_totally_ordered(self.values()):
+            return super().most_common(n)
+        items = list(self.items())
+        sort(items, lambda item: item[1], reverse=True)
+        return items if n is None else items[: max(n, 0)]
 
     def elements(self) -> Lazy[Any]:
         """Each item as often as it was counted."""
@@ -171,6 +177,7 @@ def _linear(name: str) -> Callable[..., Any]:
         charge(len(self) // COMPARED_PER_STEP)
         if arguments and name not in ("rotate", "insert", "__add__", "__iadd__"):
             charge(len(self) // 2 * (1 + charge_traversal(arguments[0])))
+            return search(native.__get__(self), *arguments)
         return native(self, *arguments)
 
     return method

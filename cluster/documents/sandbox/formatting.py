@@ -23,7 +23,10 @@ from typing import Any, Final
 from uuid import UUID
 
 from cluster.documents.meter import METER, charge, charge_items, enter_call, leave_call
-from cluster.documents.sandbox.author_types import TYPES_BY_GUARD, as_named, name_of
+from cluster.documents.portable import PORTABLE_SINCE
+from cluster.documents.portable.decimal_format import format_decimal
+from cluster.documents.portable.newer_letters import without_newer
+from cluster.documents.sandbox.author_types import TYPES_BY_GUARD, as_named, is_special_form, name_of, portable_name
 from cluster.documents.sandbox.costs import NESTING_MAX, size_of
 from cluster.documents.sandbox.messages import arguments_of, is_known, portable
 from cluster.documents.sandbox.moments import strftime
@@ -66,7 +69,7 @@ def repr_of(value: object, /) -> str:
 def escape_html(s: str, quote: bool = True) -> str:
     """html.escape(s)."""
     charge_items(6 * len(s))
-    text = str(s).replace("&", "&amp;").replace("<", "&lt;").replace(">", "&gt;")
+    text = _plain_text(s).replace("&", "&amp;").replace("<", "&lt;").replace(">", "&gt;")
     return text.replace('"', "&quot;").replace("'", "&#x27;") if quote else text
 
 
@@ -75,7 +78,17 @@ def quote(string: str, safe: str = "/", encoding: None = None, errors: None = No
     if encoding is not None or errors is not None:
         raise ValueError("addresses are UTF-8: leave encoding and errors out")
     charge_items(12 * len(string))  # up to four bytes, and each as %XX
-    return urllib.parse.quote(str(string), str(safe))
+    return urllib.parse.quote(_plain_text(string), _plain_text(safe))
+
+
+def _plain_text(value: object) -> str:
+    """An argument that should be a string. Python's own text of other values may have an address in it."""
+    return str(value) if isinstance(value, str | Text) or METER.semantics < 4 else text_of(value)
+
+
+def _as_read(template: str) -> str:
+    """A template as its syntax is read: with the letters and digits that every Python knows."""
+    return without_newer(template) if METER.semantics >= 4 else template
 
 
 def format_value(value: object, conversion: str = "", spec: str = "") -> str:
@@ -109,6 +122,8 @@ def format_value(value: object, conversion: str = "", spec: str = "") -> str:
             raise TypeError(f"unsupported format string passed to {name_of(type(value))}.__format__")
         return text_of(own(spec))
     _charge_for_spec(value, spec)
+    if isinstance(value, Decimal) and METER.semantics >= PORTABLE_SINCE:
+        return format_decimal(value, spec)
     return format(value, spec)
 
 
@@ -119,9 +134,10 @@ def format_percent(template: Any, arguments: Any) -> str:
     done: list[str] = []
     place = used = 0
     named = False
+    syntax = _as_read(template)
     while (start := template.find("%", place)) >= 0:
         done.append(template[place:start])
-        match = _PERCENT.match(template, start)
+        match = _PERCENT.match(syntax, start)
         if match is None:
             raise ValueError("a conversion of the template is not one that documents have")
         name, flags, width, precision, kind = match.groups()
@@ -163,7 +179,7 @@ def _expand(template: str, arguments: tuple[object, ...], named: dict[str, objec
         if field is None:
             continue
         charge(4)
-        if not _FIELD.match(field):
+        if not _FIELD.match(_as_read(field)):
             raise ValueError("format fields name an argument and nothing inside it")
         if not field:
             field, auto[0] = str(auto[0]), auto[0] + 1
@@ -179,7 +195,7 @@ def _charged(result: str) -> str:
 
 
 def _charge_for_spec(value: str | int | float | Decimal, spec: str) -> None:
-    match = SPEC.match(spec)
+    match = SPEC.match(_as_read(spec))
     if match is None:
         raise ValueError("the format specification is not one that documents have")
     width, precision, _ = match.groups()
@@ -318,6 +334,8 @@ def _quoted(text: str) -> str:
 def _repr_of_other(value: Any, levels: int) -> str:
     """The repr of what is shown differently, or not at all, under the rules before 2. Empty for everything else."""
     kind = value.__class__
+    if is_special_form(value):
+        return "<_SpecialForm>"
     if kind in _SHOWN_BY_PYTHON:
         return portable(repr(value))
     if isinstance(value, KeysView | ValuesView | ItemsView):
@@ -369,7 +387,7 @@ def _repr_of_fields(value: object, levels: int) -> str:
             return f"Tally({value.value})"
         if isinstance(value, Text) and METER.semantics >= 2:
             return f"Text({repr_of(str(value))})"
-        shown = f"<{type(value).__name__}>"
+        shown = f"<{portable_name(type(value))}>"
         return getattr(value, "_moot_shown", shown) if METER.semantics < 2 else shown
     parts = [f"{name}={_repr_of(getattr(value, name, None), levels - 1)}" for name in names]
     return f"{type(value).__name__}({', '.join(parts)})"

@@ -12,9 +12,9 @@ import operator
 from collections.abc import Callable, ItemsView, KeysView
 from dataclasses import Field
 from decimal import Decimal
-from enum import Enum, EnumType
+from enum import Enum, EnumType, Flag
 from functools import partial
-from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType
+from types import BuiltinFunctionType, FunctionType, MappingProxyType, MethodType, ModuleType
 from typing import Any, Final, TypeVar
 
 from cluster.documents.meter import METER, charge, charge_items
@@ -40,7 +40,7 @@ from cluster.documents.sandbox.iteration import (
 )
 from cluster.documents.sandbox.nearest_floats import power, power_of_format_1
 from cluster.documents.sandbox.ordered_sets import PlainSet
-from cluster.documents.state import Blob
+from cluster.documents.state import Blob, Dict
 
 T = TypeVar("T")
 
@@ -49,6 +49,8 @@ NUMBER_END: Final = 1 << NUMBER_BITS_MAX
 _native_iadd: Final[Callable[[Any, Any], Any]] = operator.iadd
 _native_imul: Final[Callable[[Any, Any], Any]] = operator.imul
 _SEQUENCES: Final = (str, bytes, list, tuple)
+_NUMBERS: Final = frozenset({Decimal, int})
+_DICTIONARIES: Final = (dict, Dict, MappingProxyType, EnumType)
 _SHARED_TYPES: Final = (type, FunctionType, BuiltinFunctionType, MethodType, ModuleType, Enum, Field, partial)
 
 
@@ -67,7 +69,16 @@ def sliced(value: Any, start: Any, stop: Any, step: Any) -> Any:
     part = slice(start, stop, step)
     if value.__class__ in SIZED_TYPES or isinstance(value, _SEQUENCES):
         charge_items(len(range(*part.indices(len(value)))))
-    return value[part]
+        if not isinstance(value, dict):
+            return value[part]
+    return sliceable(value)[part]
+
+
+def sliceable(value: T) -> T:
+    """Return a value unless it is like a dictionary, for which a slice is a key since Python 3.12."""
+    if isinstance(value, _DICTIONARIES) and METER.semantics >= 4:
+        raise TypeError("unhashable type: 'slice'")
+    return value
 
 
 def contains(item: Any, container: Any) -> bool:
@@ -109,6 +120,8 @@ def is_same(left: Any, right: Any, /) -> bool:
 
 def _is_one_value(left: Any, right: Any) -> bool:
     kind = left.__class__
+    if kind is right.__class__ and isinstance(left, Flag) and METER.semantics >= 4:
+        return bool(left.value == right.value)  # which combinations the interpreter keeps depends on its version
     if kind is not right.__class__ or isinstance(left, Enum):
         return left is right
     if kind in SCALAR_TYPES or kind is str or kind is bytes or kind is Blob:
@@ -185,6 +198,8 @@ def _combined(native: Callable[[Any, Any], Any], left: Any, right: Any) -> Any:
         if METER.semantics < 2 or not _is_view(right):
             return native(left, right)
         own = getattr(left, f"__{native.__name__.strip('_')}__", None)
+        if left.__class__ is MappingProxyType and METER.semantics >= 4:
+            own = None  # it would leave the operation to the view
         if own is not None and (found := own(right)) is not NotImplemented:
             return found
     return native(PlainSet(list_of(left)), PlainSet(list_of(right)))
@@ -254,6 +269,8 @@ def pow_(base: Any, exp: Any, mod: Any = None) -> Any:
             raise TypeError("a Decimal can only be raised to a whole number")
     if isinstance(exp, Decimal) and METER.semantics >= 2:
         charge(2 * FUNCTION_STEPS)
+    if isinstance(mod, Decimal) and METER.semantics >= 2 and not hasattr(base, "__pow__") and not isinstance(exp, Decimal):
+        raise TypeError("unsupported operand types for pow()")  # Python 3.13.0 crashes on it
     return base**exp if mod is None or METER.semantics < 2 else pow(base, exp, mod)
 
 
@@ -270,6 +287,8 @@ def _charge_decimals(left: Any, right: Any) -> None:
     """Charge for the length of decimal operands. Results are rounded to the precision of the context, but operands may be
     longer.
     """
+    if METER.semantics >= 4:  # the size of other objects changes with the interpreter
+        left, right = left if left.__class__ in _NUMBERS else 0, right if right.__class__ in _NUMBERS else 0
     size = left.__sizeof__() + right.__sizeof__()
     if size > 2 * DECIMAL_BYTES:
         size = size_of(left) + size_of(right)
@@ -326,6 +345,7 @@ OPERATORS: Final[dict[str, Callable[..., Any]]] = {
     "charge_shift": charge_shift,
     "contains": contains,
     "is_same": is_same,
+    "sliceable": sliceable,
     "sliced": sliced,
     "unpacked": unpacked,
     "unpacked_mapping": unpacked_mapping,

@@ -18,17 +18,23 @@ import itertools
 import math
 import operator
 import statistics
+import sys
+import typing
 from collections.abc import Callable, Iterable, Iterator
 from decimal import Decimal
 from types import FunctionType
-from typing import Any, Final
+from typing import Any, Final, NoReturn
 
 from cluster.documents.meter import METER, charge, enter_call, leave_call
+from cluster.documents.portable.sorting import is_totally_ordered, sort
+from cluster.documents.portable.truth import testable
 from cluster.documents.sandbox import nearest_floats
 from cluster.documents.sandbox.angles import ANGLES
 from cluster.documents.sandbox.author_builtins import NUMBER_DIGITS_MAX, integer_of, percent
-from cluster.documents.sandbox.builtin_methods import guarded_method, sort_in_place
+from cluster.documents.sandbox.author_types import name_of
+from cluster.documents.sandbox.builtin_methods import attribute_of, sort_in_place
 from cluster.documents.sandbox.costs import COMPARED_PER_STEP, charge_compare, charge_hash, charge_traversal
+from cluster.documents.sandbox.formatting import repr_of
 from cluster.documents.sandbox.iteration import Lazy, list_of
 from cluster.documents.sandbox.operators import (
     NUMBER_BITS_MAX,
@@ -72,6 +78,21 @@ def reduce(function: Callable[[Any, Any], Any], items: Iterable[Any], /, initial
     return initial
 
 
+if sys.version_info >= (3, 14):
+
+    class partial(functools.partial[Any]):
+        """functools.partial as before Python 3.14: as an attribute of a class, it binds no `self`."""
+
+        __module__ = "functools"
+        __slots__ = ()
+
+        def __get__(self, instance: object, owner: type | None = None) -> partial:
+            return self
+
+else:
+    partial = functools.partial
+
+
 class CachedProperty:
     """functools.cached_property. A value is kept until the command ends. So objects that live longer, such as records and
     members of an Enum, cost the same on every replica, whatever ran there before. Immutable values that are the same share it.
@@ -81,7 +102,7 @@ class CachedProperty:
 
     def __init__(self, func: Callable[[Any], Any]) -> None:
         self._moot_function = func
-        self._moot_name = func.__name__
+        self._moot_name = name_of(func) if METER.semantics >= 4 else func.__name__
 
     def __set_name__(self, owner: type, name: str) -> None:
         self._moot_name = name
@@ -365,7 +386,7 @@ def attrgetter(name: str, /, *more: str) -> Callable[[Any], Any]:
     _check_public(name, *more)
 
     def get(value: Any) -> Any:
-        found = tuple(reduce(guarded_method, each.split("."), value) for each in (name, *more))
+        found = tuple(reduce(attribute_of, each.split("."), value) for each in (name, *more))
         return found if more else found[0]
 
     return get
@@ -379,7 +400,11 @@ def _check_public(*names: str) -> None:
 def methodcaller(name: str, /, *args: Any, **kwargs: Any) -> Callable[[Any], Any]:
     """operator.methodcaller, of public methods."""
     _check_public(name)
-    return lambda value: guarded_method(value, name)(*args, **kwargs)
+    return lambda value: attribute_of(value, name)(*args, **kwargs)
+
+
+def _testing(native: Callable[[Any], bool]) -> Callable[[Any], bool]:
+    return functools.wraps(native)(lambda value, /: native(testable(value)))
 
 
 def _comparing(native: Callable[[Any, Any], Any]) -> Callable[[Any, Any], Any]:
@@ -516,7 +541,30 @@ def _equality(names: list[str]) -> Callable[[Any, Any], Any]:
 def replace(value: Any, /, **changes: Any) -> Any:
     """dataclasses.replace, also of records."""
     own = getattr(type(value), "_moot_replace", None) if METER.semantics >= 2 else None
-    return dataclasses.replace(value, **changes) if own is None else own(value, **changes)
+    if own is not None:
+        return own(value, **changes)
+    if METER.semantics >= 4 and dataclasses.is_dataclass(value):
+        for each in dataclasses.fields(value):
+            if not each.init and each.name in changes:  # a ValueError before Python 3.13
+                raise TypeError(f"field {each.name} is declared with init=False, it cannot be specified with replace()")
+    return dataclasses.replace(value, **changes)
+
+
+def field(**options: Any) -> Any:
+    """dataclasses.field."""
+    if "doc" in options:  # Python 3.14 takes it
+        raise TypeError("field() got an unexpected keyword argument 'doc'")
+    return dataclasses.field(**options)
+
+
+# typing
+
+
+def assert_never(arg: Any, /) -> NoReturn:
+    """typing.assert_never. Python's own would show the value with its address."""
+    if METER.semantics < 4:
+        typing.assert_never(arg)
+    raise AssertionError(f"Expected code to be unreachable, but got: {repr_of(arg)}")
 
 
 # statistics
@@ -529,7 +577,12 @@ def _of_data(native: Callable[..., Any]) -> Callable[..., Any]:
     def guarded(data: Iterable[Any], *more: Any, **named: Any) -> Any:
         items = [_short(item) if isinstance(item, Decimal) else item for item in list_of(data)]
         charge(8 * len(items) + charge_traversal(items))
-        return bounded(native(items, *more, **named))
+        try:
+            return bounded(native(items, *more, **named))
+        except AttributeError as error:  # from the standard deviation of nan or infinity, in some Pythons
+            if error.name == "numerator" and METER.semantics >= 4:
+                raise ValueError("inf or nan encountered in data") from None
+            raise
 
     return guarded
 
@@ -540,6 +593,19 @@ def _short(number: Decimal) -> Decimal:
         raise OverflowError(f"statistics take decimals of at most {NUMBER_DIGITS_MAX} digits")
     charge(abs(number.adjusted()) // 4)
     return +number
+
+
+def _median(native: Callable[[list[Any]], Any]) -> Callable[..., Any]:
+    """A median of statistics. Python's function sorts, so it is given only the items in the middle."""
+
+    @functools.wraps(native)
+    def median(data: list[Any]) -> Any:
+        if METER.semantics < 4 or is_totally_ordered(data):
+            return native(data)
+        sort(data)
+        return native(data[(len(data) - 1) // 2 : len(data) // 2 + 1])
+
+    return median
 
 
 _plain_fmean: Final = _of_data(statistics.fmean)
@@ -597,6 +663,8 @@ OPERATOR: Final[dict[str, object]] = {
     "xor": xor,
     **{name: OPERATORS[name] for name in ("iadd", "iand", "imul", "ior", "isub", "ixor")},
 }
+PORTABLE_OPERATOR: Final[dict[str, object]] = {name: _testing(getattr(operator, name)) for name in ("not_", "truth")}
+"""What replaces members of `OPERATOR` from `PORTABLE_SINCE` on."""
 ITERTOOLS: Final[dict[str, object]] = {
     "accumulate": accumulate,
     "chain": Chain,
@@ -638,19 +706,9 @@ MATH: Final[dict[str, object]] = {
 STATISTICS: Final[dict[str, object]] = {
     "StatisticsError": statistics.StatisticsError,
     "fmean": fmean,
+    **{name: _of_data(_median(getattr(statistics, name))) for name in ("median", "median_high", "median_low")},
     **{
         name: _of_data(getattr(statistics, name))
-        for name in (
-            "mean",
-            "median",
-            "median_high",
-            "median_low",
-            "mode",
-            "multimode",
-            "pstdev",
-            "pvariance",
-            "stdev",
-            "variance",
-        )
+        for name in ("mean", "mode", "multimode", "pstdev", "pvariance", "stdev", "variance")
     },
 }

@@ -13,6 +13,8 @@ from collections.abc import Callable, Collection, Iterable, Iterator, MutableSeq
 from typing import Any, SupportsIndex, TypeVar, overload
 
 from cluster.documents.meter import METER, charge_copied
+from cluster.documents.portable.searches import search
+from cluster.documents.portable.sorting import sort
 from cluster.documents.state.errors import known_as
 from cluster.documents.state.journal import ADD, REMOVE, REPLACE, Journal
 from cluster.documents.state.node import Node, check_depth, clone, hand_out, set_slot, stored, stored_plain
@@ -81,7 +83,7 @@ class List(Node, MutableSequence[T]):
     def index(self, value: Any, start: int = 0, stop: int | None = None) -> int:
         self._check_live()
         self._charge(len(self._items))
-        return self._items.index(value, start, len(self._items) if stop is None else stop)
+        return search(self._items.index, value, start, len(self._items) if stop is None else stop)
 
     def count(self, value: Any) -> int:
         self._check_live()
@@ -217,7 +219,7 @@ class List(Node, MutableSequence[T]):
         before = list(self._items)
         self._charge(len(before) * len(before).bit_length())
         copied = self[:]
-        copied.sort(key=key, reverse=reverse)
+        sort(copied, key, reverse)
         after = self._items
         if len(after) != len(before) or any(old is not new for old, new in zip(before, after, strict=True)):
             raise ValueError("the list was changed while it was sorted")

@@ -19,6 +19,7 @@ from itertools import islice
 from typing import Any, Final, Generic, TypeVar, overload
 
 from cluster.documents.meter import METER, charge_checked, check_newer, uncounted
+from cluster.documents.portable.sorting import sort
 from cluster.documents.state.dicts import Dict, DictType, Keyed
 from cluster.documents.state.errors import StaleHandle
 from cluster.documents.state.fields import ABSENT
@@ -200,7 +201,7 @@ class Table(Keyed, Generic[R]):
             raise TypeError(f"{self._type.row.name} declares no field {name!r}")
         found = self._matching(equals)
         self._charge(len(found) * len(found).bit_length())
-        found.sort(key=lambda row: row.__dict__[name], reverse=reverse)
+        sort(found, lambda row: row.__dict__[name], reverse)
         lifetime = self._lifetime
         return [hand_out(row, lifetime) for row in (found if limit is None else found[: max(limit, 0)])]
 

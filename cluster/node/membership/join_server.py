@@ -56,7 +56,7 @@ if TYPE_CHECKING:
 
 ACCESS_PROTOCOL_VERSION = 2
 """From this protocol version on, nodes know the channels `join` and `access` of the system document."""
-BUNDLE_PROTOCOL_VERSIONS = {1: 1, 2: 2, 3: 3}
+BUNDLE_PROTOCOL_VERSIONS = {1: 1, 2: 2, 3: 3, 4: 4}
 """By the format of a bundle: from this protocol version on, nodes run its code."""
 INVITATION_LOOK_S = 0.05
 INVITATION_LOOKS = 20

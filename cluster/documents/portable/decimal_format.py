@@ -1,0 +1,54 @@
+"""Format specifications of decimals, with one grammar and one layout for every Python.
+
+Which options the interpreter accepts depends on its version, and on the libmpdec that it was built with. So the interpreter
+only rounds the number and writes its digits; the sign, the grouping and the padding are added here.
+"""
+
+from __future__ import annotations
+
+import re
+from decimal import Decimal
+from typing import Final
+
+_SPEC: Final = re.compile(
+    r"""(?: (?P<fill>[^\ud800-\udfff])? (?P<align>[<>=^]) )?
+    (?P<sign>[-+ ])? (?P<no_negative_zero>z)? (?P<point>\#)? (?(align) | (?P<zeros>0)? )
+    (?P<width>[1-9][0-9]*)? (?P<separator>[_,])? (?P<digits> (?: \. (?: 0 | [1-9][0-9]* ) )? [eEfFgG%]? )""",
+    re.VERBOSE,
+)
+_PARTS: Final = re.compile(r"(-?)([0-9]*)(\.[0-9]*)?(.*)")
+"""The sign, the whole part, the fraction, and the exponent or the name of a special value."""
+
+
+def format_decimal(number: Decimal, spec: str) -> str:
+    """format(number, spec). Raises ValueError."""
+    options = _SPEC.fullmatch(spec)
+    if options is None:
+        raise ValueError("invalid format string")
+    parts = _PARTS.fullmatch(format(number, options["digits"]))
+    assert parts is not None, "every text matches"
+    minus, whole, fraction, rest = parts.groups("")
+    if options["no_negative_zero"] and whole and not (whole + fraction).strip("0."):
+        minus = ""
+    sign = minus or (options["sign"] or "").strip("-")
+    width = int(options["width"] or 0)
+    if whole:
+        rest = (fraction or ("." if options["point"] else "")) + rest
+        whole = _grouped(whole, options["separator"], width - len(sign + rest) if options["zeros"] else 0)
+    return _aligned(sign, whole + rest, width, options["fill"] or " ", options["align"] or ">")
+
+
+def _grouped(digits: str, separator: str | None, width: int) -> str:
+    """Digits in groups of three, with leading zeros up to a width."""
+    if separator is None:
+        return digits.zfill(width)
+    digits = digits.zfill(width - (width - 1) // 4)
+    return separator.join(digits[max(end - 3, 0) : end] for end in range(len(digits) % 3 or 3, len(digits) + 1, 3))
+
+
+def _aligned(sign: str, body: str, width: int, fill: str, align: str) -> str:
+    padding = fill * (width - len(sign + body))
+    if align == "=":
+        return sign + padding + body
+    before = {"<": 0, "^": len(padding) // 2, ">": len(padding)}[align]
+    return padding[:before] + sign + body + padding[before:]

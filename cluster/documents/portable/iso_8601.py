@@ -1,0 +1,137 @@
+"""`fromisoformat` of dates and times, with one grammar for every Python.
+
+The grammar is that of CPython 3.13, including its leniency, which deployed code relies on: one stray character may stand
+before an offset (`12:30 +01:00`), and a fraction after the hour or the minute counts as one of a second.
+"""
+
+from __future__ import annotations
+
+import re
+from datetime import UTC, date, datetime, time, timedelta, timezone
+from typing import Final, TypeAlias
+
+_DAY: Final = re.compile(rb"(\d{4})(-?)(?:(\d\d)\2(\d\d)|W(\d\d)(?:\2(\d)|\Z))")
+_CLOCK: Final = re.compile(
+    rb"""(?P<hour>\d\d)
+    (?: (?P<colon>:?) (?P<minute>\d\d) (?: (?P=colon) (?P<second>\d\d) )? )?
+    (?: (?P<stray>.?)
+      | (?: [.,] | (?(second) (?P=colon) | (?!) ) ) (?: (?P<short>\d{1,5}) | (?P<long>\d{6}) \d* (?P<rest>.*) )
+    )""",
+    re.VERBOSE | re.DOTALL,
+)
+_OFFSET_MARK: Final = re.compile(rb"[Z+-]")
+_COMPACT_WEEK: Final = re.compile(r".{4}W..[0-9]*", re.DOTALL)
+_DAY_LENGTHS: Final = (7, 8, 10)
+_MIDNIGHT: Final = (0, 0, 0, 0, None)
+
+_Clock: TypeAlias = tuple[int, int, int, int]
+"""Hour, minute, second and microsecond, whose ranges are not checked yet."""
+
+
+class _Malformed(Exception):
+    """The text does not follow the grammar."""
+
+
+def date_from(text: str, /) -> date:
+    """date.fromisoformat(text)."""
+    try:
+        written = _encoded(_checked(text))
+        if len(written) not in _DAY_LENGTHS:
+            raise _Malformed
+        return date(*_day(written))
+    except _Malformed:
+        raise _invalid(text) from None
+
+
+def time_from(text: str, /) -> time:
+    """time.fromisoformat(text)."""
+    try:
+        return time(*_time(_encoded(_checked(text)).removeprefix(b"T")))
+    except _Malformed:
+        raise _invalid(text) from None
+
+
+def datetime_from(text: str, /) -> datetime:
+    """datetime.fromisoformat(text). Any one character separates the date from the time."""
+    try:
+        end = _end_of_day(_checked(text))
+        day = _day(_encoded(text[:end]))
+        parts = (*day, *(_time(_encoded(text[end + 1 :])) if len(text) > end else _MIDNIGHT))
+        return datetime(*parts)
+    except _Malformed:
+        raise _invalid(text) from None
+
+
+def _checked(text: object) -> str:
+    if not isinstance(text, str):
+        raise TypeError("fromisoformat: argument must be str")
+    return text
+
+
+def _invalid(text: str) -> ValueError:
+    return ValueError(f"Invalid isoformat string: {text!r}")
+
+
+def _encoded(text: str) -> bytes:
+    try:
+        return text.encode()
+    except UnicodeEncodeError:
+        raise _Malformed from None
+
+
+def _end_of_day(text: str) -> int:
+    """Where the date ends in the text of a datetime. The separator may be a digit or a hyphen, so week dates are ambiguous."""
+    if text[4:6] == "-W":
+        return 10 if text[8:9] == "-" and not "0" <= text[10:11] <= "9" and len(text) > 9 else 8
+    if week := _COMPACT_WEEK.match(text):
+        return week.end() if week.end() < 9 else 7 + week.end() % 2
+    return 10 if text[4:5] == "-" else 8
+
+
+def _day(written: bytes) -> tuple[int, int, int]:
+    found = _DAY.match(written)
+    if found is None:
+        raise _Malformed
+    year, _, month, day, week, weekday = found.groups()
+    if week is None:
+        return int(year), int(month), int(day)
+    try:
+        monday = date.fromisocalendar(int(year), int(week), 1)
+    except ValueError:
+        raise _Malformed from None
+    later = int(weekday or 1) - 1
+    if not 0 <= later < 7:
+        raise _Malformed
+    if (date.max - monday).days < later:
+        return date.max.year + 1, 1, 1
+    found_day = monday + timedelta(later)
+    return found_day.year, found_day.month, found_day.day
+
+
+def _time(written: bytes) -> tuple[int, int, int, int, timezone | None]:
+    mark = _OFFSET_MARK.search(written)
+    if mark is None:
+        return (*_clock(written, last=True), None)
+    clock, offset = _clock(written[: mark.start()], last=False), written[mark.end() :]
+    if mark[0] == b"Z":
+        _check_end(offset)
+        return (*clock, UTC)
+    hours, minutes, seconds, microseconds = _clock(offset, last=True)
+    size = timedelta(hours=hours, minutes=minutes, seconds=seconds, microseconds=microseconds)
+    return (*clock, timezone(-size if mark[0] == b"-" else size))
+
+
+def _clock(written: bytes, *, last: bool) -> _Clock:
+    """last: whether the text ends here. Otherwise an offset follows."""
+    found = _CLOCK.fullmatch(written)
+    if found is None or found["stray"] in (b".", b","):
+        raise _Malformed
+    if last:
+        _check_end(found["stray"] or found["rest"] or b"")
+    fraction = found["short"] or found["long"] or b""
+    return int(found["hour"]), int(found["minute"] or 0), int(found["second"] or 0), int(fraction.ljust(6, b"0"))
+
+
+def _check_end(rest: bytes) -> None:
+    if rest[:1] not in (b"", b"\0"):  # CPython reads a C string
+        raise _Malformed

@@ -1,0 +1,80 @@
+"""A stable sort that makes the same comparisons in the same order under every Python.
+
+The interpreter's algorithm changes between versions. That is invisible for numbers and texts, which it still sorts here. It
+shows when a comparison runs the author's code, which costs steps, and when the order is not total, as with nan or sets.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from typing import Any, Final
+from uuid import UUID
+
+from cluster.documents.meter import METER
+from cluster.ids import Principal
+
+_ORDERED: Final = frozenset({bool, int, float, Decimal, str, bytes, date, datetime, time, timedelta, UUID, Principal})
+_SEQUENCES: Final = frozenset({tuple, list})
+_LEVELS_MAX: Final = 4
+"""How deep tuples are searched. Keys that are nested deeper take the slower way."""
+
+
+def sort(items: list[Any], key: Callable[[Any], Any] | None = None, reverse: bool = False) -> None:
+    """items.sort(key=key, reverse=reverse). Code before format 4 gets the interpreter's."""
+    if METER.semantics < 4:
+        items.sort(key=key, reverse=reverse)
+        return
+    reverse = bool(reverse)  # Python 3.11 takes only integers
+    keys = items if key is None else [key(item) for item in items]
+    if not is_totally_ordered(keys):
+        places = list(range(len(keys)))
+        places = _merge_sorted(places[::-1], keys)[::-1] if reverse else _merge_sorted(places, keys)
+    elif key is None:
+        items.sort(reverse=reverse)
+        return
+    else:
+        places = sorted(range(len(keys)), key=keys.__getitem__, reverse=reverse)
+    items[:] = [items[place] for place in places]
+
+
+def is_totally_ordered(keys: Collection[Any]) -> bool:
+    """Whether every stable sort puts these keys in the same order, or fails alike, without running the author's code."""
+    for _ in range(_LEVELS_MAX):
+        kinds = set(map(type, keys))
+        if float in kinds and any(key != key for key in keys if key.__class__ is float):
+            return False
+        if kinds <= _ORDERED:
+            return True
+        if not kinds <= _ORDERED | _SEQUENCES:
+            return False
+        keys = [part for key in keys if key.__class__ in _SEQUENCES for part in key]
+    return False
+
+
+def _merge_sorted(places: list[int], keys: list[Any]) -> list[int]:
+    """Places in the order of their keys. Input that is in order takes one comparison for each item."""
+    runs = [[place] for place in places]
+    while len(runs) > 1:
+        pairs = zip(runs[::2], runs[1::2], strict=False)
+        runs = [_merged(left, right, keys) for left, right in pairs] + runs[len(runs) // 2 * 2 :]
+    return runs[0] if runs else []
+
+
+def _merged(left: list[int], right: list[int], keys: list[Any]) -> list[int]:
+    if not keys[right[0]] < keys[left[-1]]:
+        return left + right
+    if len(left) == 1 == len(right):
+        return right + left
+    merged: list[int] = []
+    taken = 0
+    for at, place in enumerate(right):
+        key = keys[place]
+        while not key < keys[left[taken]]:
+            merged.append(left[taken])
+            taken += 1
+            if taken == len(left):
+                return merged + right[at:]
+        merged.append(place)
+    return merged + left[taken:]

@@ -1,0 +1,92 @@
+"""Everything that author code can call has one outcome under every supported Python, and released code keeps its own.
+
+probes.py generates the calls. Each interpreter reports the attributes and keywords that it has, and all are probed with the
+union, so whatever a Python adds is tried on the others too.
+"""
+
+import functools
+import json
+import os
+import re
+import subprocess
+import sys
+from collections import defaultdict
+from pathlib import Path
+
+import pytest
+
+from cluster.documents.deploy.bundle import FORMAT
+from tests.pythons import OTHERS, OWN, ROOT, interpreter
+from tests.seeds import first_seed
+from tests.upgrade.release import packed, unpacked
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
+
+PROBES = Path(__file__).with_name("probes.py")
+RELEASED_FORMAT = 3
+NEVER_STABLE = re.compile(r"__members__, .*(keys|items)\(\)| at 0x")
+"""Outcomes of released formats that differ from process to process: a set in hash order, or an address."""
+NOT_EMULATED = re.compile(
+    r"""<(builtin_function_or_method|function|method)>   # the text of a method that Moot replaces
+    | \ with\ .*(typing\.|\ \|\ ) | \bmro\b               # annotations as values, and the bases of a class
+    | Decimal.*(double|lambda|str\.upper|dict\.keys) | (double|lambda|str\.upper|dict\.keys).*Decimal  # steps of a TypeError
+    | \\U00010d40                                         # a digit of Unicode 16
+    | \.(pop|move_to_end)\(Pair                           # a named tuple as the argument of a KeyError
+    """,
+    re.VERBOSE,
+)
+"""Where released formats on Python 3.14 differ from every earlier Python. docs/internals/formats.md lists them."""
+
+
+def probes(python, *arguments, known="", code=ROOT):
+    environment = {name: value for name, value in os.environ.items() if name != "PYTHONUNBUFFERED"}
+    done = subprocess.run([python, PROBES, *arguments], input=known, cwd=code, env=environment, capture_output=True, text=True)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+@pytest.fixture(scope="module")
+def outcomes():
+    """A function that gives the outcome of each probe, by its expression."""
+    known = {"attributes": defaultdict(set), "keywords": defaultdict(set)}
+    for version in (OWN, *OTHERS):
+        for part, found in json.loads(probes(interpreter(version), "names")).items():
+            for name, members in found.items():
+                known[part][name].update(members)
+    union = json.dumps(known, default=sorted, sort_keys=False)
+
+    @functools.lru_cache(3)
+    def run(version, format, seed, code=ROOT):
+        lines = probes(interpreter(version), "run", str(format), str(seed), known=union, code=code).split("\n")[:-1]
+        assert len(lines) > 250_000
+        return dict(line.split("\t", 1) for line in lines)
+
+    return run
+
+
+def differences(ours, theirs, *ignored):
+    """The first probes that both runs have, with different outcomes."""
+    found = (f"{probe}: {ours[probe]} | {theirs[probe]}" for probe in ours if theirs.get(probe, ours[probe]) != ours[probe])
+    return [line for line in found if not any(pattern.search(line) for pattern in ignored)][:20]
+
+
+@pytest.mark.parametrize("version", OTHERS)
+def test_new_code_has_the_same_outcomes_under_another_python(outcomes, version):
+    ours, theirs = (outcomes(each, FORMAT, first_seed()) for each in (OWN, version))
+    assert differences(ours, theirs) == []
+    assert sorted(ours.keys() ^ theirs.keys())[:20] == []
+
+
+def test_released_code_has_the_outcomes_of_its_release(outcomes, request):
+    (release,) = [each for each in packed() if each.version == "0.3.0"]
+    code = unpacked(release, Path(request.config.cache.mkdir("releases")))
+    version = OWN if sys.version_info < (3, 14) else "3.13"
+    today, then = outcomes(version, RELEASED_FORMAT, 1), outcomes(version, RELEASED_FORMAT, 1, code)
+    assert differences(today, then, NEVER_STABLE) == []
+
+
+def test_released_code_on_python_3_14_has_the_outcomes_of_an_earlier_python(outcomes):
+    oldest, before, newest = (outcomes(version, RELEASED_FORMAT, 1) for version in ("3.11", "3.13", "3.14"))
+    assert differences(oldest, before, NEVER_STABLE), "the probes find what differed between the Pythons of that release"
+    unlike_oldest = {probe: outcome for probe, outcome in newest.items() if oldest.get(probe) != outcome}
+    assert differences(unlike_oldest, before, NEVER_STABLE, NOT_EMULATED) == []

@@ -1,0 +1,12 @@
+"""Where Pythons disagree by themselves, new code has one outcome. This needs no second interpreter."""
+
+import pytest
+
+from cluster.documents.deploy.bundle import FORMAT
+from tests.documents.portability.known_differences import PROGRAMS, outcome
+
+
+@pytest.mark.parametrize("name", PROGRAMS, ids=ascii)
+def test_a_program_has_its_one_outcome(name):
+    declarations, body, expected = PROGRAMS[name]
+    assert outcome(declarations, body, FORMAT)[0] == expected
