@@ -25,6 +25,7 @@ from cluster.cli.output import (
 )
 from cluster.cli.reach import Cluster, Who, document_of, run
 from cluster.client import Answer, Change, Client, Consistency
+from cluster.errors import DocumentExists
 from cluster.ids import DocumentId, Position
 from cluster.overview.words import counted
 from cluster.text_files import text_of
@@ -89,16 +90,32 @@ def _show_answer(document: DocumentId, answer: Answer, done: str) -> None:
 
 
 @changing("moot doc read {document}")
-def create(cluster: Cluster, document: Address, payload: Payload = "{}", who: Who = "") -> None:
+def create(
+    cluster: Cluster,
+    document: Address,
+    payload: Payload = "{}",
+    who: Who = "",
+    if_not_exists: Annotated[
+        bool, typer.Option("--if-not-exists", help="Succeed if the document already exists, and leave it unchanged.")
+    ] = False,
+) -> None:
     """Create a document.
 
-    Exit codes: 0 created. 2 wrong command line. 3 no node answers. 4 refused, nothing exists. 5 not known: read it.
+    Exit codes: 0 created, or it exists with --if-not-exists. 2 wrong command line. 3 no node answers. 4 refused, nothing
+    changed. 5 not known: read it.
 
     Example: moot doc create chat/lobby '{"title": "tea"}' --as alice@acme
     """
     target, body = document_of(document), _payload(payload)
-    answer = cluster.call(lambda client: client.create(target.space, target.key, body), who)
-    _show_answer(target, answer, f"{target} created")
+    try:
+        answer = cluster.call(lambda client: client.create(target.space, target.key, body), who)
+    except DocumentExists:
+        if not if_not_exists:
+            raise
+        if_json({"document": str(target), "position": None, "answer": None})
+        say(f"{target} already exists")
+    else:
+        _show_answer(target, answer, f"{target} created")
 
 
 @changing("moot doc read {document}")

@@ -128,6 +128,16 @@ def test_document_from_code_to_replay_without_a_cluster(typed: Typed, home: Path
     assert typed("doc", "replay", "forged.json", "--json").json["chain"] == "differs", "what no answer shows, the chain does"
 
 
+def test_create_if_not_exists_leaves_an_existing_document_unchanged(typed: Typed) -> None:
+    create = ("doc", "create", "counter/once", "--if-not-exists", "--json")
+    assert typed(*create).json["position"] == {"epoch": 1, "index": 1}
+    typed("doc", "send", "counter/once", "add")
+    again = typed(*create)
+    assert (again.code, again.json["position"]) == (Exit.DONE, None)
+    assert typed("doc", "read", "counter/once", "--json").json["view"]["total"] == 1
+    assert typed("doc", "create", "nowhere/once", "--if-not-exists").code == Exit.REFUSED
+
+
 def test_failing_code_shows_an_id_to_the_client_and_the_traceback_to_the_operator(typed: Typed) -> None:
     typed("space", "deploy", "guestbook", "guestbook.py")
     typed("doc", "create", "guestbook/torn")
