@@ -33,6 +33,9 @@ def sim(
     seed: Annotated[int | None, typer.Option("--seed", help="Run only this seed, and print all its events.")] = None,
     only: Annotated[str, typer.Option("--only", help="With FILE::CLASS and --seed: only these parts of the run.")] = "",
     debug: Annotated[bool, typer.Option("--pdb", help="With FILE::CLASS and --seed: debug the check that fails.")] = False,
+    coverage: Annotated[
+        bool, typer.Option("--coverage", help="Also list how often the seeds reached each rare event.")
+    ] = False,
     jobs: Jobs = 2,
 ) -> Exit:
     """Simulate clusters under faults, and check their promises.
@@ -74,7 +77,9 @@ def sim(
         totals = sweep(range(first, first + seeds), jobs, ended)
     found = summary(totals, first, time.monotonic() - began)
     if_json(found)
-    _show(found)
+    if coverage:
+        _show_coverage(found)
+    _show_summary(found)
     for outcome in totals.failures[:3]:
         for line in failure_lines(outcome):
             say(line)
@@ -98,15 +103,21 @@ def _one(seed: int) -> Exit:
     return Exit.NO if outcome.failed else Exit.DONE
 
 
-def _show(found: dict[str, Any]) -> None:
+def _show_coverage(found: dict[str, Any]) -> None:
     shown = table("met", ">times", ">seeds")
     for mark, met in found["marks"].items():
         shown.add(mark.replace("_", " "), f"{met['count']:,}", met["seeds"])
     out.print(shown)
     if found["marks_unmet"]:
         say(f"\nnever met: {', '.join(mark.replace('_', ' ') for mark in found['marks_unmet'])}", "yellow")
+    say("")
+
+
+def _show_summary(found: dict[str, Any]) -> None:
     hurt = ", ".join(f"{count} {kind.replace('_', ' ')}" for kind, count in found["faults"].items())
-    say(f"\nfaults   {hurt}", "dim")
+    say(f"faults   {hurt}", "dim")
+    reached = len(found["marks"]) - len(found["marks_unmet"])
+    say(f"reached  {reached} of {len(found['marks'])} rare events (--coverage lists them)", "dim")
     rate = found["seeds"] / max(found["seconds"], 0.1)
     failed = len(found["failures"])
     style = "red" if failed else "green"
