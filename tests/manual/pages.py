@@ -65,7 +65,7 @@ def blocks(page: Path) -> Iterator[Block]:
 
 
 def commands(page: Path) -> Iterator[Typed]:
-    """All commands of a page, in order."""
+    """All commands of a page, in order. Blocks marked `sh` are left to tests/smoke, which pastes them into a shell."""
     for block in blocks(page):
         if block.is_program:
             yield Typed(page, block.line, f"python {PROGRAM}")

@@ -1,0 +1,147 @@
+"""A shell in a stand-in for a fresh clone, into which tests paste the `sh` blocks of the documentation.
+
+Blocks run as printed, except that the default address is replaced with that of the test's own cluster. The clone is a
+temporary directory that links to the sources, and its `.venv` delegates to the interpreter that runs the tests.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import re
+import shlex
+import shutil
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import psutil
+import pytest
+
+from cluster.cli.local import PORT_BASE, LocalCluster
+from tests.cli.terminal import Finished, environment, until
+from tests.manual.pages import ROOT, blocks
+
+DEFAULT_ADDRESS = f"127.0.0.1:{PORT_BASE}"
+LINKED = ("Makefile", "pyproject.toml", "requirements.lock", "proto", "tests")
+TIMEOUT_S = 240
+TEST_TIMEOUT_S = 600
+"""Longer than TIMEOUT_S, so that a block that hangs is reported with its output."""
+
+
+def snippet(page: Path, containing: str) -> str:
+    """Return the one `sh` block of a page that contains a string."""
+    (found,) = [block.text for block in blocks(page) if block.language == "sh" and containing in block.text]
+    return found
+
+
+def require_grpcurl() -> None:
+    """Skip the test if grpcurl is missing. CI installs it, so there the test fails instead."""
+    if shutil.which("grpcurl") is None:
+        (pytest.fail if os.environ.get("CI") else pytest.skip)("grpcurl is not on PATH")
+
+
+class Shell:
+    """A bash session in the clone. Exported variables carry over from one block to the next, as in a terminal."""
+
+    def __init__(self, home: Path) -> None:
+        self.clone = home / "moot"
+        self._home = home
+        self._make_clone()
+        self.cluster = self.reserve_ports(".moot")
+        (home / "tmp").mkdir()
+        # Without the developer's own `moot` on the path, a page that forgets to activate .venv fails.
+        path = [each for each in os.get_exec_path() if not (Path(each) / "moot").exists()]
+        self._variables = environment(
+            PATH=os.pathsep.join([str(home / "bin"), *path]),
+            TMPDIR=str(home / "tmp"),
+            XDG_CONFIG_HOME=str(home / "config"),
+            MAKEFLAGS="--dry-run",  # `make setup` would download packages
+            no_grpc_proxy="127.0.0.1",
+        )
+
+    def _make_clone(self) -> None:
+        venv = self.clone / ".venv" / "bin"
+        venv.mkdir(parents=True)
+        (venv / "activate").write_text(f"export PATH={shlex.quote(str(venv))}:$PATH\n")
+        for name, arguments in {"python": "", "moot": "-P -m cluster"}.items():
+            (venv / name).write_text(f'#!/bin/sh\nexec {shlex.quote(sys.executable)} {arguments} "$@"\n')
+            (venv / name).chmod(0o755)
+        for name in LINKED:
+            (self.clone / name).symlink_to(ROOT / name)
+        (self._home / "bin").mkdir()
+        for name in ("make", "grpcurl"):  # they may share a directory with `moot`
+            if program := shutil.which(name):
+                (self._home / "bin" / name).symlink_to(program)
+
+    def reserve_ports(self, directory: str, *, secure: bool = False) -> LocalCluster:
+        """Configure the cluster that `moot up` will start in a directory, so that it never takes the default ports."""
+        (self.clone / directory).parent.mkdir(exist_ok=True)
+        return LocalCluster.create(self.clone / directory, 3, http=True, secure=secure)
+
+    def paste(self, block: str) -> str:
+        """Run a block, require that all its commands succeed, and return its output."""
+        done = self.run(block)
+        assert done.code == 0, f"exit code {done.code}\n{block}\n{done.out}"
+        return done.out
+
+    def run(self, block: str) -> Finished:
+        """Run a block up to its first failing command. `out` holds both stdout and stderr."""
+        saved = self._home / "variables.json"
+        dump = "import json, os, sys; json.dump(dict(os.environ), open(sys.argv[1], 'w'))"
+        save = shlex.join([sys.executable, "-IS", "-c", dump, str(saved)])
+        with self._started(f"trap {shlex.quote(save)} EXIT\n{block}") as (bash, output):
+            try:
+                code = bash.wait(TIMEOUT_S)
+            except subprocess.TimeoutExpired:
+                pytest.fail(f"the block did not finish:\n{block}\n{output.read_text()}")
+        self._variables = json.loads(saved.read_text())
+        return Finished(code, output.read_text(), "")
+
+    @contextlib.contextmanager
+    def following(self, block: str) -> Iterator[Path]:
+        """Run a block that never ends by itself, and yield the file that collects its output."""
+        with self._started(block) as (_, output):
+            yield output
+
+    @contextlib.contextmanager
+    def _started(self, script: str) -> Iterator[tuple[subprocess.Popen[bytes], Path]]:
+        assert set(re.findall(r"(?:localhost|127\.0\.0\.1):\d+", script)) <= {DEFAULT_ADDRESS}, "it would reach another cluster"
+        script = script.replace(DEFAULT_ADDRESS, self.cluster.nodes[0].address)
+        output = self._home / f"output-{len(list(self._home.glob('output-*')))}"
+        with output.open("w") as file:
+            bash = subprocess.Popen(
+                ["bash", "-e", "-o", "pipefail", "-c", script],
+                cwd=self.clone,
+                env=self._variables,
+                stdin=subprocess.DEVNULL,
+                stdout=file,
+                stderr=subprocess.STDOUT,
+                start_new_session=True,
+            )
+        try:
+            yield bash, output
+        finally:
+            if bash.poll() is None:
+                os.killpg(bash.pid, signal.SIGKILL)
+                bash.wait()
+
+    def processes(self) -> list[psutil.Process]:
+        """Return the live processes that this shell started. Nodes detach, so they are found by their directory."""
+        found = []
+        for process in psutil.process_iter():
+            with contextlib.suppress(psutil.Error):
+                if Path(process.cwd()).is_relative_to(self._home) and process.pid != os.getpid():
+                    found.append(process)
+        return found
+
+    def close(self) -> None:
+        """Kill whatever still runs in the clone, and delete it."""
+        for process in self.processes():
+            with contextlib.suppress(psutil.NoSuchProcess):
+                process.kill()
+        until(self.processes, lambda left: not left)
+        shutil.rmtree(self._home)
