@@ -1,10 +1,11 @@
-"""The document in the README, with which people meet Moot, does what its comments say."""
+"""The README's example document does what its comments say, and its picture is current. tests/smoke runs its commands."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
 from cluster.simulate.importing import load
+from docs.picture import generate
 from tests.project.test_docs import ROOT, blocks
 
 
@@ -20,3 +21,8 @@ def test_the_highest_bid_counts_and_nobody_sees_whose_it_is(tmp_path: Path) -> N
     assert screen.view == {"highest": 500}
     assert auction.state["bidder"] == "bob@acme"
     assert all(b"bob@acme" not in received for received in screen.received)
+
+
+def test_the_picture_is_what_moot_status_prints_today() -> None:
+    """A KeyError means that `moot status` needs data that the recording predates: run `make picture ARGS=--record`."""
+    assert generate.PICTURE.read_text(encoding="utf-8") == generate.render(generate.load()), "run `make picture`"
