@@ -1,4 +1,4 @@
-"""What all suites share: Hypothesis profiles, kept modules, an order that suits several workers, a table of where time went."""
+"""Shared setup of all suites: the plugins of `tests/harness`, fast collection, the order of files, and the time per suite."""
 
 from __future__ import annotations
 
@@ -12,20 +12,33 @@ from itertools import chain, zip_longest
 from pathlib import PurePosixPath
 
 import pytest
-from hypothesis import HealthCheck, settings
 from hypothesis.strategies import text
 
-from cluster.cli import ports
-
-settings.register_profile("default", deadline=None, suppress_health_check=[HealthCheck.too_slow])
-settings.register_profile("ci", parent=settings.get_profile("default"), derandomize=True, print_blob=True)
-settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "ci" if os.environ.get("CI") else "default"))
+pytest_plugins = [
+    "tests.harness.examples",
+    "tests.harness.fuzz_round",
+    "tests.harness.orphans",
+    "tests.harness.tiers",
+    "tests.harness.timeouts",
+    "tests.harness.workers",
+]
 
 COMPUTE = "tests/chaos"
 """The longest of the suites that keep a core busy."""
-COMPUTE_TIMEOUT_S = 900
-"""For its tests. Many run other seeds in every commit, and one seed may take ten times as long as most."""
-_WAIT = ("end_to_end", "manual", "cli", "web", "transport", "simulate", "storage", "upgrade", "foreign", "stubs", "node")
+_WAIT = (
+    "smoke",
+    "end_to_end",
+    "manual",
+    "cli",
+    "web",
+    "transport",
+    "simulate",
+    "storage",
+    "upgrade",
+    "foreign",
+    "stubs",
+    "node",
+)
 WAIT = tuple(f"tests/{name}" for name in _WAIT)
 """Suites that mostly wait for processes, sockets and disks, the longest first. Some of their files take half a minute."""
 
@@ -37,11 +50,6 @@ os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 # A shell starts what runs in its background deaf to Ctrl-C, and whatever a test starts would inherit that.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
-
-if worker := os.environ.get("PYTEST_XDIST_WORKER"):
-    # A node that a test has stopped needs its ports again. So the clusters of other workers take others.
-    share = len(ports.SEARCH_PORTS) // int(os.environ["PYTEST_XDIST_WORKER_COUNT"])
-    ports.SEARCH_PORTS = ports.SEARCH_PORTS[share * int(worker.removeprefix("gw")) :][:share]  # type: ignore[misc]
 
 _seconds: defaultdict[str, float] = defaultdict(float)
 _counts: defaultdict[str, int] = defaultdict(int)
@@ -82,11 +90,6 @@ def pytest_make_collect_report(collector: pytest.Collector) -> Iterator[None]:
 def suite_of(node: str) -> str:
     """The layer that a test belongs to, from its node id."""
     return "/".join(PurePosixPath(node.partition("::")[0]).parts[:2])
-
-
-def pytest_itemcollected(item: pytest.Item) -> None:
-    if suite_of(item.nodeid) == COMPUTE:
-        item.add_marker(pytest.mark.timeout(COMPUTE_TIMEOUT_S))
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

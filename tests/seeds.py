@@ -1,48 +1,63 @@
-"""Chooses new seeds for every run of the tests, and which of the kept ones take part.
+"""The source of all seeds in the tests.
 
-In CI (`CI` is set) they depend on the commit: every change gets other seeds, and a repeated run of the same commit has the same
-result.
+Every gating run uses the same seeds, whatever the commit or the machine. Only `make fuzz` varies them, through `FUZZ_SEED`.
+It selects the tests that use the functions of this module, so import them by name: `from tests.seeds import first_seed`.
 """
 
 from __future__ import annotations
 
 import os
 import random
-import subprocess
-from collections.abc import Collection
-from functools import cache
-from pathlib import Path
-from typing import TypeVar
+from collections.abc import Collection, Iterable
+from typing import Any, TypeVar
 
-ROOT = Path(__file__).parents[1]
+import pytest
+
+FUZZ_SEED = "FUZZ_SEED"
+"""The environment variable that replaces the fixed seed of the run."""
 ALL_SEEDS = "ALL_SEEDS"
-"""With this environment variable every kept seed takes part."""
+"""The environment variable that makes `share` return every case."""
+FIXED_SEED = 1
+NEW_SEEDS = (1_000, 1 << 40)
+"""The range of generated seeds. It is above most seeds that tests and pages name."""
 
 T = TypeVar("T")
 
 
-@cache
-def _run() -> str:
-    """Names this run of the tests. All workers get the same name, because they must collect the same tests."""
-    if os.environ.get("CI"):
-        commit = subprocess.run(["git", "rev-parse", "HEAD"], cwd=ROOT, capture_output=True, text=True, check=False).stdout
-        if commit:
-            return commit.strip()
-    return os.environ.get("PYTEST_XDIST_TESTRUNUID") or str(random.SystemRandom().randrange(1 << 62))
+def fuzz_seed() -> int | None:
+    """The seed of this round of `make fuzz`, or None in a gating run."""
+    return int(seed) if (seed := os.environ.get(FUZZ_SEED)) else None
 
 
 def chance() -> random.Random:
-    """The random source for new seeds and other choices of a test run."""
-    return random.Random(_run())
+    """A new generator, seeded with the seed of the run."""
+    seed = fuzz_seed()
+    return random.Random(FIXED_SEED if seed is None else seed)
 
 
 def first_seed() -> int:
-    """The first of a range of new seeds, above those that tests and pages name."""
-    return chance().randrange(1_000, 1 << 40)
+    """The first of a range of seeds, for a test that must pass with any."""
+    return chance().randrange(*NEW_SEEDS)
 
 
-def share(kept: Collection[T], most: int) -> list[T]:
-    """Some of the kept seeds or cases, others in every run: together they would take too long."""
-    if os.environ.get(ALL_SEEDS) or len(kept) <= most:
-        return list(kept)
-    return sorted(chance().sample(list(kept), most), key=list(kept).index)
+def share(cases: Collection[T], most: int) -> list[T]:
+    """A subset of cases that are too expensive to all run in CI: the first `most`, or a random sample in `make fuzz`."""
+    ordered = list(cases)
+    if os.environ.get(ALL_SEEDS) or len(ordered) <= most:
+        return ordered
+    if fuzz_seed() is None:
+        return ordered[:most]
+    return sorted(chance().sample(ordered, most), key=ordered.index)
+
+
+def tiered(cases: Iterable[object]) -> list[Any]:
+    """Parameters for a test with one argument: the first case is in the fast tier, and the others are slow."""
+    return [pytest.param(case, marks=pytest.mark.slow if place else ()) for place, case in enumerate(cases)]
+
+
+def seeds(fixed: Collection[int]) -> list[Any]:
+    """`tiered` parameters for a test that must pass with any seed: the fixed seeds, or as many fresh ones in `make fuzz`."""
+    if fuzz_seed() is None:
+        return tiered(fixed)
+    source = chance()
+    return tiered(source.randrange(*NEW_SEEDS) for _ in fixed)

@@ -4,8 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from cluster.cli.output import Exit
 from tests.cli.terminal import called
+
+pytestmark = pytest.mark.slow
 
 
 def test_a_small_cluster_meets_its_targets_and_equal_seeds_give_equal_runs(tmp_path: Path) -> None:

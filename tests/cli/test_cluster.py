@@ -18,6 +18,8 @@ from cluster.cli.local_commands import EXAMPLES
 from cluster.cli.output import Exit
 from tests.cli.terminal import Finished, called, environment, moot, own_ports, patience, until
 
+pytestmark = pytest.mark.slow
+
 GUESTBOOK = '''
 from cluster import Command, Document, Refused, anyone, field, on
 

@@ -13,10 +13,13 @@ import urllib.request
 from pathlib import Path
 
 import psutil
+import pytest
 
 from cluster.cli.local import LocalCluster
 from cluster.cli.output import Exit
 from tests.cli.terminal import called, environment, until
+
+pytestmark = pytest.mark.slow
 
 TIMEOUT_S = 60
 

@@ -118,6 +118,7 @@ def test_every_option_is_explained(path: tuple[str, ...]) -> None:
         assert getattr(parameter, "help", None), parameter.name
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", [(), *ALL], ids=lambda path: " ".join(path) or "moot")
 def test_help_can_be_shown(path: tuple[str, ...]) -> None:
     shown = runner.invoke(app, [*path, "--help"])
@@ -173,6 +174,7 @@ print(json.dumps(sorted(sys.modules)))
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "needless"),
     [

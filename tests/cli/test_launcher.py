@@ -15,7 +15,10 @@ from cluster.cli import launcher
 from cluster.cli.launcher import Child, Launcher
 from tests.cli.terminal import environment, own_ports, until
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux lets copied processes do what they like")
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(sys.platform != "linux", reason="only Linux lets copied processes do what they like"),
+]
 
 
 @pytest.fixture(scope="module", name="one")

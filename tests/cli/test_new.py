@@ -28,6 +28,8 @@ from tests.project.test_docs import ROOT, blocks
 from tests.web.browser import CHROMIUM, browsing
 from tests.web.serving import serving
 
+pytestmark = pytest.mark.slow
+
 WRITTEN = {".py", ".md", ".toml", ".json", ".html", *(guest.suffix for guest in GUESTS.values())}
 """Files in which the name of the project may stand."""
 
@@ -80,7 +82,6 @@ def npm_in(project: Path) -> Callable[..., str]:
 
 
 @pytest.mark.skipif(shutil.which("npm") is None, reason="npm is not installed; this test builds a page")
-@pytest.mark.timeout(400)  # it installs packages, and starts a browser
 def test_a_new_page_is_built_and_passes_its_test_in_a_browser(tmp_path: Path) -> None:
     project = made(tmp_path, "my_thing", Template.WEB)
     npm = npm_in(project)
@@ -99,7 +100,6 @@ def test_a_new_page_is_built_and_passes_its_test_in_a_browser(tmp_path: Path) ->
 
 
 @pytest.mark.skipif(shutil.which("npm") is None, reason="npm is not installed; this test is about TypeScript")
-@pytest.mark.timeout(400)  # it installs packages, and starts a browser
 async def test_a_new_document_in_typescript_passes_its_tests_and_has_a_live_page(tmp_path: Path) -> None:
     pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
     project = made(tmp_path, "my_thing", Template.COUNTER, Language.TYPESCRIPT)

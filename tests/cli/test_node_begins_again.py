@@ -12,6 +12,8 @@ from cluster.cli.output import Exit
 from cluster.other_name import PACKAGE
 from tests.cli.terminal import environment
 
+pytestmark = pytest.mark.slow
+
 BEGINS = """
 import os, sys
 from dataclasses import replace

@@ -15,6 +15,8 @@ from cluster.client import connect
 from cluster.errors import Unauthenticated
 from tests.cli.terminal import called, moot
 
+pytestmark = pytest.mark.slow
+
 
 async def use(folder: Path, nodes: list[Any]) -> None:
     """An application with the context file. It knows one node, which is killed."""

@@ -154,6 +154,7 @@ async def test_a_refused_move_is_reported_at_once(node: ScriptedNode, tmp_path: 
     assert "itself" in same.err
 
 
+@pytest.mark.slow
 async def test_an_interrupted_move_tells_how_to_continue(node: ScriptedNode, tmp_path: Path) -> None:
     node.answers["MoveReplica"] = [step("CATCHING_UP", leader="n1", changed=False, lag_entries=7)]
     command = ["-m", "cluster", *MOVE[:-1], "--address", node.address]

@@ -13,6 +13,8 @@ import pytest
 from cluster.cli.output import Exit
 from tests.cli.terminal import environment
 
+pytestmark = pytest.mark.slow
+
 PREPARED = "import json, socket, sys; from cluster.cli import standard_streams; standard_streams.prepare(); "
 
 

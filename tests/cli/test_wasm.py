@@ -20,6 +20,8 @@ from cluster.web.development_node import DevelopmentNode
 from tests.cli.terminal import called, finished
 from tests.documents.wasm import example
 
+pytestmark = pytest.mark.slow
+
 COMPILER = """
 import pathlib, sys
 source, _, module = sys.argv[-3:]
@@ -48,7 +50,6 @@ def install(monkeypatch: pytest.MonkeyPatch, *programs: str) -> None:
     monkeypatch.setattr(compilers.shutil, "which", lambda name, path="": name if name in programs else None)
 
 
-@pytest.mark.timeout(600)  # compilers take many seconds on a busy machine
 @pytest.mark.parametrize("lang", list(GUESTS))
 def test_a_document_is_built_and_checked(tmp_path: Path, lang: Language) -> None:
     tally = made(tmp_path, lang)

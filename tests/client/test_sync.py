@@ -229,6 +229,7 @@ ENDINGS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ending", ENDINGS)
 def test_a_process_ends_at_once_and_without_a_word(cluster: Gateways, ending: str) -> None:
     script, output, code = ENDINGS[ending]

@@ -19,6 +19,8 @@ import pytest
 
 from tests.client.cluster_of_gateways import gateways
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[2]
 HOOK = runpy.run_path(str(ROOT / "deploy" / "hatch_build.py"))
 MODULES = {"googleapis-common-protos": "google", "protobuf": "google"}

@@ -255,6 +255,7 @@ def test_stopping_is_given_the_same_time_everywhere() -> None:
     assert pod()["terminationGracePeriodSeconds"] == int(seconds)
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd-analyze is not installed")
 def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
     copy = tmp_path / "moot@n1.service"

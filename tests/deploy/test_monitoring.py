@@ -66,6 +66,7 @@ def case(wrong, *fire):
     return {"name": ", ".join(fire) or "healthy", "interval": "1m", "input_series": told, "promql_expr_test": [firing]}
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(shutil.which("promtool") is None, reason="promtool is not installed: it comes with Prometheus")
 def test_each_alert_fires_when_it_should_and_none_for_a_healthy_cluster(tmp_path):
     assert WRONG.keys() == {alert.name for alert in ALERTS}

@@ -14,6 +14,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[2]
 PACKAGES = {"cluster": "moot", "chaos": "moot/harness"}
 """Folders of the repository, and what they are called in the wheel."""

@@ -88,6 +88,7 @@ plain = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(st.dictionaries(st.text(), plain, max_size=4), st.sampled_from([None, 1]))
 def test_canonical_bytes_are_a_fixed_point(value: dict[str, object], indent: int | None) -> None:
     spelled = json.dumps(value, indent=indent).encode()

@@ -18,16 +18,8 @@ from chaos.bench.load import PAYLOAD_BYTES, payload, windows
 from chaos.bench.measuring import percentile
 from cluster.cli.output import Exit
 from tests.cli.terminal import Finished, called
-from tests.seeds import share
 
 Run = Callable[..., Finished]
-
-MEASURED = share(("watch", "send", "recover", "failover", "gossip", "tally", "idle", "grow", "links", "services"), 4)
-
-
-def benchmark(name: str) -> pytest.MarkDecorator:
-    """Marks the test of a benchmark. Each starts clusters and loads them fully, so one run of the tests takes only some."""
-    return pytest.mark.skipif(name not in MEASURED, reason="other runs take this benchmark; ALL_SEEDS=1 takes all")
 
 
 @pytest.fixture(name="run")
@@ -75,7 +67,6 @@ def test_the_demo_kills_leaders_and_all_nodes_and_loses_nothing(tmp_path: Path, 
     assert list(tmp_path.iterdir()) == []
 
 
-@benchmark("watch")
 def test_watch_measures_deltas_and_for_how_long_each_process_waited_for_a_processor(tmp_path: Path, run: Run) -> None:
     counts = ("--viewers", "20", "--documents", "2", "--rate", "400", "--nodes", "2")
     shown = run("bench", "watch", *counts, "--seconds", "3", "--repeat", "1", "--stuck", "0")
@@ -88,7 +79,6 @@ def test_watch_measures_deltas_and_for_how_long_each_process_waited_for_a_proces
     assert nodes_below(tmp_path) == []
 
 
-@benchmark("send")
 def test_send_measures_the_cpu_of_every_process_in_a_plain_and_a_secure_cluster(tmp_path: Path, run: Run) -> None:
     shown = run("bench", "send", "--tls", "--levels", "16", "--seconds", "0.2", "--repeat", "1", "--documents", "8")
     assert shown.code == Exit.DONE, shown.err
@@ -105,7 +95,6 @@ def test_send_measures_the_cpu_of_every_process_in_a_plain_and_a_secure_cluster(
     assert nodes_below(tmp_path) == []
 
 
-@benchmark("recover")
 def test_recover_restores_all_messages_by_replay(run: Run) -> None:
     shown = run("bench", "recover", "--messages", "500")
     assert shown.code == Exit.DONE, shown.err
@@ -115,7 +104,6 @@ def test_recover_restores_all_messages_by_replay(run: Run) -> None:
     assert 0 < found["restart_to_gateway_s"] <= found["restart_to_read_s"] <= found["restart_to_all_replicas_s"]
 
 
-@benchmark("failover")
 def test_failover_measures_how_long_no_write_is_acknowledged_and_that_none_is_lost(tmp_path: Path, run: Run) -> None:
     arguments = ("--kills", "1", "--kinds", "kill,transfer", "--seed", "1")
     shown = run("bench", "failover", *arguments)
@@ -128,7 +116,6 @@ def test_failover_measures_how_long_no_write_is_acknowledged_and_that_none_is_lo
     assert nodes_below(tmp_path) == []
 
 
-@benchmark("gossip")
 def test_gossip_measures_how_soon_the_others_declare_a_killed_node_dead(tmp_path: Path, run: Run) -> None:
     shown = run("bench", "gossip", "--rounds", "1", "--seed", "1")
     assert shown.code == Exit.DONE, shown.err
@@ -138,7 +125,6 @@ def test_gossip_measures_how_soon_the_others_declare_a_killed_node_dead(tmp_path
     assert run("bench", "gossip", "--against", "etcd").code == Exit.USAGE
 
 
-@benchmark("tally")
 def test_a_tally_has_exactly_what_clients_have_added_although_their_gateway_was_killed(tmp_path: Path, run: Run) -> None:
     shown = run("bench", "tally", "--rate", "5000", "--clients", "3", "--seconds", "2", "--kill-gateway")
     assert shown.code == Exit.DONE, shown.err
@@ -153,7 +139,6 @@ def test_unknown_kind_of_failover_is_refused(run: Run) -> None:
     assert (shown.code, "pause" in shown.out + shown.err) == (Exit.USAGE, True)
 
 
-@benchmark("idle")
 def test_idle_measures_many_groups_and_a_baseline_with_few(tmp_path: Path, run: Run) -> None:
     # Few groups: the benchmark waits until every node leads as many, which takes seconds for each group.
     arguments = ("--groups", "6", "--seconds", "0.3", "--wakes", "2")
@@ -171,7 +156,6 @@ def test_idle_measures_many_groups_and_a_baseline_with_few(tmp_path: Path, run: 
     assert nodes_below(tmp_path) == []
 
 
-@benchmark("grow")
 def test_grow_measures_the_same_active_documents_after_each_step(tmp_path: Path, run: Run) -> None:
     arguments = ("--documents", "200", "--active", "20", "--shards", "2", "--seconds", "0.3")
     shown = run("bench", "grow", *arguments)
@@ -241,7 +225,6 @@ def test_invalid_levels_are_refused(levels: str, tmp_path: Path) -> None:
     assert called("bench", "send", "--levels", levels, cwd=tmp_path).code == Exit.USAGE
 
 
-@benchmark("links")
 def test_links_pass_a_change_through_a_chain_and_a_ring_falls_silent(tmp_path: Path, run: Run) -> None:
     shown = run("bench", "links", "--chain", "3", "--seconds", "0.2")
     assert shown.code == Exit.DONE, shown.err
@@ -255,7 +238,6 @@ def test_links_pass_a_change_through_a_chain_and_a_ring_falls_silent(tmp_path: P
     assert nodes_below(tmp_path) == []
 
 
-@benchmark("services")
 def test_three_services_are_measured_together_apart_and_without_moot(tmp_path: Path, run: Run) -> None:
     shown = run("bench", "services", "--levels", "2", "--seconds", "0.2", "--repeat", "1")
     assert shown.code == Exit.DONE, shown.err

@@ -14,10 +14,9 @@ from chaos.live.days import run_story
 from chaos.live.processes import LiveCluster
 from chaos.live.viewers import KEY, SPACE
 from chaos.sim.days import Story
-from tests.seeds import share
 
 
-@pytest.mark.parametrize("story", share([Story.ROLL, Story.ZONE], 1), ids=lambda story: story.value)
+@pytest.mark.parametrize("story", [Story.ROLL, Story.ZONE], ids=lambda story: story.value)
 async def test_no_acknowledged_write_is_lost_duplicated_or_reordered(story: Story, folder: Path) -> None:
     """test_joining and test_placement cover the other stories."""
     found = await run_story(story, folder)

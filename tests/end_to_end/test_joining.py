@@ -77,7 +77,6 @@ async def ends(live: LiveCluster, node: LocalNode) -> tuple[int, str]:
     return found[0], live.local.log_path(node).read_text()[-3_000:]
 
 
-@pytest.mark.timeout(300)
 async def test_three_become_five_and_three_again_and_nothing_is_lost(live: LiveCluster) -> None:
     """Two nodes are added, and then the first two are removed. The system shard moves too. Clients write all the time."""
     n1, n2, n3 = live.nodes

@@ -1,4 +1,4 @@
-"""Runs a document of an example without a cluster, like a shard would; and its chaos test with a new seed in every run."""
+"""Runs a document of an example without a cluster, like a shard would; and its chaos test with one seed."""
 
 from __future__ import annotations
 
@@ -125,7 +125,7 @@ def deploy() -> Callable[..., Deployed]:
 
 @pytest.fixture
 def chaos(chaos: RunChaos, request: pytest.FixtureRequest) -> RunChaos:
-    """Runs one new seed, or those that are asked for. The nights of `moot chaos sim` are for more."""
+    """Runs one seed, which `make fuzz` varies, unless --moot-seed asks for others."""
     if not request.config.getoption("--moot-seed"):
         chaos.first, chaos.runs = first_seed(), 1
     return chaos

@@ -50,6 +50,7 @@ class Sale(Chaos[Auction]):
         assert not sale.paid or self.charged["cents"] == max(bid.cents for bid in sale.bids)
 
 
+@pytest.mark.slow
 def test_a_sale_is_secret_ends_in_time_and_is_paid(chaos: RunChaos) -> None:
     chaos(Sale)
 

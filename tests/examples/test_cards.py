@@ -59,6 +59,7 @@ class Table(Chaos[Cards]):
         assert "stock" not in view
 
 
+@pytest.mark.slow
 def test_a_game_keeps_its_rules_and_its_secrets(chaos: RunChaos) -> None:
     chaos(Table)
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+import pytest
+
 from cluster.chaos import Actor, Chaos, Run, eventually, rule, shown
 from cluster.examples.chat import Room
 from cluster.ids import Principal
@@ -40,6 +42,7 @@ class Tea(Chaos[Room]):
             assert said.count(call.parameters["text"]) == call.applied, call
 
 
+@pytest.mark.slow
 def test_a_room_loses_no_message_and_shows_none_to_others(chaos: RunChaos) -> None:
     chaos(Tea)
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+import pytest
+
 from cluster.chaos import Actor, Chaos, Run, eventually, invariant, rule
 from cluster.documents.runtime import Code
 from cluster.examples.counter import Counter
@@ -37,6 +39,7 @@ class Adders(Chaos[Counter]):
         assert counter.value in {call.parameters["value"] for call in run.calls("put") if call.applied} | {""}
 
 
+@pytest.mark.slow
 def test_nothing_that_is_added_is_lost_or_counted_twice(chaos: RunChaos) -> None:
     chaos(Adders)
 

@@ -13,6 +13,7 @@ DAY = timedelta(days=1)
 MANAGER, DEPUTY = "mia@acme", "dan@acme"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("day", "says", "status"), [(3, True, f"approved by {MANAGER}"), (9, False, f"refused by {DEPUTY}")])
 def test_who_is_asked_decides_and_nobody_is_reminded_then(upset: Upset, day: int, says: bool, status: str) -> None:
     expense = Expense.simulate(by=None)

@@ -31,6 +31,7 @@ class Guests(Chaos[Lobby]):
         assert Counter(str(seat.who) for seat in lobby.seats) == watching
 
 
+@pytest.mark.slow
 def test_who_watches_has_a_seat(chaos: RunChaos) -> None:
     chaos(Guests)
 

@@ -45,6 +45,7 @@ class Talkers(Chaos[Room]):
             assert room.lines.count(f"{call.who}: {call.parameters['text']}") == call.applied, call
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("test", [Owners, Talkers])
 def test_names_and_lines_are_those_of_who_sent_them(chaos: RunChaos, test: type[Chaos[Any]]) -> None:
     chaos(test)

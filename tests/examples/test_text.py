@@ -31,6 +31,7 @@ class Writers(Chaos[SharedText]):
             assert str(text.body).count(call.parameters["patches"][0]["insert"]) == call.applied, call
 
 
+@pytest.mark.slow
 def test_no_letter_is_lost_or_doubled(chaos: RunChaos) -> None:
     chaos(Writers)
 

@@ -14,7 +14,7 @@ from cluster.examples.tictactoe import Game
 from cluster.pytest_plugin import RunChaos
 from tests.documents.wasm import example
 
-pytestmark = pytest.mark.timeout(600)  # on a busy machine it takes minutes to compile the interpreter of Python
+pytestmark = pytest.mark.slow
 
 
 class Players(Chaos[Game]):

@@ -28,6 +28,7 @@ def hand(player: Visitor) -> list[int]:
     return list(player.view()["hands"][player.who]["cards"])
 
 
+@pytest.mark.slow
 def test_a_game_can_be_played_to_its_end(upset: Upset) -> None:
     game, players = begun(upset)
     screens = [player.watch() for player in players]
@@ -97,5 +98,6 @@ class Table(Chaos[Tricks]):
             assert game.winner
 
 
+@pytest.mark.slow
 def test_a_game_ends_whatever_fails(chaos: RunChaos) -> None:
     chaos(Table)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from datetime import timedelta
 
+import pytest
+
 from cluster.examples.trip import PAYMENTS, Train, Trip
 from cluster.simulate import Simulation, Visitor
 from tests.examples.upsets import Upset, nothing
@@ -44,6 +46,7 @@ class Traveller:
         return str(self.trip.state["status"])
 
 
+@pytest.mark.slow
 def test_a_payment_is_tried_again_and_the_seat_is_taken(upset: Upset) -> None:
     ann = Traveller(upset)
     for attempt in (1, 2):

@@ -30,7 +30,7 @@ ALICE = (("moot-principal", "alice@acme"),)
 
 def needs(*programs: str) -> pytest.MarkDecorator:
     missing = [program for program in programs if shutil.which(program) is None]
-    return pytest.mark.skipif(bool(missing), reason=f"not installed: {', '.join(missing)}; .ci/run installs what it can")
+    return pytest.mark.skipif(bool(missing), reason=f"not installed: {', '.join(missing)}; .ci/run installs them")
 
 
 async def run(*command: str) -> str:

@@ -18,6 +18,7 @@ COMPRESSED_BYTES_MAX = 13_700
 """Every page waits for it."""
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(shutil.which("npm") is None, reason="npm is not installed; this test builds the client again")
 def test_it_is_built_of_the_modules(tmp_path: Path) -> None:
     for name in ("package.json", "package-lock.json"):

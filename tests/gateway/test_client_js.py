@@ -86,7 +86,10 @@ class OnLeave(Refused):
         super().__init__(who)
 
 
-pytestmark = pytest.mark.skipif(NODE is None, reason="Node.js is not installed; these tests run the client for browsers")
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(NODE is None, reason="Node.js is not installed; these tests run the client for browsers"),
+]
 
 
 class Trace:

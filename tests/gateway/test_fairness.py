@@ -106,6 +106,7 @@ def test_what_ends_a_watch_is_never_refused() -> None:
     assert not flood.send(1, Kind.UNWATCH)
 
 
+@pytest.mark.slow
 def test_principals_who_did_nothing_lately_are_forgotten_and_floods_are_not() -> None:
     clock = Clock()
     fair = fair_backend(clock, operations=10)

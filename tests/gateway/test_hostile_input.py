@@ -73,6 +73,7 @@ def no_fault_of_ours(log: pytest.LogCaptureFixture) -> None:
     assert [message for message in errors if "PollerCompletionQueue._handle_events" not in message] == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("method", CAPTURES)
 async def test_a_mutated_call_is_answered_and_typed(method: str, caplog: pytest.LogCaptureFixture) -> None:
     randomness = random.Random(method)
@@ -115,6 +116,7 @@ async def one_stream(caller: Caller, case: bytes) -> str:
         return "refused"
 
 
+@pytest.mark.slow
 async def test_mutated_frames_of_a_session_are_answered_and_the_next_stream_works(caplog: pytest.LogCaptureFixture) -> None:
     randomness = random.Random(7)
     data = FRAME.SerializeToString()

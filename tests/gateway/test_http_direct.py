@@ -152,6 +152,7 @@ async def over_http2(browser: Browser, asked: Asked) -> bytes:
             writer.write(client.data_to_send())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ask", [over_http1, over_http2])
 async def test_a_direct_answer_is_that_of_the_application(
     ask: Callable[[Browser, Asked], Any], monkeypatch: pytest.MonkeyPatch
@@ -176,6 +177,7 @@ async def test_a_direct_answer_is_that_of_the_application(
         assert one == other, asked
 
 
+@pytest.mark.slow
 async def test_a_secure_gateway_answers_the_same_and_its_audit_log_has_the_same_lines(monkeypatch: pytest.MonkeyPatch) -> None:
     access = opened_to("open")
     asked: list[tuple[str, str, dict[str, str]]] = [

@@ -110,6 +110,7 @@ def test_a_scoped_session_keeps_its_time_and_is_the_same_at_every_gateway() -> N
     assert len(scoped_session("alice@acme", SESSION)) == 16
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("metadata", [(), (("moot-principal", "nobody"),)])
 async def test_every_way_in_asks_who_calls(caller: Caller, metadata: tuple[tuple[str, str], ...]) -> None:
     for service, method in [("DocumentService", "Create"), ("AdminService", "GetStatus")]:

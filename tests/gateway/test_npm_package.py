@@ -13,6 +13,8 @@ import pytest
 import cluster
 from cluster.gateway.npm_package import NAME, semantic, write_package
 
+pytestmark = pytest.mark.slow
+
 needs_npm = pytest.mark.skipif(shutil.which("npm") is None, reason="npm is not installed")
 
 

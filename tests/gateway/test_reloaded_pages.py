@@ -27,7 +27,10 @@ LIMITS = {"operations_max": 3, "open_operations_max": 64 + 6}
 SETTINGS = {"window": WINDOW, "lostMs": 1_000, "backoffMinMs": 10, "backoffMaxMs": 100}
 LOST = Failure("OUTCOME_UNKNOWN", "", False, "unknown")
 
-pytestmark = pytest.mark.skipif(NODE is None, reason="Node.js is not installed; these tests run the client for browsers")
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(NODE is None, reason="Node.js is not installed; these tests run the client for browsers"),
+]
 
 
 @cache

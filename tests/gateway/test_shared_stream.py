@@ -287,6 +287,7 @@ async def how_it_went(call: Any, case: bytes) -> str:
         return "refused"
 
 
+@pytest.mark.slow
 async def test_mutated_frames_are_answered_and_never_reach_another_user(caplog: pytest.LogCaptureFixture) -> None:
     """Whatever a client sends, the gateway lives on, and everybody's answers are their own."""
     randomness = random.Random(13)

@@ -135,6 +135,7 @@ async def test_event_streams_take_no_place_of_others() -> None:
             stranger.leave()
 
 
+@pytest.mark.slow
 async def test_one_connection_of_a_user_has_hundreds_of_event_streams_and_large_messages() -> None:
     async with with_open_pages() as port:
         user, proof = await stranger_at(port), literal(b"authorization", f"Bearer {token_of('alice@staff')}".encode())

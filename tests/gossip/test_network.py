@@ -16,6 +16,8 @@ from cluster.gossip.messages import Ping, State
 from tests.gossip.cores import dead, node
 from tests.gossip.cores import packet as packet_of
 
+pytestmark = pytest.mark.slow
+
 ALIVE, SUSPECT, DEAD, LEFT = State.ALIVE, State.SUSPECT, State.DEAD, State.LEFT
 CONFIG = GossipConfig()
 SIZES = [3, 5, 10, 50]

@@ -6,7 +6,7 @@ Whole clusters of real cores under virtual time, hurt by `chaos.gossip`. A seed 
 from __future__ import annotations
 
 import pytest
-from hypothesis import HealthCheck, given, settings
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from chaos.gossip.modelled_peers import bytes_per_member
@@ -17,8 +17,10 @@ from cluster.gossip.effects import Leave, Removed
 from cluster.gossip.messages import State
 from tests.gossip.cores import node
 
+pytestmark = pytest.mark.slow
+
 CONFIG = GossipConfig()
-LIGHT = settings(max_examples=12, deadline=None, suppress_health_check=[HealthCheck.too_slow], derandomize=True)
+LIGHT = settings(max_examples=12)
 
 
 @LIGHT

@@ -334,6 +334,7 @@ FRAMES = st.builds(
 )
 
 
+@pytest.mark.slow
 @given(st.lists(FRAMES, max_size=40), st.integers(1, 50), st.randoms(use_true_random=False))
 def test_random_frames_cost_a_bounded_amount_however_they_are_cut(sent: list[bytes], cut: int, random) -> None:  # type: ignore[no-untyped-def]
     """Whole, and in pieces with answers between them. What is counted is what is there."""

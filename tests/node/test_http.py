@@ -14,6 +14,7 @@ from cluster.gateway.http_server import HOST, HttpGateway, listen
 from tests.gateway.http_serving import MemoryBackend
 
 
+@pytest.mark.slow
 def test_a_node_that_serves_no_http_loads_none_of_it() -> None:
     found = "import sys, cluster.node.node; print([name for name in ('uvicorn', 'h11', 'starlette') if name in sys.modules])"
     done = subprocess.run([sys.executable, "-c", found], capture_output=True, text=True, timeout=60, check=True)

@@ -68,6 +68,7 @@ async def add(node: Node, provider: Provider, **changed: Any) -> dict[str, Any]:
     return await access.add_authority(node.context, {"name": "acme", **usual, **changed})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("made", PROVIDERS, ids=lambda made: made.__name__)
 async def test_people_log_in_with_the_tokens_of_their_provider(made: Any) -> None:
     async with local_issuer() as issuer:

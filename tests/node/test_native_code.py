@@ -25,6 +25,8 @@ from tests.documents.wasm.test_programs import PROGRAM
 from tests.documents.wasm.test_programs import bundle as program
 from tests.node.membership.test_bootstrap import a_cluster
 
+pytestmark = pytest.mark.slow
+
 
 def padding(size: int) -> bytes:
     """A custom section of WebAssembly, which says nothing."""

@@ -30,6 +30,8 @@ from cluster.security.archive_keys import NO_KEYS, ArchiveKeys, KeyMissing
 from tests.node.membership.test_bootstrap import a_cluster, comes
 from tests.pump.archiving.store import add, started
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def service():

@@ -25,6 +25,8 @@ from cluster.node.open_files import divide
 from cluster.node.resource_usage import ResourceUsage, measure
 from tests.cli.terminal import environment
 
+pytestmark = pytest.mark.slow
+
 FILES = 256
 
 

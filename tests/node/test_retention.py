@@ -26,6 +26,8 @@ from tests.pump.archiving.store import Store, add, ask, leader_of, shard_of, sta
 from tests.pump.files.album import ALBUM
 from tests.restore.restored import NODE, record, restored
 
+pytestmark = pytest.mark.slow
+
 CLUSTER = "0123456789abcdef" * 2
 DAYS = 7
 KEPT = 2

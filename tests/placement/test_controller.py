@@ -394,6 +394,7 @@ def test_leaders_are_balanced_one_at_a_time() -> None:
     assert handed == 6
 
 
+@pytest.mark.slow
 def test_hundreds_of_leaders_are_balanced_a_share_at_a_time() -> None:
     """One by one this took a plan a second for as long as a node led too many, each over all shards."""
     cluster = Executor(nodes("abc"), {number: list("abc") for number in range(1, 601)})
@@ -548,6 +549,7 @@ def test_a_plan_pauses_after_each_shard(what: str) -> None:
     assert pauses >= len(cluster.shards) * (1 if what == "at rest" else 3)
 
 
+@pytest.mark.slow
 def test_shards_of_one_place_are_compared_once() -> None:
     """Zones of different sizes can never have even counts, so each plan looks for moves that would help."""
     cluster = Executor(nodes("abcde", "xxyyz"), {number: ["ab"[number % 2], "cd"[number % 2], "e"] for number in range(1, 501)})

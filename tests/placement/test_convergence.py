@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from itertools import pairwise
 
+import pytest
 from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
@@ -15,6 +16,8 @@ from cluster.placement.draft import crowding, replaced
 from cluster.placement.view import Liveness
 from cluster.shardmap.nodes import Standing
 from tests.placement.executor import Executor, made, nodes
+
+pytestmark = pytest.mark.slow
 
 NAMES = "abcdefgh"
 PHASES = (Phase.explicit, Phase.reuse, Phase.generate)

@@ -61,7 +61,7 @@ def test_there_is_something_to_check() -> None:
 
 @pytest.mark.parametrize(("page", "line"), [pair for pair in typed_commands() if pair[1].startswith("make ")])
 def test_every_make_target_exists(page: str, line: str) -> None:
-    targets = re.findall(r"^([a-z]+):", (ROOT / "Makefile").read_text(), flags=re.MULTILINE)
+    targets = re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text(), flags=re.MULTILINE)
     assert line.partition("#")[0].split()[1] in targets, page
 
 

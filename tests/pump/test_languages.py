@@ -23,6 +23,8 @@ from tests.pump.test_real_documents import Speaker
 from tests.pump.waiting import AnyLoader
 from tests.pump.world import tallies
 
+pytestmark = pytest.mark.slow
+
 PYTHON = """
 from datetime import timedelta
 

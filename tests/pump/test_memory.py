@@ -5,12 +5,16 @@ from __future__ import annotations
 import gc
 import tracemalloc
 
+import pytest
+
 from cluster.ids import NodeId, ShardId
 from cluster.raft.config import RaftConfig
 from cluster.session.operations import Kind
 from cluster.shard.persistence.cache import IDLE_MS
 from cluster.storage import keys, memory
 from tests.pump.world import tallies
+
+pytestmark = pytest.mark.slow
 
 FEW, MANY = 10, 90
 REPLICA_BYTES_MAX = 4_600

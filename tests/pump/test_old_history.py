@@ -22,6 +22,8 @@ from tests.pump import moving
 from tests.pump.archiving.store import SMALL
 from tests.pump.world import Client, SimulatedNode, World, tallies
 
+pytestmark = pytest.mark.slow
+
 KEEP_MS = 2_000
 
 

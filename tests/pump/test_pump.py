@@ -274,6 +274,7 @@ def test_a_gap_in_a_session_is_refused_with_the_expected_sequence() -> None:
     assert (repeated.failure, repeated.payload, repeated.index) == (None, b"1", 2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "key", "channel", "payload", "more", "reason"),
     [

@@ -18,7 +18,7 @@ from tests.pump.actors import Watcher, Writer, settle
 from tests.pump.test_storms import Storm
 from tests.pump.waiting import authored
 from tests.pump.world import SHORT_LOGS, World
-from tests.seeds import share
+from tests.seeds import seeds
 
 EXAMPLES = Path(cluster.examples.__file__).parent
 STORM_STEPS = 700
@@ -89,7 +89,7 @@ def through_a_storm(world: World, speakers: list[Speaker], viewers: list[Viewer]
     settle(world, actors, lambda: all(viewer.at == last for viewer in viewers))
 
 
-@pytest.mark.parametrize("seed", share(range(SEEDS), 1))
+@pytest.mark.parametrize("seed", seeds(range(SEEDS)))
 def test_a_text_that_many_edit_through_a_storm_is_the_same_for_all(seed: int) -> None:
     world = deployed(seed, "text", content="start ")
 
@@ -109,7 +109,7 @@ def test_a_text_that_many_edit_through_a_storm_is_the_same_for_all(seed: int) ->
     world.run_until(lambda: len(set(world.records("one", "text"))) == 1)
 
 
-@pytest.mark.parametrize("seed", share(range(SEEDS), 1))
+@pytest.mark.parametrize("seed", seeds(range(SEEDS)))
 def test_what_members_say_through_a_storm_never_reaches_anybody_else(seed: int) -> None:
     world = deployed(seed, "chat", title="lobby", members=["bob@acme"])
     secret = b"between us"

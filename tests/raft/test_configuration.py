@@ -59,6 +59,7 @@ def allowed(now: Configuration, voters: tuple[ReplicaId, ...], learners: tuple[R
 SOME = st.sets(st.integers(1, 8), max_size=5).map(lambda numbers: ids(*sorted(numbers)))
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(SOME, SOME), min_size=1, max_size=12), st.integers(1, 4))
 def test_every_step_is_allowed_by_the_rules_and_shares_a_voter_with_the_one_before(
     goals: list[tuple[tuple[ReplicaId, ...], tuple[ReplicaId, ...]]], voters: int
@@ -175,6 +176,7 @@ def test_entry_survives_its_encoding(voters: tuple[ReplicaId, ...], learners: tu
     assert decode(encode(one)) == one
 
 
+@pytest.mark.slow
 @given(st.recursive(st.none() | st.integers(-(1 << 63), (1 << 64) - 1) | st.binary() | st.text() | st.floats(), st.lists))
 def test_no_msgpack_value_is_taken_for_a_configuration(value: object) -> None:
     """What owners propose are msgpack values; the tag is the one byte that the format leaves unused."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from itertools import combinations, product
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -60,6 +61,7 @@ def test_agreed_is_the_highest_value_that_some_whole_joint_quorum_has(joint: Con
     )
 
 
+@pytest.mark.slow
 @given(CONFIGURATIONS, st.data())
 def test_elected_says_won_or_lost_exactly_when_no_further_vote_can_change_it(joint: Configuration, data: st.DataObject) -> None:
     """Traps 15 and 23: whoever votes in both halves is one vote in each, the candidate too."""

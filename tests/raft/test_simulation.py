@@ -14,7 +14,7 @@ from cluster.raft.effects import Role
 from cluster.raft.events import Campaign, ChangeConfiguration, LeaderLost, PeerUnreachable, Propose, Transfer
 from tests.raft.network import Cluster, Faults
 from tests.raft.node import PAUSE_MS_MAX, Node
-from tests.seeds import share
+from tests.seeds import seeds
 
 SEEDS = 140
 SEEDS_PER_TEST = 20
@@ -133,7 +133,7 @@ def storm(seed: int, *, changes: bool = False) -> Cluster:
     return cluster
 
 
-@pytest.mark.parametrize("first", share(range(0, SEEDS, SEEDS_PER_TEST), 3))
+@pytest.mark.parametrize("first", seeds(range(0, SEEDS, SEEDS_PER_TEST)))
 def test_cluster_is_safe_under_faults_and_converges_once_they_end(first: int) -> None:
     """Figure 3 after every event; then no faults, everybody up, and a new write reaches everybody."""
     for seed in range(first, first + SEEDS_PER_TEST):
@@ -156,7 +156,7 @@ def accepted(cluster: Cluster, write: bytes) -> bool:
     return cluster.leader is not None and cluster.propose(write).ticket is not None
 
 
-@pytest.mark.parametrize("first", share(range(0, CHANGE_SEEDS, SEEDS_PER_TEST), 1))
+@pytest.mark.parametrize("first", seeds(range(0, CHANGE_SEEDS, SEEDS_PER_TEST)))
 def test_cluster_changes_its_replicas_under_faults_and_converges_once_they_end(first: int) -> None:
     """Paper figure 3; traps 12, 23, 36, 38 and 40 to 49 at once: replicas are added, promoted, demoted and removed,
     and leadership is handed over, while messages get lost, replicas crash, processes stand still and disks hang. After every
@@ -214,6 +214,7 @@ def disturb(cluster: Cluster, chance: random.Random) -> None:
         cluster.heal()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", range(0, LEASE_SEEDS, SEEDS_PER_TEST))
 def test_leases_never_answer_stale_however_processes_stop(first: int) -> None:
     """Thesis 6.4.1, traps 37, 38 and 39. Every answer by lease is compared with what anybody has committed, at the
@@ -242,6 +243,7 @@ def test_leases_never_answer_stale_however_processes_stop(first: int) -> None:
     assert leaders > 2 * SEEDS_PER_TEST, "elections did succeed"
 
 
+@pytest.mark.slow
 def test_terms_have_one_leader_when_replicas_crash_during_elections() -> None:
     """Paper 5.2, election safety; traps 1 and 5: with slow disks, crashes between a vote and its fsync are the common
     case here."""

@@ -282,6 +282,7 @@ def split(world: World, store: Store) -> None:
     raise AssertionError("the shard was not split")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lost", ["", "its base", "what the system shard heard of it"])
 def test_a_shard_that_was_split_off_comes_back(lost: str) -> None:
     world, store, client = started(ArchiveConfig(every_ms=100, base_commands=10))

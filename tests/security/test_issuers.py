@@ -160,6 +160,7 @@ def test_a_withdrawn_key_counts_no_more_for_tokens_that_were_checked_before() ->
     assert not checking.counts(valid, NOW_S)
 
 
+@pytest.mark.slow
 def test_a_token_is_refused_however_deep_its_claims_are_nested() -> None:
     """At one depth a claim could be decoded, but not be made a text."""
     checking = verifier()

@@ -15,6 +15,7 @@ from tests.simulate.files import Locker
 FILM = hashlib.shake_128(b"film").digest(20 * 1024 * 1024 + 5)
 
 
+@pytest.mark.slow
 def test_a_film_is_hung_and_seen_by_whoever_sees_the_picture() -> None:
     album = Album.simulate(by="alice@acme")
     alice, bob = album.visitor("alice@acme"), album.visitor("bob@acme")

@@ -78,6 +78,7 @@ def test_the_guide_shows_tests() -> None:
     assert shown_tests()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("page", "name", "source"), shown_tests())
 def test_shown_test_passes(page: str, name: str, source: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     if page == "wasm.md":

@@ -22,6 +22,8 @@ from cluster.errors import HandlerFailed
 from cluster.simulate import Simulation
 from tests.cli.terminal import environment
 
+pytestmark = pytest.mark.slow
+
 LEDGER = '''"""A document whose lines are counted."""
 
 from cluster import Command, Document, Record, Refused, Table, anyone, field, on, read

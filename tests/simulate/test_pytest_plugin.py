@@ -12,6 +12,8 @@ import pytest
 from cluster.pytest_plugin import Simulate
 from tests.cli.terminal import environment
 
+pytestmark = pytest.mark.slow
+
 ALL_PLUGINS = {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": ""}
 """As authors have it: pytest finds this plugin by its entry point, and would rewrite the asserts of its whole distribution."""
 PROJECT = """

@@ -6,6 +6,7 @@ import shutil
 import tempfile
 from pathlib import Path
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, rule
@@ -14,6 +15,8 @@ from cluster.errors import StorageFull
 from cluster.storage.engine import Batch, Family
 from cluster.storage.memory import MemoryEngine
 from cluster.storage.rocks import RECOVERY_PAUSE_MS, RocksEngine, RocksSettings
+
+pytestmark = pytest.mark.slow
 
 KEYS = st.binary(min_size=1, max_size=2) | st.sampled_from([b"\x00", b"\xff\xfe", b"a", b"a\x00", b"b"])
 FAMILIES = st.sampled_from([Family.LOG, Family.RECORDS])

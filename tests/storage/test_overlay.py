@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -15,6 +16,7 @@ CHANGES = st.lists(st.tuples(st.sampled_from(["put", "delete", "range"]), PLACES
 RECORDS = Family.RECORDS
 
 
+@pytest.mark.slow
 @settings(max_examples=300, deadline=None)
 @given(before=st.sets(PLACES), changes=CHANGES)
 def test_reads_see_what_was_changed_and_the_rest_below(before: set[int], changes: list[tuple[str, int, int]]) -> None:

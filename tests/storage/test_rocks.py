@@ -334,6 +334,7 @@ def run_with_faults(shim: Path, tmp_path: Path, script: str) -> list[str]:
     return done.stdout.split()
 
 
+@pytest.mark.slow
 def test_a_failed_sync_is_final_even_when_the_disk_recovers(shim: Path, tmp_path: Path) -> None:
     """Trap 9: after EIO the kernel marks the pages clean and the next fsync succeeds, so it must not be asked again."""
     said = run_with_faults(
@@ -377,6 +378,7 @@ def test_a_stalled_engine_refuses_as_overloaded_without_effect_and_recovers(tmp_
     engine.close()
 
 
+@pytest.mark.slow
 def test_a_disk_that_is_really_full_refuses_writes_for_good_and_reads_go_on(shim: Path, tmp_path: Path) -> None:
     said = run_with_faults(
         shim,
@@ -405,6 +407,7 @@ full.touch()
 """
 
 
+@pytest.mark.slow
 def test_while_the_disk_is_full_the_engine_writes_to_its_reserve(shim: Path, tmp_path: Path) -> None:
     """A crash then loses nothing that was synced, and what was written before is there too, synced or not."""
     said = run_with_faults(
@@ -424,6 +427,7 @@ crash()
     engine.close()
 
 
+@pytest.mark.slow
 def test_when_the_disk_has_room_again_the_engine_makes_its_reserve_anew(shim: Path, tmp_path: Path) -> None:
     said = run_with_faults(
         shim,
@@ -444,6 +448,7 @@ engine.close()
     assert said == ["False", "nothing", "False", "True", "nothing", "True"] + ["v"] * 5
 
 
+@pytest.mark.slow
 def test_a_file_that_is_erased_while_the_disk_is_full_leaves_it_too(shim: Path, tmp_path: Path) -> None:
     """What went to the reserve was not noted, so its bytes stayed for weeks."""
     said = run_with_faults(
@@ -462,6 +467,7 @@ crash()
     assert said == ["film"]
 
 
+@pytest.mark.slow
 def test_a_sync_of_the_reserve_that_fails_is_final(shim: Path, tmp_path: Path) -> None:
     said = run_with_faults(
         shim,
@@ -479,6 +485,7 @@ crash()
     assert said == ["SyncFailed"] * 4
 
 
+@pytest.mark.slow
 def test_without_its_reserve_a_full_engine_refuses_writes(shim: Path, tmp_path: Path) -> None:
     """Somebody deleted the file after the engine looked at it."""
     said = run_with_faults(
@@ -494,6 +501,7 @@ crash()
     assert said == ["StorageFull", "StorageFull", "v"]
 
 
+@pytest.mark.slow
 def test_a_sync_beside_a_write_that_did_not_fit_is_not_final(shim: Path, tmp_path: Path) -> None:
     said = run_with_faults(
         shim,
@@ -619,6 +627,7 @@ USES: dict[Family, Callable[[Engine], object]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("family", list(Family))
 def test_a_rotten_table_file_is_told_and_never_shortens_a_read(tmp_path: Path, family: Family) -> None:
     """A cursor over a corrupt block ends without an error of its own; only the cursor's status tells it from the end."""

@@ -17,6 +17,8 @@ from cluster.storage.engine import Batch, Family
 from cluster.storage.rocks import SYNCED_FILE, RocksEngine
 from cluster.storage.wal_recovery import find_cuts, walk_log
 
+pytestmark = pytest.mark.slow
+
 BATCHES, ENTRIES = 30, 10
 LAST = b"\xff" * 9
 HEADER_BYTES = 7

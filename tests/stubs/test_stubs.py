@@ -57,6 +57,7 @@ def loaded(path: Path) -> ModuleType:
     return module
 
 
+@pytest.mark.slow
 def test_python_clients_pass_strict_type_checking_which_finds_messages_that_a_document_would_refuse(tmp_path: Path) -> None:
     """The clients of all examples, and of a document type with difficult names. The projects of `moot new` and the document
     types of the authors' guide are checked too, because one run for all is much faster.
@@ -106,6 +107,7 @@ def test_python_clients_pass_strict_type_checking_which_finds_messages_that_a_do
     )
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not (shutil.which("node") and shutil.which("npm")), reason=NODE_MISSING)
 def test_typescript_clients_pass_strict_type_checking(tmp_path: Path) -> None:
     packages.install()

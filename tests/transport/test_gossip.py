@@ -27,6 +27,8 @@ from cluster.transport.gossip import GossipTransport, clock_ms
 from tests.listening import TIMEOUT_S
 from tests.transport.recorder import HOST, eventually
 
+pytestmark = pytest.mark.slow
+
 QUICK = GossipConfig(
     probe_interval_ms=200, probe_timeout_ms=80, gossip_interval_ms=20, sync_interval_ms=3_000, reconnect_interval_ms=400
 )

@@ -133,6 +133,7 @@ async def test_a_connection_introduces_itself_once() -> None:
         writer.close()
 
 
+@pytest.mark.slow
 async def test_more_newcomers_than_can_be_answered_are_hung_up_on_and_ask_again() -> None:
     async with member() as n1:
         n1.wait.clear()

@@ -70,6 +70,7 @@ async def test_proven_nodes_exchange_frames() -> None:
         assert not n2.transport.counters.refusals
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("who", IMPOSTORS)
 async def test_who_does_not_prove_to_be_a_node_is_refused_and_changes_nothing(
     who: str, caplog: pytest.LogCaptureFixture

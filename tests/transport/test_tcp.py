@@ -142,6 +142,7 @@ async def test_another_thread_can_leave_a_part_of_a_frame_to_the_event_loop(prov
         assert n2.events.payloads(Lane.LIVENESS) == [frame] * sent + [b"next"]
 
 
+@pytest.mark.slow
 async def test_the_largest_frame_passes_and_a_larger_one_is_refused_to_its_sender() -> None:
     async with Peer("n1") as n1, Peer("n2") as n2:
         await join(n1, n2)

@@ -68,6 +68,7 @@ def test_both_ends_show_who_they_are() -> None:
     assert (dialler.tls.shown.uri[-2:], acceptor.tls.shown.uri[-2:]) == ("n1", "n2")
 
 
+@pytest.mark.slow
 @given(
     sizes=st.lists(st.sampled_from([0, 1, 8, 200, RECORD_BYTES_MAX - 1, RECORD_BYTES_MAX, 600_000]), max_size=8),
     cuts=st.lists(st.integers(1, 40_000), max_size=12),

@@ -22,6 +22,8 @@ from cluster.cli.new import Language, guest_files
 from cluster.client import Client
 from tests.upgrade.test_rolling_upgrade import none_halted, same_record
 
+pytestmark = pytest.mark.slow
+
 SPACE = "tally"
 SHARDS = 2
 PAUSE_S = 0.02

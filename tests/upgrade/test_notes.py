@@ -20,6 +20,8 @@ from tests.upgrade.record import samples_of
 from tests.upgrade.release import Release
 from tests.upgrade.test_rolling_upgrade import MixedCluster, none_halted, releases_of
 
+pytestmark = pytest.mark.slow
+
 SHARD = ShardId(1)
 
 

@@ -65,6 +65,7 @@ def growing() -> Ended:
     return module(f"{loop} (i32.const 8)").call(b"", FUEL)
 
 
+@pytest.mark.slow
 def test_every_process_counts_the_same_fuel() -> None:
     script = "from tests.wasm.test_engine import growing; print(growing())"
     there = subprocess.run([sys.executable, "-c", script], cwd=ROOT, capture_output=True, text=True, check=True, timeout=60)

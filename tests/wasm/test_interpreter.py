@@ -44,6 +44,7 @@ def fresh(guest: JavaScript, request: bytes, read: ReadState = nothing, fuel: in
     return guest._instances._call_fresh(request, fuel)
 
 
+@pytest.mark.slow
 def test_varied_calls_end_as_in_fresh_instances_and_on_other_nodes() -> None:
     here, there, draw = program(WORK), program(WORK), random.Random(3)
     kept_calls = 0
@@ -124,6 +125,7 @@ def test_what_only_a_machine_has_ends_the_call(body: str) -> None:
     assert "asked for the time" in ended.trap
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "told"),
     [

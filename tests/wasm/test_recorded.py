@@ -12,6 +12,8 @@ from cluster.wasm import settings
 from cluster.wasm.core_module import NAME, CoreModule
 from tests.wasm.recorded import CALLS, found
 
+pytestmark = pytest.mark.slow
+
 
 def test_recorded_calls_end_as_they_did() -> None:
     assert found() == json.loads(CALLS.read_text())

@@ -23,7 +23,10 @@ from tests.web.browser import CHROMIUM, Tab, browsing
 from tests.web.dashboard_serving import dashboard
 from tests.web.test_dashboard import places_of
 
-pytestmark = pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed; these tests are about a page in a browser")
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed; these tests are about a page in a browser"),
+]
 
 CONTROLS = {"button", "link", "textbox", "searchbox", "combobox", "slider", "checkbox", "img", "table", "DisclosureTriangle"}
 SLIDER = "document.querySelector('#document input[type=range]')"

@@ -18,7 +18,10 @@ from tests.gateway.serving import eventually
 from tests.web.browser import CHROMIUM, Tab, browsing
 from tests.web.test_live_page import COUNT, clicks
 
-pytestmark = pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed; these tests are about a page in a browser")
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed; these tests are about a page in a browser"),
+]
 
 
 def _of(gateway: Gateway) -> Any:

@@ -40,7 +40,10 @@ PAGE = """
 """
 COUNT = "document.querySelector('output')?.textContent"
 
-pytestmark = pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed; these tests are about a page in a browser")
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed; these tests are about a page in a browser"),
+]
 
 
 def clicks(folder: Path) -> Path:

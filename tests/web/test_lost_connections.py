@@ -13,7 +13,10 @@ from tests.web.browser import CHROMIUM, browsing
 from tests.web.serving import serving
 from tests.web.test_live_page import NOTES, address
 
-pytestmark = pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed; these tests are about a page in a browser")
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed; these tests are about a page in a browser"),
+]
 
 COUNT_MISSING = """
 window.shown = window.missing = 0;

@@ -14,7 +14,10 @@ from tests.web.browser import CHROMIUM, Tab, browsing
 from tests.web.serving import serving
 from tests.web.test_live_page import NOTES
 
-pytestmark = pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed; these tests are about a page in a browser")
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed; these tests are about a page in a browser"),
+]
 
 CLUSTER = """(async () => {
 Object.assign(window, { sent: [], seen: [], errors: [], refused: [], cluster: %s });

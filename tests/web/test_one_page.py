@@ -34,7 +34,10 @@ from tests.web.proxy import proxy
 from tests.web.serving import serving
 from tests.web.test_secure_page import key_of
 
-pytestmark = pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed; these tests are about a page in a browser")
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed; these tests are about a page in a browser"),
+]
 
 CLICKS = Path(__file__).with_name("clicks")
 STATIC = {f"/dev/main/static/{file.name}": file.read_bytes() for file in (CLICKS / "static").iterdir()}

@@ -38,7 +38,10 @@ class Stock(Document):
         self.items.remove(self.items[row])
 """
 
-pytestmark = pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed; these tests are about a page in a browser")
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed; these tests are about a page in a browser"),
+]
 
 
 async def test_the_forms_of_the_page_answer_asks_set_arguments_and_send_files(tmp_path: Path) -> None:

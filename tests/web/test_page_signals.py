@@ -11,7 +11,10 @@ from tests.web.browser import CHROMIUM, browsing
 from tests.web.serving import serving
 from tests.web.test_one_page import CLICKS
 
-pytestmark = pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed; these tests are about a page in a browser")
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed; these tests are about a page in a browser"),
+]
 
 IS_CONNECTED = "window.client?.status === 'connected' && document.querySelector('output').textContent === '0'"
 

@@ -22,7 +22,10 @@ from tests.listening import listening
 from tests.web.browser import CHROMIUM, browsing
 from tests.web.test_live_page import NOTES
 
-pytestmark = pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed; these tests are about a page in a browser")
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed; these tests are about a page in a browser"),
+]
 
 PAGE = """<!doctype html>
 <title>Application</title>

@@ -454,6 +454,7 @@ async def test_the_page_loads_nothing_from_other_sites_and_has_no_inline_scripts
         assert '<html lang="en">' in html
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not shutil.which("node"), reason="Node.js is not installed; this test is about what it says of the page")
 def test_the_scripts_of_the_page_are_valid(tmp_path: Path) -> None:
     for name in (name for name, kind in FILES.values() if kind == "text/javascript"):

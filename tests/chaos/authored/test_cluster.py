@@ -27,6 +27,8 @@ from tests.chaos.authored import planted, planted_documents
 from tests.cli.terminal import environment
 from tests.seeds import first_seed, share
 
+pytestmark = pytest.mark.slow
+
 HERE = Path(__file__).parent
 CARDS = f"{HERE.parents[1] / 'examples' / 'test_cards.py'}::Table"
 SEEDS_MAX = 20

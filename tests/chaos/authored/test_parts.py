@@ -14,6 +14,8 @@ from cluster.chaos import Actor, Chaos, rule
 from cluster.chaos.declaration import read_declaration
 from tests.chaos.authored.planted import ChattyPlayers, Players
 
+pytestmark = pytest.mark.slow
+
 
 def drawn(test: type[Chaos], seed: int = 2) -> Scenario:
     return draw_authored(seed, plan_of(read_declaration(test), seed))

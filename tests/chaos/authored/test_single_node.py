@@ -26,6 +26,8 @@ from tests.chaos.authored.planted_documents import BrokenDoor, Budget, Maze, Not
 from tests.examples.test_cards import Table
 from tests.workers.parcels import Shop
 
+pytestmark = pytest.mark.slow
+
 
 def run(test: type[Chaos], seed: int = 1) -> single_node.Failure | None:
     return single_node.run(read_declaration(test), seed)

@@ -23,6 +23,8 @@ from cluster.examples.tricks import Tricks
 from cluster.workers import Ask, Backoff, Final, Function, worker
 from tests.workers.parcels import Order, Parcel, Receipt, Shop
 
+pytestmark = pytest.mark.slow
+
 PAYMENTS = "payments@acme"
 RUNNERS = pytest.mark.parametrize("runner", [single_node.run, run_seed])
 Runner = Callable[..., Failure | None]

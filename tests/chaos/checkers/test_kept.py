@@ -24,6 +24,7 @@ def disk_of(node: SimulatedNode) -> SimpleNamespace:
     return SimpleNamespace(keys=keys, peek=node.engine.get, durable=node.engine.get)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("deletes", [False, True])
 def test_history_that_a_split_deletes_is_missed(deletes: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     if deletes:

@@ -117,6 +117,7 @@ def test_long_histories_of_many_clients_are_explained(clients: int) -> None:
         assert found.verdict is Verdict.LINEARIZABLE, found
 
 
+@pytest.mark.slow
 def test_a_stale_read_planted_in_a_long_history_is_found() -> None:
     for seed in range(20):
         source = random.Random(seed)
@@ -167,6 +168,7 @@ def _calls(draw: some.DrawFn) -> list[Interval[State]]:
     return made
 
 
+@pytest.mark.slow
 @given(_calls())
 @settings(max_examples=300, deadline=None)
 def test_the_search_agrees_with_trying_every_order(calls: list[Interval[State]]) -> None:

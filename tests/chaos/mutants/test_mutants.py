@@ -22,10 +22,10 @@ from chaos.sim.scenario import Scenario, draw
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.wasm.pages import pages_are_known
 from tests.cli.terminal import called
-from tests.seeds import chance, first_seed, share
+from tests.seeds import chance, first_seed
 
 FIRST = first_seed()
-"""Every run of the tests uses other seeds, so that bugs are not found only by seeds that somebody chose."""
+"""`make fuzz` varies it, which shows that the bugs are not found only by hand-picked seeds."""
 
 QUICK = {
     "consensus": ("vote_told_before_sync", "append_acked_before_sync", "leader_commits_alone", "contradicted_entries_kept"),
@@ -39,9 +39,9 @@ QUICK = {
 """Bugs that show within a few seeds, by layer. `moot chaos mutants` plants all bugs."""
 
 
-@pytest.mark.parametrize("layer", share(QUICK, 3))
+@pytest.mark.parametrize("layer", QUICK)
 def test_a_planted_bug_is_found(layer: str) -> None:
-    """Plants a bug in each of some layers, others in every run."""
+    """Plants one bug of the layer. `make fuzz` also picks the others."""
     if layer == "instances" and not pages_are_known():
         pytest.skip("this kernel does not tell which pages were written, so no instance is kept")
     caught = hunt(chance().choice(QUICK[layer]), FIRST, 60)

@@ -10,6 +10,8 @@ from chaos.sim.run import run
 from chaos.sim.scenario import draw
 from tests.seeds import share
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("seed", share((1, 2, 3, 4, 5), 1))
 def test_nodes_do_no_more_than_they_must(seed: int) -> None:

@@ -14,11 +14,15 @@ from chaos.sim.scenario import Scenario, draw
 from cluster.ids import NodeId
 from tests.seeds import share
 
+pytestmark = pytest.mark.slow
+
 VICTIM = NodeId("n1")
 WRITES = 20
 """The process dies at one of the first writes, frames or syncs."""
 WRITES_TRIED = 6
-"""In one run of the tests, for each of its crash points; others in every run."""
+WRITES_SPREAD = sorted(range(WRITES), key=lambda write: write % 3)
+"""Ordered so that the first few, which a gating run tries, span the whole story."""
+"""How many writes each crash point is tried at. `make fuzz` varies them."""
 
 
 def _story() -> Scenario:
@@ -43,13 +47,13 @@ def _story() -> Scenario:
     return replace(scenario, limits=limits, work=work, faults=(Pause(150.0, 1_200.0, NodeId("n3")),))
 
 
-@pytest.mark.parametrize(("point", "keep"), share(list(product(["written", "synced", "sending"], [1.0, 0.0])), 3))
+@pytest.mark.parametrize(("point", "keep"), list(product(["written", "synced", "sending"], [1.0, 0.0])))
 def test_a_node_may_die_at_any_write(point: str, keep: float) -> None:
     """Traps 4, 14, 24 and 25: votes, entries, records and snapshots are written in batches. The process may die
     between any two of them, with or without its unsynced writes."""
     story = _story()
     died = 0
-    for passes in share(range(WRITES), WRITES_TRIED):
+    for passes in share(WRITES_SPREAD, WRITES_TRIED):
         crash: Fault = Crash(40.0, 1_400.0, VICTIM, point, keep, False, passes)
         outcome = run(replace(story, faults=(crash, *story.faults)), detailed=True)
         assert not outcome.failed, f"write {passes}\n" + "\n".join(failure_lines(outcome))

@@ -4,9 +4,13 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
+
 from chaos.sim.crowds import CrowdPlan
 from chaos.sim.run import run
 from chaos.sim.scenario import draw, with_crowd
+
+pytestmark = pytest.mark.slow
 
 SEED = 142
 """Nodes die, and the leader changes."""

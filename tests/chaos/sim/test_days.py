@@ -12,10 +12,12 @@ from chaos.sim.report import failure_lines
 from chaos.sim.run import Outcome, run
 from tests.seeds import first_seed, share
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("story", share(Story, 1), ids=lambda story: story.value)
 def test_every_story_ends_well_whatever_fails_beside_it(story: Story) -> None:
-    """Uses other seeds and stories in every run. Some of the ordinary seeds have a story too."""
+    """`make fuzz` varies the seed and the story. Some of the ordinary seeds have a story too."""
     seed = first_seed()
     outcome = run(scenario_of(story, seed, with_faults=True))
     assert not outcome.failed, "\n".join(failure_lines(outcome, replay_command(story, seed)))

@@ -13,6 +13,8 @@ from chaos.sim.scenario import draw
 from cluster.ids import NodeId
 from tests.seeds import share
 
+pytestmark = pytest.mark.slow
+
 
 def planted(seed: int, victim: str, *more: LeaderCrash, everywhere: bool = False, thaws: bool = False) -> Outcome:
     """Run a cluster with this seed's limits in which handlers see a wrong value for two seconds, on one node or on all. No node

@@ -34,6 +34,8 @@ from cluster.session.operations import Kind, Operation
 from cluster.storage import keys
 from cluster.storage.engine import Family
 
+pytestmark = pytest.mark.slow
+
 SEED = 12228
 """Three nodes and one shard."""
 SHARD = ShardId(1)

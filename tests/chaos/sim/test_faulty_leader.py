@@ -62,6 +62,7 @@ def damage(node: SimulatedNode) -> None:
     node.pump.replicas[SHARD].found_unreadable("a record is rotten", Turn())
 
 
+@pytest.mark.slow
 def test_others_that_are_well_keep_a_state_however_far_one_is_behind(world: World) -> None:
     _, others = leader_and_others(world)
     leave_behind(world, others[0])

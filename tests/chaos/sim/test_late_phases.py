@@ -7,6 +7,8 @@ from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any
 
+import pytest
+
 from chaos.sim.bounds import bounded
 from chaos.sim.days import Story, draw_story
 from chaos.sim.faults import SAFETY_MS, ClockJump
@@ -21,6 +23,8 @@ from chaos.sim.world import World
 from cluster.pump.archiving.config import ArchiveConfig
 from cluster.pump.lanes import Lane
 from cluster.session.operations import Kind
+
+pytestmark = pytest.mark.slow
 
 SEED = 12228
 LEDGER = Work(0.0, 0, Kind.CREATE, "ledger", "a", "", b'{"first":0}')

@@ -6,10 +6,14 @@ from dataclasses import replace
 from functools import cache
 from itertools import count, islice
 
+import pytest
+
 from chaos.sim.faults import ClockSlew, LeaderCut, LeaderPause, LeaderSlow
 from chaos.sim.run import run
 from chaos.sim.scenario import Scenario, deafens, draw
 from tests.seeds import first_seed
+
+pytestmark = pytest.mark.slow
 
 FIRST = first_seed()
 

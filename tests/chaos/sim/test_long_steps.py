@@ -14,6 +14,8 @@ from chaos.sim.world import World
 from cluster.ids import ShardId
 from tests.seeds import share
 
+pytestmark = pytest.mark.slow
+
 SEEDS = (12228, 12229)
 
 

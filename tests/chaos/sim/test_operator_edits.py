@@ -11,6 +11,8 @@ from chaos.sim.run import run
 from chaos.sim.scenario import draw
 from tests.seeds import share
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("seed", share((3, 11, 17, 29, 42), 2))
 def test_what_an_operator_changes_takes_effect_once_and_in_order(seed: int) -> None:

@@ -25,11 +25,13 @@ from chaos.sim.scenario import Scenario, draw
 from chaos.sim.shrink import Shrinker
 from tests.seeds import first_seed, share
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[3]
 FRESH_SEEDS_MIN, FRESH_SEEDS_MAX = 8, 25
 """They find what a change has broken outright. Rare faults need hundreds: `moot chaos sim --seeds 200`."""
-KEPT_SEEDS = 2
-"""How many of FOUND_BUGS one run of the tests replays. On later code they are no better than new seeds."""
+KEPT_SEEDS = 4
+"""How many of FOUND_BUGS a gating run replays, newest first. Later changes to the code turn an old seed into another run."""
 RARE = {
     "elections",
     "leader_deaths_with_traffic",
@@ -187,13 +189,11 @@ FOUND_BUGS = {
     29002278: "a node took an invitation to a part of a shard that it had just split off, and not opened yet",
     29003148: "timers of live queries that had ended kept a node busy for ever",
 }
-"""Seeds that failed once, and the bug that each found."""
+"""Seeds that failed once, and the bug that each found. Add new ones at the end."""
 
 
-def test_fresh_seeds_keep_every_promise() -> None:
-    """Every run has other seeds, as many as it takes to go through everything. A failing one is printed with the command
-    that replays it.
-    """
+def test_a_range_of_seeds_keeps_every_promise() -> None:
+    """Runs as many seeds as it takes to reach every common mark. A failing one is printed with the command that replays it."""
     first = first_seed()
     totals = sweep(range(first, first + FRESH_SEEDS_MIN), PROCESSES)
     for seed in range(first + FRESH_SEEDS_MIN, first + FRESH_SEEDS_MAX):
@@ -243,7 +243,7 @@ def replayed(request: pytest.FixtureRequest) -> Iterator[Callable[[int], Outcome
         pool.shutdown(cancel_futures=True)
 
 
-@pytest.mark.parametrize("seed", share(FOUND_BUGS, KEPT_SEEDS), ids=str)
+@pytest.mark.parametrize("seed", share([*reversed(FOUND_BUGS)], KEPT_SEEDS), ids=str)
 def test_seeds_that_found_bugs_pass(seed: int, replayed: Callable[[int], Outcome]) -> None:
     outcome = replayed(seed)
     assert not outcome.failed, f"{FOUND_BUGS[seed]}\n" + "\n".join(failure_lines(outcome))

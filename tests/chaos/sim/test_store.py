@@ -16,6 +16,8 @@ from cluster.errors import Unavailable
 from cluster.node.object_store import Created
 from cluster.pump.archiving.config import ArchiveConfig
 
+pytestmark = pytest.mark.slow
+
 ENDING = ArchivePlan(ArchiveConfig(every_ms=100.0), 20.0, 0.1, ((500.0, 1_500.0),), restored=True, outlived=True, late=True)
 """At the end, a machine that was off for a while goes on alone, and the archive is restored. Nodes keep as much for it as they
 need to.

@@ -15,6 +15,8 @@ import pytest
 from tests.documents.corpus.running import Outcome, files, functions, in_a_document, in_cpython
 from tests.documents.sandbox.test_python_versions import CORPUS, SCRIPTS, outcomes
 
+pytestmark = pytest.mark.slow
+
 REFERENCE = Path(__file__).parents[3] / "docs" / "authoring" / "reference.md"
 
 

@@ -481,6 +481,7 @@ def test_one_object_in_two_places_at_the_end_is_refused() -> None:
     assert told == dict.fromkeys(lines, "StoredTwice")
 
 
+@pytest.mark.slow
 def test_state_does_what_python_does() -> None:
     told = zip(LINES, in_documents(LINES), in_python(), strict=True)
     assert [line for line in told if line[1] != line[2]] == []

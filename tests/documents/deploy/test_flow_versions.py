@@ -81,6 +81,7 @@ ASKS = """
 TWO = "ctx.ask(BOB, 1, str, within=DAY), ctx.ask(BOB, 2, str, within=DAY)"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("old", "new", "line", "refusal"),
     [

@@ -27,6 +27,7 @@ def record(count: int) -> str:
     return f"{IMPORTED}class Row(Record):\n{fields(count)}class Sheet(Document):\n    gate = anyone\n    rows: list[Row]\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("source", [document, record])
 def test_loading_grows_with_the_number_of_fields(
     source: Callable[[int], str], lines_run: Callable[[Callable[[], object]], int]

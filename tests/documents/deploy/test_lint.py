@@ -324,6 +324,7 @@ TOPS_ACCEPTED_SINCE_2 = {
 }
 
 
+@pytest.mark.slow
 def test_code_for_older_nodes_is_checked_as_they_check_it() -> None:
     """Nodes of 0.1.0 may be in the cluster, and halt at code that they refuse."""
     newer = [*map(with_top, TOPS_ACCEPTED_SINCE_2), *map(in_handler, ACCEPTED_SINCE_2)]

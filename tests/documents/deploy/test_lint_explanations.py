@@ -79,6 +79,7 @@ def codes_in(source: Path) -> Iterator[str]:
             yield from [text for text in texts if re.fullmatch(r"[a-z]+(-[a-z]+)*", text)][:1]
 
 
+@pytest.mark.slow
 def test_every_code_that_a_finding_can_have_is_explained() -> None:
     used = {code for source in SOURCES.rglob("*.py") for code in codes_in(source)}
     tables = (lint_rules.MODULES, lint_rules.BUILTINS, lint_rules.ATTRIBUTES, lint_rules.DATE_METHODS, lint_rules.STATEMENTS)

@@ -156,6 +156,7 @@ CALL = st.tuples(st.sampled_from(list(COMMANDS)), word, word, st.integers(0, 2))
 FILL = [(name, a, "x", 1) for name in ("put", "put loose", "append", "name") for a in "xy"]
 
 
+@pytest.mark.slow
 @settings(max_examples=30)
 @given(calls=st.lists(st.tuples(CALL, st.sampled_from(["", "read", "load", "load, read"])), min_size=1, max_size=12))
 def test_reads_and_loads_change_no_command(program: Any, calls: list[tuple[tuple[str, str, str, int], str]]) -> None:

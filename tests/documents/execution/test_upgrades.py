@@ -394,6 +394,7 @@ def test_the_outcome_binds_what_was_carried_over() -> None:
     assert len(writes) == 2
 
 
+@pytest.mark.slow
 @given(name=st.text(max_size=8).filter(lambda text: text.isprintable()), stars=st.integers(-(2**53) + 1, 2**53 - 1))
 def test_an_upgrade_to_equal_fields_keeps_every_state(name: str, stars: int) -> None:
     old, new = _EQUAL

@@ -196,6 +196,7 @@ def test_who_cancels_stays_the_sender_also_if_the_flow_fails_then() -> None:
     assert stage.document.visitor(EVE).cancel() == f"{EVE} -1"
 
 
+@pytest.mark.slow
 def test_a_long_chain_of_flows_can_be_cancelled_and_can_end() -> None:
     """One flow waits for the next, 300 times: more than the interpreter could call inside each other."""
     for cancels in (True, False):
@@ -267,6 +268,7 @@ def test_flows_end_with_their_document_and_the_next_one_of_its_key_has_none_of_t
     stage.ended()
 
 
+@pytest.mark.slow
 def test_flows_and_their_variables_have_limits() -> None:
     stage = Stage("fill", 60_000)
     with pytest.raises(BudgetExceeded) as error:

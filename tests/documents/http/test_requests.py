@@ -167,6 +167,7 @@ def test_a_declaration_that_does_not_fit_is_refused(body: str, code: str) -> Non
     assert code_of(body) == {code}
 
 
+@pytest.mark.slow
 def test_a_class_has_a_bounded_number_of_handlers() -> None:
     handler = "@read.http('/{0}')\ndef h{0}(self) -> str:\n    return ''\n"
     program("".join(handler.format(number) for number in range(256)))
@@ -430,6 +431,7 @@ def test_forms_are_decoded_strictly(encoded_form: bytes, fields: dict[str, str] 
 TEXTS = st.text(st.characters(exclude_categories=["Cs"]), max_size=20)
 
 
+@pytest.mark.slow
 @given(
     st.sampled_from(["GET", "POST", "PUT", "PATCH", "DELETE"]),
     TEXTS,

@@ -20,7 +20,7 @@ from tests.pythons import OTHERS, OWN, ROOT, interpreter
 from tests.seeds import first_seed
 from tests.upgrade.release import packed, unpacked
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.slow
 
 PROBES = Path(__file__).with_name("probes.py")
 RELEASED_FORMAT = 3

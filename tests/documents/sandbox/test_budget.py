@@ -182,6 +182,7 @@ def imports_and_body(name: str) -> tuple[str, str]:
     return (first, rest) if first.startswith("from ") else ("", WITHOUT_END[name])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", WITHOUT_END)
 def test_work_without_end_uses_up_the_steps_and_is_rolled_back(handler: Handler, name: str) -> None:
     top, body = imports_and_body(name)
@@ -258,6 +259,7 @@ MANY = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", MANY)
 def test_a_write_to_an_object_in_many_places_is_paid_for_at_each(stage: Callable[..., Any], name: str) -> None:
     shared, places = MANY[name]

@@ -53,6 +53,7 @@ COPIED = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", COPIED)
 @pytest.mark.parametrize("format", [2, 3])
 def test_a_copy_pays_for_what_is_in_an_object(name: str, format: int) -> None:

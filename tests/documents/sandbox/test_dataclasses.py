@@ -56,6 +56,7 @@ def test_dataclasses_are_equal_if_each_compared_field_is(handler: Callable[..., 
     assert json.loads(handler(f"return {expression}", top=TOP, result="bool").answer) == EQUAL[expression]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("items", ["[ring(), ring()]", "[doubled(20), doubled(20)]"])
 def test_grouping_pays_for_comparing_what_it_groups(handler: Callable[..., Outcome], items: str) -> None:
     top = f"from itertools import groupby{TOP}"

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.documents.sandbox.random_flows import compare
 from tests.seeds import first_seed
+
+pytestmark = pytest.mark.slow
 
 SEEDS = 200
 

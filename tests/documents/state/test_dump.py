@@ -18,6 +18,7 @@ DIGEST = "0e3ced8d1907fe6f4c2f663de25577a6"
 """BLAKE2b of every dump and every canonical write of sample_history.py: a change here is a change of the stored format."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hash_seed", ["0", "1", "random"])
 def test_dumps_and_writes_are_the_same_in_every_process(hash_seed: str) -> None:
     root = Path(__file__).parents[3]

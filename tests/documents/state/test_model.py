@@ -6,6 +6,7 @@ import enum
 from collections.abc import Callable
 from typing import Any
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -105,6 +106,7 @@ def attempt(target: Any, call: tuple[Any, ...]) -> Any:
     return None if name in ("append", "insert") else result
 
 
+@pytest.mark.slow
 @settings(max_examples=120)
 @given(commands=st.lists(st.tuples(st.lists(CALLS, max_size=8), st.booleans()), max_size=5))
 def test_lists_and_dicts_answer_like_pythons_own_and_rollback_restores_them(
@@ -208,6 +210,7 @@ STEPS: st.SearchStrategy[Step] = st.one_of(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=120, deadline=None)
 @given(commands=st.lists(st.tuples(st.lists(STEPS, max_size=7), st.booleans()), max_size=6))
 def test_commands_commit_to_patches_and_roll_back_to_the_same_bytes(

@@ -303,6 +303,7 @@ STATES = st.fixed_dictionaries(
 )
 
 
+@pytest.mark.slow
 @given(STATES, STATES)
 def test_the_difference_of_two_states_leads_from_one_to_the_other(one: dict[str, Any], other: dict[str, Any]) -> None:
     root = make()

@@ -19,6 +19,8 @@ from cluster.documents.state.errors import StoredTwice
 from cluster.documents.state.patch import same
 from cluster.documents.state.places import settle
 
+pytestmark = pytest.mark.slow
+
 
 class Part(Record):
     n: int

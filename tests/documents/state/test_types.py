@@ -106,6 +106,7 @@ VALUES: list[tuple[Any, st.SearchStrategy[Any]]] = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("annotation", "values"), VALUES, ids=lambda each: getattr(each, "__name__", None) or str(each)[:40])
 def test_every_value_survives_its_plain_and_its_json_form(annotation: Any, values: st.SearchStrategy[Any]) -> None:
     kind = of(annotation)

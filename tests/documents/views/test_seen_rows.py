@@ -59,6 +59,7 @@ def act(stage: Any, source: random.Random) -> None:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
 def test_it_is_what_the_policy_says_now(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(seen_rows, "SLICE_ROWS", 5)

@@ -141,6 +141,7 @@ def without_errors(view: dict[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in view.items() if name != "-errors"}
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(st.lists(st.tuples(commands, st.booleans()), max_size=25))
 def test_patches_lead_to_the_view_and_the_view_is_what_the_policies_allow(steps: list[tuple[tuple[str, Any], bool]]) -> None:

@@ -19,6 +19,7 @@ def shown(viewer: Follower, table: str = "tickets") -> list[str]:
     return list(viewer.view[table]["rows"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
 def test_every_page_shows_what_its_viewer_may_see_there(stage: Callable[..., Any], seed: int) -> None:
     """Also next to rows that the viewer may not see: those are as if they did not exist."""

@@ -132,6 +132,7 @@ ANSWERS = st.fixed_dictionaries(
 )
 
 
+@pytest.mark.slow
 @given(answer=ANSWERS, compact=st.booleans(), ascii=st.booleans(), end=st.sampled_from(["", " ", "}", ',"ok":1}']))
 def test_answers_are_read_in_one_way_however_they_are_written(answer: Any, compact: bool, ascii: bool, end: str) -> None:
     text = json.dumps(answer, separators=(",", ":") if compact else None, ensure_ascii=ascii)

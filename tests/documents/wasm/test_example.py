@@ -19,7 +19,8 @@ from cluster.simulate import Simulation
 from cluster.wasm import moot
 from tests.documents.wasm import example
 
-pytestmark = pytest.mark.timeout(600)  # on a busy machine it takes minutes to compile the interpreter of Python
+pytestmark = pytest.mark.slow
+
 LIBRARY = """{
   "document": "Library", "module": "library.wasm", "gate": "anyone",
   "fields": {"names": {"type": "dict[str, str]", "visible": "public"}},

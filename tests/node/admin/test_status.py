@@ -196,6 +196,7 @@ async def test_documents_that_are_ahead_of_clocks_that_were_set_right_are_told()
     assert later["documents_right_in_ms"] == pytest.approx(10 * later["documents_ahead_ms"], rel=0.01)
 
 
+@pytest.mark.slow
 async def test_an_operator_has_documents_that_are_ahead_right_sooner() -> None:
     world, client = clocks(shards=1)
     make(client, "a")

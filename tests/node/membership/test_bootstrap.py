@@ -42,6 +42,8 @@ from cluster.shardmap.nodes import RegisteredNode, Standing
 from cluster.transport.introduction import Introduced, introduce
 from cluster.transport.peer_wire import Introduction
 
+pytestmark = pytest.mark.slow
+
 PORTS = (1, 2, 3)
 STEADY = {"heartbeat_interval_ms": 150, "election_timeout_ms": 1_000}
 """For several nodes in this process. With less, each pause of it gives their shards other leaders."""

@@ -53,6 +53,8 @@ from cluster.v1 import admin_pb2, admin_pb2_grpc
 from tests.listening import TIMEOUT_S
 from tests.node.membership.test_bootstrap import STEADY, a_cluster, boot, comes, configured, known
 
+pytestmark = pytest.mark.slow
+
 FAR_MS = 1 << 50
 
 

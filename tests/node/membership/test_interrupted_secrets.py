@@ -22,6 +22,8 @@ from cluster.security.secrets import Secrets, SecretsFolder
 from tests.node.membership.test_bootstrap import a_cluster, boot, comes, configured
 from tests.node.membership.test_credentials import invite, no_room, secrets_of
 
+pytestmark = pytest.mark.slow
+
 
 def context_of(node: Node) -> Any:
     return SimpleNamespace(pump=node.pump, security=secrets_of(node).admin, system_document=node._system_document, nodes=list)

@@ -28,6 +28,8 @@ from cluster.shardmap.nodes import RegisteredNode, Standing
 from tests.listening import TIMEOUT_S
 from tests.node.membership.test_bootstrap import STEADY, a_cluster, comes, configured
 
+pytestmark = pytest.mark.slow
+
 NAMES = ("n1", "n2", "n3")
 Ports = tuple[int, ...]
 

@@ -21,6 +21,8 @@ from tests.pump.recoveries import recover
 from tests.pump.tally import BUNDLE
 from tests.pump.world import World
 
+pytestmark = pytest.mark.slow
+
 SHARDS = [SYSTEM_SHARD, ShardId(1), ShardId(2)]
 SLOW = ArchiveConfig(every_ms=100, object_bytes=200, base_commands=20, base_bytes_per_second=2_500)
 """The base of a few documents takes seconds, and has several objects."""

@@ -26,6 +26,8 @@ from tests.pump.waiting import AnyLoader
 from tests.pump.world import SimulatedNode, World, failure_of
 from tests.restore.restored import restored
 
+pytestmark = pytest.mark.slow
+
 
 def started_again(store: Store) -> World:
     """The restored cluster, with the archive of the lost one."""

@@ -31,6 +31,8 @@ from tests.pump import moving
 from tests.pump.archiving.store import SMALL, Store, add
 from tests.pump.world import Client, SimulatedNode
 
+pytestmark = pytest.mark.slow
+
 KEEP_MS = 2_000
 A = DocumentId("tally", "a")
 

@@ -41,6 +41,7 @@ def check_no_gap(store: Store) -> None:
     assert sorted(store.entries(shard)) == list(range(1, leader_of(store.world, shard).pump.replicas[shard].applied + 1))
 
 
+@pytest.mark.slow
 def test_all_entries_arrive_without_a_gap() -> None:
     world, store, client = started()
     add(client, store, 50)
@@ -321,6 +322,7 @@ def test_a_restarted_node_ships_no_entry_again() -> None:
     assert all(part.last - part.first < 5 for part in new if part.shard == shard)
 
 
+@pytest.mark.slow
 def test_a_copy_of_the_data_directory_ends_archiving() -> None:
     world, store, client = started()
     add(client, store, 3)

@@ -31,6 +31,8 @@ from tests.pump.archiving.test_history import at_once
 from tests.pump.tally import session_id
 from tests.pump.world import Client, World, failure_of
 
+pytestmark = pytest.mark.slow
+
 COLD_MS = 1_000.0
 KEEP_MS = 500.0
 COLD = ArchiveConfig(every_ms=100, base_every_ms=300, cold_after_ms=COLD_MS, cold_bytes_min=0)

@@ -14,7 +14,7 @@ from tests.documents.secrets_model import SOURCE
 from tests.pump.test_real_documents import Speaker, Viewer, through_a_storm
 from tests.pump.waiting import authored
 from tests.pump.world import SHORT_LOGS, Client, World, failure_of
-from tests.seeds import share
+from tests.seeds import seeds
 
 SPACE = "secrets"
 VIEWER: dict[str, Any] = {"space": SPACE, "principal": "b@x"}
@@ -73,7 +73,7 @@ class Asking(Viewer):
         super().take(delta)
 
 
-@pytest.mark.parametrize("seed", share(range(2), 1))
+@pytest.mark.parametrize("seed", seeds(range(2)))
 def test_arguments_that_change_through_a_storm_are_those_of_the_view_in_the_end(seed: int) -> None:
     world = started(seed)
 

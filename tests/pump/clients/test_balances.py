@@ -31,6 +31,8 @@ from tests.pump.tally import session_id
 from tests.pump.waiting import AnyLoader, Worker
 from tests.pump.world import SimulatedNode, World, failure_of
 
+pytestmark = pytest.mark.slow
+
 SPACE = "shop"
 SOURCE = """
 from datetime import timedelta

@@ -35,7 +35,7 @@ from tests.pump.lobby import (
 )
 from tests.pump.test_storms import Storm
 from tests.pump.world import SHORT_LOGS, STEP_MS, Client, World, failure_of
-from tests.seeds import share
+from tests.seeds import seeds
 
 SEEDS = 6
 STEPS = 700
@@ -185,6 +185,7 @@ def test_a_gateway_that_dies_and_one_that_is_cut_off_for_a_moment_are_told_apart
     assert view(client)["here"] == [name_of(blinks, blinking, "bob")]
 
 
+@pytest.mark.slow
 def test_nobody_is_left_in_documents_on_disk_alone_when_all_nodes_died() -> None:
     world, client = lobbies(cache_bytes_max=1, compaction=CompactionConfig(every_entries=8, kept_entries=2))
     keys = [f"d{number}" for number in range(90)]
@@ -289,7 +290,7 @@ def test_a_watch_that_ends_while_its_gateway_does_not_hear_the_leader_ends_there
     assert view(client)["here"] == []
 
 
-@pytest.mark.parametrize("seed", share(range(SEEDS), 2))
+@pytest.mark.parametrize("seed", seeds(range(SEEDS)))
 def test_after_a_storm_the_document_knows_just_those_who_watch(seed: int) -> None:
     world, client = with_lobby(seed=seed, compaction=SHORT_LOGS, cache_bytes_max=1 << 24 if seed % 2 else 16_000)
     guests = [Guest(world, number) for number in range(5)]

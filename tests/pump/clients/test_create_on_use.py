@@ -11,7 +11,7 @@ from cluster.session.operations import Kind
 from tests.pump.test_real_documents import Speaker, Viewer, through_a_storm
 from tests.pump.waiting import authored
 from tests.pump.world import SHORT_LOGS, World, failure_of
-from tests.seeds import share
+from tests.seeds import seeds
 
 SOURCE = """
 from cluster import Command, Document, Principal, anyone, field, on
@@ -38,7 +38,7 @@ def deployed(seed: int) -> World:
     return world
 
 
-@pytest.mark.parametrize("seed", share(range(SEEDS), 1))
+@pytest.mark.parametrize("seed", seeds(range(SEEDS)))
 def test_all_who_come_at_once_through_a_storm_come_to_one_document(seed: int) -> None:
     world = deployed(seed)
 

@@ -24,6 +24,8 @@ from tests.pump.clients.pages import Page, agree
 from tests.pump.clients.test_feeds import KEYS, SCORE, put, started
 from tests.pump.world import Client, World, failure_of
 
+pytestmark = pytest.mark.slow
+
 SOURCE = Path(chaos.sim.documents.__file__).with_name("score.py")
 GATE = "    @read.gate\n    def enter(self, who: Principal) -> bool:\n        return who.agent == 'eve'\n"
 FOR_EVE = GATE.join(SOURCE.read_text().rsplit("    gate = anyone\n", 1))

@@ -37,6 +37,7 @@ def test_it_goes_on_from_what_the_client_has_and_its_document_notices_nothing() 
         assert view(client)["heard"] == [*before["heard"], f"+{name_of(bob, number, 'bob')}"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("missed", [0, 3])
 def test_changes_that_are_still_on_their_way_for_the_connection_before_do_not_stop_it(missed: int) -> None:
     """The document changes faster than a message travels: there is always one of them."""
@@ -93,6 +94,7 @@ def test_a_refusal_is_not_lost_when_the_reply_to_an_earlier_request_comes_first(
     assert failure_of(bob.deltas[-1]).reason == "INVALID_ARGUMENTS"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("remote", [False, True])
 @pytest.mark.parametrize("after_ms", [0, 20, 50, 80, 110])
 def test_it_is_answered_once_if_it_ends_while_it_opens(remote: bool, after_ms: int) -> None:

@@ -14,7 +14,7 @@ from tests.pump.test_real_documents import EXAMPLES, Viewer
 from tests.pump.test_storms import Storm
 from tests.pump.waiting import authored
 from tests.pump.world import SHORT_LOGS, World
-from tests.seeds import share
+from tests.seeds import seeds
 
 SEEDS = 3
 STEPS = 400
@@ -68,7 +68,7 @@ def looked(looker: Looker) -> Looker:
     return looker
 
 
-@pytest.mark.parametrize("seed", share(range(SEEDS), 1))
+@pytest.mark.parametrize("seed", seeds(range(SEEDS)))
 def test_after_a_storm_everybody_sees_the_last_cursor_of_everybody_who_is_there(seed: int) -> None:
     world = deployed(seed)
     lookers = [Looker(world, number) for number in range(4)]

@@ -216,6 +216,7 @@ def test_documents_with_more_targets_than_lanes_take_turns(monkeypatch: pytest.M
     assert purses.coins(*"abcdefgh") == [FULL - 12, FULL - 12, *[FULL + 4] * 6]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("senders_max", [1, 4])
 def test_a_document_forgets_those_that_have_nothing_on_its_way(senders_max: int) -> None:
     purses = Purses("bank", *"abcdefgh", settings=Settings(senders_max=senders_max))
@@ -230,6 +231,7 @@ def test_a_document_forgets_those_that_have_nothing_on_its_way(senders_max: int)
     assert len(set(purses.world.records("bank", SPACE))) == 1
 
 
+@pytest.mark.slow
 def test_a_full_document_forgets_under_a_leader_that_did_not_see_it_fill(monkeypatch: pytest.MonkeyPatch) -> None:
     purses = Purses("bank", *"abcde", settings=Settings(senders_max=4))
     shard = purses.shard_of("bank")

@@ -14,6 +14,8 @@ from tests.pump.moving import move
 from tests.pump.tally import BUNDLE
 from tests.pump.world import SHORT_LOGS, Client, World, tallies
 
+pytestmark = pytest.mark.slow
+
 
 def _with_old_code() -> tuple[World, Client]:
     """Document `a` has code that the timeline has forgotten, and only a snapshot can bring it to another node."""

@@ -148,6 +148,7 @@ def test_a_watch_that_ends_while_it_waits_for_new_code_is_never_opened() -> None
     assert (client.deltas, len(replica.fanout)) == ([], 0)
 
 
+@pytest.mark.slow
 def test_each_read_waits_for_the_upgrade_of_its_own_document_alone(monkeypatch: pytest.MonkeyPatch) -> None:
     """If each upgrade ran all that wait again, a deployment would cost the square of the readers."""
     keys = [f"document-{number:03}" for number in range(12 * TOUCHED_AT_ONCE)]

@@ -33,6 +33,8 @@ from tests.pump.planting import (
 from tests.pump.snapshot.test_transfers import Tap
 from tests.pump.world import Client, SimulatedNode, World, failure_of
 
+pytestmark = pytest.mark.slow
+
 FAR_BEHIND = CompactionConfig(every_entries=4, kept_entries=4, lagging_entries=8)
 
 

@@ -36,6 +36,8 @@ from tests.pump.files.album import ALBUM, begin, bring, film, hang, has, opened,
 from tests.pump.tally import session_id
 from tests.pump.world import Client, SimulatedNode, World, failure_of
 
+pytestmark = pytest.mark.slow
+
 MINUTE_MS = 60_000
 
 

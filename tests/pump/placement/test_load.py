@@ -20,6 +20,8 @@ from cluster.shardmap.hashing import key_hash
 from tests.pump.placement.test_placement import RULES, plan, settled
 from tests.pump.world import World, tallies
 
+pytestmark = pytest.mark.slow
+
 SMALL = replace(RULES, split_documents=100, split_load=0.5, split_load_after_ms=30_000.0)
 ONE = ShardId(1)
 

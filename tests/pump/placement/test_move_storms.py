@@ -14,7 +14,9 @@ from cluster.placement.move import Action, ConfigurationStatus
 from tests.pump.actors import Actor, ReaderOf, Watcher, Writer, settle
 from tests.pump.test_storms import MESSAGES, Storm, check_healthy, check_survived
 from tests.pump.world import SHORT_LOGS, World, tallies
-from tests.seeds import share
+from tests.seeds import seeds
+
+pytestmark = pytest.mark.slow
 
 NODES, COPIES, SHARDS = 5, 3, 2
 KEYS = ("a", "e")
@@ -110,7 +112,7 @@ def mapped(world: World) -> bool:
     )
 
 
-@pytest.mark.parametrize("seed", share([*range(SEEDS), *FOUND], 3))
+@pytest.mark.parametrize("seed", seeds([*range(SEEDS), *FOUND]))
 def test_what_was_acknowledged_survives_wandering_replicas(seed: int) -> None:
     world, client = tallies(nodes=NODES, shards=SHARDS, seed=seed, compaction=SHORT_LOGS, checkpoints=seed % 5 != 4)
     assert {client.node.pump.router.shard_of("tally", key) for key in KEYS} == {1, 2}

@@ -61,6 +61,7 @@ def test_the_leader_can_be_the_one_that_leaves() -> None:
     assert leaving not in holders(world)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stage", range(STAGES))
 @pytest.mark.parametrize("leader_leaves", [False, True])
 def test_the_move_goes_on_when_the_leader_dies_in_the_middle(stage: int, leader_leaves: bool) -> None:
@@ -87,6 +88,7 @@ def test_the_move_goes_on_when_the_leader_dies_in_the_middle(stage: int, leader_
     assert "n4" in holders(world)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stage", range(STAGES))
 def test_the_move_goes_on_when_the_target_dies_in_the_middle(stage: int) -> None:
     world = started()

@@ -13,6 +13,8 @@ from cluster.storage.engine import Family
 from tests.pump.moving import KEY, SHARD, followers, holders, leader_of, move, replica_at, started, step_of
 from tests.pump.world import SHORT_LOGS, SimulatedNode, World, tallies
 
+pytestmark = pytest.mark.slow
+
 CHILD = ShardId(2)
 DOCUMENT = DocumentId("tally", KEY)
 MANY = [f"many{number}" for number in range(150)]

@@ -16,6 +16,8 @@ from cluster.shard.messages.turn import RaftItem, RaftLaneItem
 from tests.pump.snapshot.test_transfers import with_laggard
 from tests.pump.world import SimulatedNode, World
 
+pytestmark = pytest.mark.slow
+
 SHARD = ShardId(1)
 SECONDS = 1_000.0
 

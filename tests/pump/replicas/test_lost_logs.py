@@ -24,6 +24,8 @@ from cluster.storage.memory import MemoryEngine
 from tests.pump import moving
 from tests.pump.world import SimulatedNode, World, tallies
 
+pytestmark = pytest.mark.slow
+
 SHARD = ShardId(1)
 
 

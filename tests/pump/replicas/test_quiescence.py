@@ -21,6 +21,8 @@ from cluster.session.operations import Kind
 from cluster.shard.replica import ShardReplica
 from tests.pump.world import Client, SimulatedNode, World, tallies
 
+pytestmark = pytest.mark.slow
+
 ELECTION_MS = 1_000.0
 
 

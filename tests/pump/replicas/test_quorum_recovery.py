@@ -40,6 +40,8 @@ from tests.pump.recoveries import go_on, names, planned, recover, surveys
 from tests.pump.replicas.test_lost_logs import lose_store
 from tests.pump.world import Client, World, failure_of, tallies
 
+pytestmark = pytest.mark.slow
+
 SHARD = ShardId(1)
 
 

@@ -20,7 +20,9 @@ from tests.pump.actors import Actor, Watcher, Writer, settle
 from tests.pump.recoveries import names, recover, survivors
 from tests.pump.test_storms import Storm
 from tests.pump.world import SimulatedNode, World, tallies
-from tests.seeds import share
+from tests.seeds import seeds
+
+pytestmark = pytest.mark.slow
 
 NODES, SHARDS = 5, 3
 KEYS = "abcdef"
@@ -97,7 +99,7 @@ class Returning(Actor):
                 node.boot()
 
 
-@pytest.mark.parametrize("seed", share([*range(SEEDS), *FOUND], 4))
+@pytest.mark.parametrize("seed", seeds([*range(SEEDS), *FOUND]))
 def test_what_a_survivor_had_is_there_and_nothing_else(seed: int) -> None:
     copies = 5 if seed % 2 else 3  # with five there are two survivors, and their logs differ
     world, _ = tallies(

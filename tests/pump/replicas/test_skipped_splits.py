@@ -22,6 +22,8 @@ from tests.pump.recoveries import names, planned, recover
 from tests.pump.replicas.test_splits import AT, CHILD, KEYS, LEAVES, PARENT, STAYS, ignore, split_at_one_node
 from tests.pump.world import SHORT_LOGS, SimulatedNode, World, tallies
 
+pytestmark = pytest.mark.slow
+
 
 def damage(node: SimulatedNode) -> None:
     node.pump.replicas[PARENT].found_unreadable("a record is rotten", node.pump._turn)

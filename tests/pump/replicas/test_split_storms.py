@@ -19,7 +19,9 @@ from tests.pump.actors import Actor, ReaderOf, Watcher, Writer, settle
 from tests.pump.placement.test_move_storms import Mover
 from tests.pump.test_storms import MESSAGES, Storm, check_healthy, check_survived
 from tests.pump.world import SHORT_LOGS, World, tallies
-from tests.seeds import share
+from tests.seeds import seeds
+
+pytestmark = pytest.mark.slow
 
 NODES, COPIES = 5, 3
 KEYS = [f"k{number}" for number in range(24)]
@@ -82,7 +84,7 @@ def strangers(world: World) -> list[tuple[str, int, str]]:
     return found
 
 
-@pytest.mark.parametrize("seed", share([*range(SEEDS), *FOUND], 3))
+@pytest.mark.parametrize("seed", seeds([*range(SEEDS), *FOUND]))
 def test_what_was_acknowledged_survives_split_storms(seed: int) -> None:
     world, client = tallies(*KEYS, nodes=NODES, shards=1, seed=seed, compaction=SHORT_LOGS, checkpoints=seed % 5 != 4)
     writers = [Writer(world, key, number, MESSAGES) for number, key in enumerate([*BUSY, *BUSY])]

@@ -503,6 +503,7 @@ def split_at_one_node(world: World, leader: SimulatedNode, acking: SimulatedNode
     return written
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cut_by", ["the leader", "the voter that took a snapshot"])
 def test_a_new_shard_outlives_the_only_node_that_has_applied_the_split(cut_by: str) -> None:
     """The other voter with the entry was away, and then skipped it by a snapshot. So no node had the documents that left."""

@@ -13,6 +13,8 @@ from tests.pump.replicas.test_lost_logs import lose_store
 from tests.pump.replicas.test_splits import AT, CHILD, KEYS, PARENT, started
 from tests.pump.world import SHORT_LOGS, Client, SimulatedNode, World
 
+pytestmark = pytest.mark.slow
+
 THIRD = ShardId(3)
 ORDERED = sorted(KEYS, key=lambda key: key_hash("tally", key))
 BELOW, ABOVE = (key_hash("tally", ORDERED[place]) for place in (3, 9))

@@ -33,6 +33,8 @@ from tests.pump.recoveries import recover
 from tests.pump.tally import session_id
 from tests.pump.world import SimulatedNode, World, tallies
 
+pytestmark = pytest.mark.slow
+
 SHARD = ShardId(1)
 KEYS = [f"document-{number:02d}" for number in range(20)]
 TIGHT = CompactionConfig(every_entries=10, kept_entries=4, lagging_entries=200)

@@ -66,6 +66,7 @@ def test_calls_with_a_key_each_fill_no_record() -> None:
     assert again == {"OUTCOME_UNKNOWN": USERS - 100 - REMEMBERED_BEFORE}
 
 
+@pytest.mark.slow
 def test_a_leader_that_does_not_know_the_newest_semantics_yet_makes_nobody_forgotten() -> None:
     """Its entries come after those of a leader that knows them."""
     parts = with_tally()

@@ -22,6 +22,7 @@ def apply(view: Any, patch: bytes) -> Any:
     return apply_patch(view, msgspec.json.decode(patch))
 
 
+@pytest.mark.slow
 @given(STEPS)
 @settings(max_examples=200)
 def test_the_patch_from_any_revision_leads_to_the_present_values(steps: list[tuple[str, int | None]]) -> None:

@@ -1,0 +1,65 @@
+"""Gating runs get fixed seeds and examples, and `make fuzz` gets others."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests import seeds
+from tests.harness.nested import Project
+
+RECORDER = """
+from hypothesis import given, strategies
+
+@given(strategies.integers(), strategies.text())
+def test_records(number, text):
+    with open("examples.txt", "a") as file:
+        print(number, ascii(text), file=file)
+"""
+
+
+@pytest.fixture(autouse=True)
+def _gating_run(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv(seeds.FUZZ_SEED, raising=False)
+    monkeypatch.delenv(seeds.ALL_SEEDS, raising=False)
+
+
+def test_a_gating_run_has_fixed_seeds() -> None:
+    assert seeds.first_seed() == 623_347_348_957
+    assert seeds.share("abcdef", 2) == ["a", "b"]
+
+
+def test_all_fixed_seeds_run_and_only_the_first_is_fast() -> None:
+    parameters = seeds.seeds([0, 1, 77])
+    assert [(*each.values, bool(each.marks)) for each in parameters] == [(0, False), (1, True), (77, True)]
+
+
+def test_all_seeds_selects_every_case(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv(seeds.ALL_SEEDS, "1")
+    assert seeds.share("abcdef", 2) == list("abcdef")
+
+
+def test_fuzzing_draws_fresh_seeds_and_reaches_every_case(monkeypatch: pytest.MonkeyPatch) -> None:
+    drawn, cases = set(), set()
+    for seed in range(20):
+        monkeypatch.setenv(seeds.FUZZ_SEED, str(seed))
+        drawn.update(each.values for each in seeds.seeds(range(2)))
+        cases.update(seeds.share("abcdef", 2))
+    assert len(drawn) == 40
+    assert cases == set("abcdef")
+
+
+@pytest.mark.slow
+def test_examples_depend_on_the_fuzz_seed_but_not_on_the_environment_or_other_modules(tmp_path: Path) -> None:
+    project = Project(tmp_path)
+    project.write("test_recorder.py", RECORDER)
+
+    def examples(*arguments: str, **variables: str) -> str:
+        project.write("examples.txt", "")
+        assert project.pytest(*arguments, **variables).returncode == pytest.ExitCode.OK
+        return (tmp_path / "examples.txt").read_text()
+
+    fixed = examples(PYTHONHASHSEED="1")
+    assert examples("-p", "cluster.config", CI="true", PYTHONHASHSEED="2") == fixed
+    assert examples(FUZZ_SEED="5") == examples("-p", "cluster.config", FUZZ_SEED="5", CI="true") != fixed

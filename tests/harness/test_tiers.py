@@ -1,0 +1,51 @@
+"""Each test is in exactly one tier."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.harness.nested import ROOT, Project
+from tests.harness.tiers import SLOW_DIRECTORIES
+
+MIXED = """
+import pytest
+from tests.seeds import tiered
+
+def test_plain(): pass
+
+@pytest.mark.slow
+def test_marked(): pass
+
+@pytest.mark.parametrize("case", tiered("ab"))
+def test_case(case): pass
+"""
+
+
+@pytest.fixture
+def project(tmp_path: Path) -> Project:
+    project = Project(tmp_path)
+    project.write("tests/test_mixed.py", MIXED)
+    project.write(f"{SLOW_DIRECTORIES[0]}/test_inside.py", "def test_inside(): pass")
+    return project
+
+
+def test_the_slow_directories_exist() -> None:
+    assert [name for name in SLOW_DIRECTORIES if not (ROOT / name).is_dir()] == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("tier", "tests"), [("fast", {"test_plain", "test_case[a]"}), ("slow", {"test_marked", "test_case[b]", "test_inside"})]
+)
+def test_a_tier_runs_only_its_own_tests(project: Project, tier: str, tests: set[str]) -> None:
+    assert project.pytest(f"--tier={tier}").returncode == pytest.ExitCode.OK
+    assert project.results().keys() == tests
+
+
+@pytest.mark.slow
+def test_the_fast_tier_fails_with_a_hint_if_only_slow_tests_are_selected(project: Project) -> None:
+    done = project.pytest("--tier=fast", "--numprocesses=1", SLOW_DIRECTORIES[0])
+    assert done.returncode == pytest.ExitCode.NO_TESTS_COLLECTED
+    assert "make test-all" in done.stdout

@@ -1,0 +1,61 @@
+"""A pytest plugin for the workers of pytest-xdist: each runs whole files, has its own ports, and is replaced if it dies."""
+
+from __future__ import annotations
+
+import pytest
+from xdist.remote import Producer
+from xdist.scheduler import LoadFileScheduling
+from xdist.workermanage import WorkerController
+
+from cluster.cli import ports
+
+_SLOTS = pytest.StashKey[dict[str, int]]()
+"""The slice of the port range that each live worker owns."""
+
+
+class FileScheduler(LoadFileScheduling):
+    """The scheduler of `--dist loadfile`, corrected for workers that die.
+
+    The original gives the fatal test to each replacement worker, until pytest-xdist gives up and drops the remaining tests.
+    """
+
+    def remove_node(self, node: WorkerController) -> str | None:
+        """Requeue the tests that a worker had not started. Returns the test that it was running, if any."""
+        files = self.assigned_work.pop(node)
+        pending = [(file, test) for file, tests in files.items() for test, done in tests.items() if not done]
+        if not pending:
+            return None
+        for file, test in pending[1:]:
+            self.workqueue.setdefault(file, {})[test] = False
+        for survivor in self.assigned_work:
+            self._reschedule(survivor)
+        return pending[0][1]
+
+    def _reschedule(self, node: WorkerController) -> None:
+        if node not in self.registered_collections:
+            return  # a replacement that is still collecting
+        super()._reschedule(node)
+        # A worker starts a test only when it knows the next one, or that none follows.
+        while not node.shutting_down and self._pending_of(self.assigned_work[node]) < 2:
+            super()._reschedule(node)
+
+
+def pytest_xdist_make_scheduler(config: pytest.Config, log: Producer) -> FileScheduler | None:
+    return FileScheduler(config, log) if config.getoption("dist") == "loadfile" else None
+
+
+def pytest_configure_node(node: WorkerController) -> None:
+    slots = node.config.stash.setdefault(_SLOTS, {})
+    free = set(range(node.workerinput["workercount"])) - set(slots.values())
+    node.workerinput["port_slot"] = slots[node.gateway.id] = min(free)
+
+
+def pytest_testnodedown(node: WorkerController) -> None:
+    node.config.stash[_SLOTS].pop(node.gateway.id, None)
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """Give each worker its own ports: a node that a test has stopped must find its ports free when it restarts."""
+    if worker := getattr(config, "workerinput", None):
+        size = len(ports.SEARCH_PORTS) // worker["workercount"]
+        ports.SEARCH_PORTS = ports.SEARCH_PORTS[size * worker["port_slot"] :][:size]  # type: ignore[misc]
