@@ -13,6 +13,8 @@ from cluster.overview.status import overview_data
 from tests.upgrade.release import Release, packed
 from tests.upgrade.test_rolling_upgrade import MixedCluster
 
+pytestmark = pytest.mark.slow
+
 WITHOUT_PYTHON_VERSION = [release for release in packed() if release.version in ("0.2.0", "0.3.0")]
 """The releases that relay calls, and whose gateways would reject `GetStatusResponse.python_version`."""
 
