@@ -15,6 +15,8 @@ from tests.cli.scripted import scripted
 from tests.cli.terminal import environment
 from tests.cli.test_status import well
 
+pytestmark = pytest.mark.slow
+
 UNSUPPORTED = """
 import sys
 from cluster import python_support

@@ -12,6 +12,8 @@ import cluster.examples
 from cluster.documents.deploy.bundle import from_path
 from cluster.documents.deploy.loader import BundleLoader
 
+pytestmark = pytest.mark.slow
+
 FOLDER = Path(cluster.examples.__file__).parent
 EXAMPLES = [
     Path(f"{path.parent if path.stem == '__init__' else path}:{name}")

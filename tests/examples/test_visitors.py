@@ -46,6 +46,7 @@ class Guests(Chaos[Visitors]):
             assert texts.count(call.parameters["form"]["text"]) == call.applied, call
 
 
+@pytest.mark.slow
 def test_nothing_that_guests_write_is_lost_or_doubled(chaos: RunChaos) -> None:
     chaos(Guests)
 

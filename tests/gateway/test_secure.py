@@ -45,6 +45,8 @@ from tests.gateway.secure import (
 from tests.gateway.serving import ADMIN, ALICE, NOW_MS, SESSION, Caller, ending_of, eventually, info_of
 from tests.gateway.test_http_port import over_http2
 
+pytestmark = pytest.mark.slow
+
 CREATE = wire.CreateRequest(document=wire.Document(space="text", key="a"))
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 

@@ -96,6 +96,7 @@ def test_a_flipped_bit_is_refused(position: int, bit: int) -> None:
     assert decode(bytes(data), TAG, PACKET_BYTES_MAX) is Refusal.CHECKSUM_MISMATCH
 
 
+@pytest.mark.slow
 @given(
     value=st.recursive(
         st.none() | st.booleans() | st.integers(-(2**63), 2**64 - 1) | st.binary(max_size=20) | st.text(max_size=20),

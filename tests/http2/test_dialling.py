@@ -178,6 +178,7 @@ async def test_a_name_that_cannot_be_one_is_refused() -> None:
             await Dialer(f"{HOST}:{port}", ssl.create_default_context(), ".example")(Heard)
 
 
+@pytest.mark.slow
 async def test_a_server_without_http2_is_refused_by_alpn(certificate: tuple[Path, bytes]) -> None:
     offered = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     offered.load_cert_chain(certificate[0])

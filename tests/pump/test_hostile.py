@@ -41,6 +41,8 @@ from tests.nesting import TOO_DEEP
 from tests.pump.tally import BUNDLE, session_id
 from tests.pump.world import SimulatedNode, World, failure_of, tallies
 
+pytestmark = pytest.mark.slow
+
 SHARD = ShardId(1)
 
 

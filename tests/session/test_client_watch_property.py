@@ -8,6 +8,7 @@ from collections import deque
 from typing import Any
 
 import hypothesis.strategies as st
+import pytest
 from hypothesis import settings
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
 
@@ -28,6 +29,8 @@ from cluster.session.client_events import (
 )
 from cluster.session.identity import new_identity
 from cluster.session.operations import DELTA_OVERHEAD_BYTES, Delta, Failure, Kind, Operation, Reply
+
+pytestmark = pytest.mark.slow
 
 RING = 4
 CREDIT = 1000

@@ -105,6 +105,7 @@ def test_equal_states_have_no_difference(tree: Any) -> None:
     assert first_difference(dump, dump) == ""
 
 
+@pytest.mark.slow
 @given(one=st.dictionaries(st.sampled_from("abc"), TREES), other=st.dictionaries(st.sampled_from("abc"), TREES))
 def test_the_path_leads_to_something_different_and_nothing_before_it_is(one: dict[str, Any], other: dict[str, Any]) -> None:
     """States are maps of fields. True is not 1, and 1 is not 1.0."""

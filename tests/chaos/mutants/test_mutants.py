@@ -22,7 +22,7 @@ from chaos.sim.scenario import Scenario, draw
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.wasm.pages import pages_are_known
 from tests.cli.terminal import called
-from tests.seeds import chance, first_seed
+from tests.seeds import chance, first_seed, share
 
 FIRST = first_seed()
 """`make fuzz` varies it, which shows that the bugs are not found only by hand-picked seeds."""
@@ -39,9 +39,9 @@ QUICK = {
 """Bugs that show within a few seeds, by layer. `moot chaos mutants` plants all bugs."""
 
 
-@pytest.mark.parametrize("layer", QUICK)
+@pytest.mark.parametrize("layer", share(QUICK, 3))
 def test_a_planted_bug_is_found(layer: str) -> None:
-    """Plants one bug of the layer. `make fuzz` also picks the others."""
+    """Plants one bug of the layer. `make fuzz` varies the layers and the bugs."""
     if layer == "instances" and not pages_are_known():
         pytest.skip("this kernel does not tell which pages were written, so no instance is kept")
     caught = hunt(chance().choice(QUICK[layer]), FIRST, 60)

@@ -19,6 +19,8 @@ from cluster.session.operations import Kind
 from cluster.shard.messages.turn import Turn
 from cluster.storage.engine import Family
 
+pytestmark = pytest.mark.slow
+
 SEED = 12228
 """Three nodes, one shard, logs that are cut every four entries."""
 SHARD = ShardId(1)

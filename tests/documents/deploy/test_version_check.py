@@ -18,6 +18,8 @@ from cluster.documents.execution.program import DocumentProgram
 from cluster.errors import InvalidBundle
 from tests.documents.conftest import loaded
 
+pytestmark = pytest.mark.slow
+
 HEAD = """from enum import Enum
 from typing import Literal
 from cluster import Command, Document, OrderedSet, Principal, Record, Table, Text, anyone, field, on, read

@@ -17,6 +17,8 @@ from cluster.ids import Principal
 from tests.documents.conftest import loaded
 from tests.documents.state.test_loaded_or_not import agreed, code_of
 
+pytestmark = pytest.mark.slow
+
 Handler = Callable[..., Outcome]
 
 DEEP = {

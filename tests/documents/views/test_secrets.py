@@ -8,6 +8,7 @@ import json
 from functools import cache
 from typing import Any
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -17,6 +18,8 @@ from cluster.documents.state import apply_patch
 from cluster.ids import DocumentId, Principal
 from tests.documents.conftest import loaded
 from tests.documents.secrets_model import PEOPLE, SOURCE, allowed
+
+pytestmark = pytest.mark.slow
 
 who = st.sampled_from(PEOPLE).map(lambda name: f"{name}@x")
 place = st.integers(0, 4)

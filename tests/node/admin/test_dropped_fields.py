@@ -85,6 +85,7 @@ async def test_a_deployment_that_drops_what_documents_hold_needs_a_yes(tmp_path:
         assert (await client.read("notes", "a")).value["label"] == ""
 
 
+@pytest.mark.slow
 async def test_dropped_values_come_back_from_the_history_unless_there_are_newer_ones(tmp_path: Path) -> None:
     async with (
         a_cluster(tmp_path, placement="off") as (node, _),

@@ -37,6 +37,8 @@ from tests.pump.test_storms import Storm
 from tests.pump.world import SHORT_LOGS, STEP_MS, Client, World, failure_of
 from tests.seeds import seeds
 
+pytestmark = pytest.mark.slow
+
 SEEDS = 6
 STEPS = 700
 

@@ -22,6 +22,8 @@ from cluster.shard.reads.viewers import USUAL_CROWDS, CrowdLimits
 from tests.pump.world import Client, SimulatedNode, World, tallies
 from tests.seeds import tiered
 
+pytestmark = pytest.mark.slow
+
 VIEWERS = 12
 
 

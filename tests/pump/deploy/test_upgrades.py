@@ -31,6 +31,8 @@ from tests.pump.tally import BUNDLE, TallyLoader, TallyProgram, session_id
 from tests.pump.waiting import AnyLoader
 from tests.pump.world import Client, SimulatedNode, World, failure_of, tallies
 
+pytestmark = pytest.mark.slow
+
 SECOND, THIRD, BROKEN, NATIVE = b"tally 2", b"tally 3", b"tally 2 broken", b"tally 2 native"
 
 

@@ -30,6 +30,8 @@ from tests.pump.actors import Actor, ReaderOf, Watcher, Writer, go_on, settle, w
 from tests.pump.replicas.test_lost_logs import lose_store
 from tests.pump.world import SHORT_LOGS, Client, SimulatedNode, World, failure_of, tallies
 
+pytestmark = pytest.mark.slow
+
 PARENT, CHILD = ShardId(1), ShardId(2)
 KEYS = [f"k{number}" for number in range(12)]
 AT = sorted(key_hash("tally", key) for key in KEYS)[6]

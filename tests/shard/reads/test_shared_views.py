@@ -8,6 +8,7 @@ import json
 from functools import cache
 from typing import Any
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -22,6 +23,8 @@ from cluster.shard.messages.turn import StreamKey, Turn
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.reads.fanout import Fanout
 from cluster.shard.reads.viewers import CrowdLimits
+
+pytestmark = pytest.mark.slow
 
 SOURCE = """
 from cluster import Command, Document, OrderedSet, Principal, Record, Table, Text, anyone, field, latest, on, read
