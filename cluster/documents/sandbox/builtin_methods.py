@@ -19,7 +19,7 @@ from typing import Any, Final
 
 from cluster.documents.meter import ITEMS_PER_STEP, METER, charge, charge_items, enter_call, leave_call
 from cluster.documents.portable import PORTABLE_SINCE
-from cluster.documents.portable.attributes import owner_of
+from cluster.documents.portable.attributes import CHECKED_NAMES, owner_of
 from cluster.documents.portable.newer_letters import JOINERS, NUMERALS, WITHOUT_CAPITALS
 from cluster.documents.portable.searches import search
 from cluster.documents.portable.sorting import sort
@@ -84,7 +84,9 @@ def guarded_method(value: Any, name: str) -> Any:
 
 def attribute_of(value: Any, name: str) -> Any:
     """`value.name`, for a name that the source does not show and the instrumentation has not seen."""
-    return guarded_method(owner_of(value, name) if METER.semantics >= PORTABLE_SINCE else value, name)
+    if name in CHECKED_NAMES and METER.semantics >= PORTABLE_SINCE:
+        value = owner_of(TYPES_BY_GUARD.get(value, value) if value.__class__ is FunctionType else value, name)
+    return guarded_method(value, name)
 
 
 def _inherits_guard(kind: type, name: str) -> bool:

@@ -76,6 +76,7 @@ EXPRESSIONS = {
     "float.from_number(1)": "raises AttributeError",
     "Decimal.from_number(1)": "raises AttributeError",
     "operator.methodcaller('from_number', 1)(2.5)": "raises AttributeError",
+    "operator.attrgetter('from_number')(float)": "raises AttributeError",
     "bytes.fromhex(b'ab')": "raises TypeError",
     "UUID(int=0, version=7)": "raises ValueError",
     "UUID('01890a5d-ac96-774b-bcce-b302099a8057').time": "525703541789624925",

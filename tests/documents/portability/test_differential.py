@@ -24,7 +24,7 @@ pytestmark = pytest.mark.slow
 
 PROBES = Path(__file__).with_name("probes.py")
 RELEASED_FORMAT = 3
-NEVER_STABLE = re.compile(r"__members__, .*(keys|items)\(\)| at 0x")
+NEVER_STABLE = re.compile(r"__members__, .*(keys|items)\(\)|( |%20)at( |%20)0x")
 """Outcomes of released formats that differ from process to process: a set in hash order, or an address."""
 NOT_EMULATED = re.compile(
     r"""<(builtin_function_or_method|function|method)>   # the text of a method that Moot replaces
