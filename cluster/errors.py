@@ -399,6 +399,17 @@ class QuorumStands(RejectedError):
     """
 
 
+class CommandApplied(RejectedError):
+    """Another replica has applied the command or is about to, so its outcome stands and it is not isolated."""
+
+
+class IsolationUnsafe(RejectedError):
+    """A replica may have applied and acknowledged the command, so isolating it may lose acknowledged commands.
+
+    nodes: the nodes of these replicas.
+    """
+
+
 class LossIncomplete(RejectedError):
     """Some voters do not answer and were not said to be lost. With them the shard may have its quorum.
 

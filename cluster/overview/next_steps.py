@@ -25,6 +25,8 @@ NEXT_STEPS: Final = {
     "NODE_ALIVE": "leave out who answers; for one that died just now, wait until all nodes of `moot nodes --why NODE` say dead",
     "LOSS_INCOMPLETE": "start it, and nothing is lost; if it is gone for good too, name it: --lost",
     "QUORUM_STANDS": "a node that is gone for good: moot node decommission NODE",
+    "COMMAND_APPLIED": "moot status shows what the halted replicas need",
+    "ISOLATION_UNSAFE": "start these nodes, and nothing is lost",
     "NOTHING_SURVIVES": "start one of the nodes that hold it: moot shards list",
     "UNKNOWN_DOCUMENT": "create it: moot doc create SPACE/KEY",
     "UPLOAD_LOST": "upload the file again, and send its new name; the clients of this release do so by themselves",

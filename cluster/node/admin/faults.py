@@ -5,14 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from cluster.access import Role
-from cluster.errors import InvalidRequest, LogLost
+from cluster.errors import ClusterError, CommandApplied, InvalidRequest, IsolationUnsafe, LogLost
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, Principal, ShardId
 from cluster.node.admin.context import AdminContext, Row, list_limit
+from cluster.node.admin.node_calls import call_node
 from cluster.node.admin.status import lagging_replicas
 from cluster.shard.apply.applier import HandlerFailure
 from cluster.shard.messages.divergence import Divergence
 from cluster.shard.model.entries import decode_entry
 from cluster.shard.replica import ShardReplica
+from cluster.shard.system.program import OPERATOR
 
 
 async def list_halted(context: AdminContext, request: Row) -> Row:
@@ -77,7 +79,10 @@ def _replacement_of(replica: ShardReplica | None) -> str:
 
 
 async def poison_command(context: AdminContext, request: Row) -> Row:
-    """AdminService.PoisonCommand: isolate the command at which a shard has halted on this node. Raises InvalidRequest."""
+    """AdminService.PoisonCommand: isolate the command at which a shard has halted on this node.
+
+    Raises InvalidRequest, CommandApplied or IsolationUnsafe.
+    """
     pump = context.pump
     shard = ShardId(request["shard_id"])
     if shard == SYSTEM_SHARD or pump.router.map.get(shard) is None:
@@ -94,9 +99,25 @@ async def poison_command(context: AdminContext, request: Row) -> Row:
             "ask a node where it has (`moot status` says which)"
         )
     document = _halted_at(replica)
+    await _check_all_halted(context, replica, index)
     payload = {"shard": shard, "index": index, "offset": offset, "reason": request["cause"]}
     await context.system_document.send("isolate", payload)
     return {"document": document}
+
+
+async def _check_all_halted(context: AdminContext, replica: ShardReplica, index: int) -> None:
+    """Raise CommandApplied or IsolationUnsafe unless every other replica has halted at this entry or an earlier one."""
+    leader = context.pump.routes.leader(replica.id)
+    if leader not in (None, replica.node):
+        raise CommandApplied(f"{leader} leads shard {replica.id} and has not halted at entry {index}")
+    for node in [node for _, node in replica.raft.configuration.places if node != replica.node]:
+        try:
+            listed = await call_node(context.ask_node, node, "ListHalted", {}, str(OPERATOR))
+        except ClusterError as error:
+            raise IsolationUnsafe(f"{node} does not answer, and may have acknowledged entry {index}", nodes=node) from error
+        rows = [row for row in listed["halted"] if (row["shard_id"], row["node_id"]) == (replica.id, node)]
+        if not any(row["document"] is not None and row["raft_index"] <= index for row in rows):
+            raise CommandApplied(f"the replica of shard {replica.id} on {node} has not halted at entry {index}")
 
 
 async def list_divergences(context: AdminContext, request: Row, principal: str) -> Row:
