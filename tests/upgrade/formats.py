@@ -67,6 +67,9 @@ _SINCE_3: Mapping[str, str] = {
     "ForwardItem.traces": "0.3.0: a trace ends at an older leader, and one from an older gateway does not come here",
     "Work.traceparent": "0.3.0: likewise, at its workers",
 }
+_SINCE_4 = {
+    "command require": "0.4.0: sent only while all nodes know it; after that, older releases are refused",
+}
 ADDED: Mapping[str, Mapping[str, str]] = {
     "0.1.0": {
         "Decisions.access": "0.2.0: left out while it is empty; after that, replicas of the system document on 0.1.0 differ",
@@ -136,8 +139,10 @@ ADDED: Mapping[str, Mapping[str, str]] = {
         "call *": "0.1.0 sent the same fields, as messages of admin.proto",
         "answer *": "0.1.0 sent the same fields, as messages of admin.proto",
         **_SINCE_3,
+        **_SINCE_4,
     },
-    "0.2.0": _SINCE_3,
+    "0.2.0": {**_SINCE_3, **_SINCE_4},
+    "0.3.0": _SINCE_4,
 }
 """What a release does not know: the release that it needs, and how the old one does without. Names: `Type.field`, which must be
 the last one of an array; `Type`, as a member of a union; `Enum.MEMBER`; the name of a format. `*` stands for any text."""

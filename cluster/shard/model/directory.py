@@ -109,10 +109,12 @@ class Decisions(Struct, frozen=True, array_like=True):
     def semantics(self) -> int:
         """The newest rules of apply that are known to all nodes that can ever come back.
 
-        Those that run code of format 3 or speak version 3 of the peer protocol know them all.
+        From version 3 on, a node that runs a format of code or speaks a version of the peer protocol knows the rules of the
+        same number.
         """
-        if self.bundle_format >= 3 or self.protocol >= 3:
-            return SEMANTICS
+        required = max(self.bundle_format, self.protocol)
+        if required >= 3:
+            return min(required, SEMANTICS)
         return 2 if self.upgraded else SEMANTICS_MIN
 
     def client_address(self, node: str) -> str:

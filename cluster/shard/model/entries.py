@@ -20,7 +20,7 @@ from cluster.raft.messages import Configuration
 from cluster.shard.model.decoders import of_msgpack
 from cluster.shardmap.map import Split
 
-SEMANTICS = 3
+SEMANTICS = 4
 """Version of the rules that apply follows: see `RULES`."""
 
 SEMANTICS_MIN = 1
@@ -35,6 +35,7 @@ class Rules(NamedTuple):
     stays_deleted: a creation on first use is refused behind a deletion. ends_chain: an erasure or a thaw leaves nothing of its
     own entry's earlier epochs in the new chain. marks_spelling: an answer is kept without a digest if its command was checked
     against other code than the document has. erases_frozen: an erasure runs also on a replica that has frozen the document.
+    isolates: leaders may log the isolation of a command.
     """
 
     keeps_keys: bool = True
@@ -46,23 +47,15 @@ class Rules(NamedTuple):
     ends_chain: bool = True
     marks_spelling: bool = True
     erases_frozen: bool = True
+    isolates: bool = True
 
 
-RULES = {
-    1: Rules(
-        keeps_keys=False,
-        limits_answers=False,
-        many_sessions=False,
-        shelves=False,
-        erases=False,
-        stays_deleted=False,
-        ends_chain=False,
-        marks_spelling=False,
-        erases_frozen=False,
-    ),
-    2: Rules(many_sessions=False, stays_deleted=False, ends_chain=False, marks_spelling=False, erases_frozen=False),
-    3: Rules(),
-}
+_RULES_3 = Rules(isolates=False)
+_RULES_2 = _RULES_3._replace(
+    many_sessions=False, stays_deleted=False, ends_chain=False, marks_spelling=False, erases_frozen=False
+)
+_RULES_1 = _RULES_2._replace(keeps_keys=False, limits_answers=False, shelves=False, erases=False)
+RULES = {1: _RULES_1, 2: _RULES_2, 3: _RULES_3, 4: Rules()}
 """By version. A rule that holds in all that are left can go, with the branches that ask for it."""
 
 COMMANDS_MAX = 512

@@ -4,7 +4,7 @@ Channels: construct(shard_map, nodes, replication_factor), deploy(space, bundle)
 rollback(space), retry(space),
 isolate(shard, index, offset, reason), place(shard, configured, replicas), split(shard, at), divided(...), node(do, ...),
 placement(...), recover(lost, ...), join(...), access(do, ...), release(per_second),
-fund(space, steps) and configure(space, ...).
+fund(space, steps), configure(space, ...) and require(protocol).
 
 Its gate admits only principals of the authority `moot`. Gateways never accept a client as one of them.
 """
@@ -86,6 +86,12 @@ class Isolate(Struct, forbid_unknown_fields=True):
     reason: Annotated[str, Meta(max_length=REASON_CHARACTERS_MAX)]
 
 
+class Require(Struct, forbid_unknown_fields=True):
+    """Refuse nodes that speak only older versions of the peer protocol, from now on."""
+
+    protocol: Annotated[int, Meta(ge=4, le=4)]
+
+
 class Place(Struct, forbid_unknown_fields=True):
     """The voters of a shard since entry `configured` of its log, as its leader reports them."""
 
@@ -124,6 +130,7 @@ ACCESS_CHANNEL = "access"
 RELEASE_CHANNEL = "release"
 FUND_CHANNEL = "fund"
 CONFIGURE_CHANNEL = "configure"
+REQUIRE_CHANNEL = "require"
 _CHANNELS: dict[str, Any] = {
     CONSTRUCT_CHANNEL: Construct,
     "deploy": Deploy,
@@ -143,6 +150,7 @@ _CHANNELS: dict[str, Any] = {
     RELEASE_CHANNEL: held_alarms.Release,
     FUND_CHANNEL: balances.Fund,
     CONFIGURE_CHANNEL: settings.Configure,
+    REQUIRE_CHANNEL: Require,
 }
 
 
@@ -363,6 +371,10 @@ class SystemInstance(Instance):
             return {"version": version}
         if isinstance(request, settings.Configure):
             return self._configure(request, version, invocation)
+        if isinstance(request, Require):
+            if request.protocol > now.protocol:
+                self.decisions = replace(now, version=version, protocol=request.protocol)
+            return {"version": self.decisions.version, "changed": self.decisions is not now}
         assert isinstance(request, Isolate)
         if len(now.isolated) >= ISOLATED_MAX:
             raise ValueError(f"a cluster isolates at most {ISOLATED_MAX} commands")

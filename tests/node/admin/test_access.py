@@ -31,7 +31,6 @@ from cluster.node.system_document import SystemDocumentClient
 from cluster.security.invitation import Invitation
 from cluster.security.tokens import TokenSigner, TokenVerifier
 from cluster.shard.model.deployments import Deployment, Space
-from cluster.shard.model.entries import SEMANTICS
 from cluster.shard.system.access import INVITATIONS_MAX
 from tests.shard.system.test_access import Cluster
 
@@ -216,7 +215,7 @@ async def test_delegates_wait_until_every_node_knows_them_and_keep_older_ones_ou
     listed = await access.list_access(node.context, {})
     assert listed["grants"] == [{"principal": "shop@staff", "role": "ROLE_DELEGATE", "authority": "acme"}]
     assert await access.revoke_role(node.context, given) == {"changed": True}
-    assert (required_version(node.decisions), node.decisions.semantics) == (3, SEMANTICS)
+    assert (required_version(node.decisions), node.decisions.semantics) == (3, 3)
 
 
 async def test_a_removed_authority_keeps_its_name_and_takes_its_roles_along() -> None:

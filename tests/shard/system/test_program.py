@@ -11,6 +11,7 @@ import pytest
 from cluster.documents.runtime import Code, Invocation, Program
 from cluster.errors import ApplyHalted, InvalidBundle, InvalidName, InvalidPayload, RejectedError, UnknownChannel, UnknownSpace
 from cluster.ids import DocumentId, NodeId, Principal
+from cluster.node.membership.join_server import required_version
 from cluster.shard.model import directory as directories
 from cluster.shard.model.deployments import Space
 from cluster.shard.model.directory import EVERYTHING_HELD, Decisions, Directory, HeldAlarms
@@ -236,6 +237,17 @@ def test_deployed_code_that_this_release_cannot_run_halts_apply() -> None:
     directory, _, (old,) = shelved(b"tally old")
     with pytest.raises(ApplyHalted):
         directory.program(old)
+
+
+def test_log_semantics_4_begins_when_protocol_4_is_required() -> None:
+    program, instance = fresh()
+    run(program, instance, "", shard_map=code(MAP.encode()))
+    assert run(program, instance, "require", protocol=4) is Code.OK
+    assert (instance.decisions.semantics, required_version(instance.decisions)) == (4, 4)
+    assert [Decisions(bundle_format=number).semantics for number in (1, 2, 3, 4)] == [1, 2, 3, 4]
+    assert Decisions(protocol=3).semantics == 3
+    with pytest.raises(InvalidPayload):
+        run(program, instance, "require", protocol=5)
 
 
 def test_a_split_is_planned_and_then_reported_as_done() -> None:
