@@ -13,6 +13,7 @@ from cluster.pump.snapshot import sender as snapshot_sender
 from cluster.pump.snapshot.receiver import SnapshotReceiver
 from cluster.pump.snapshot.sender import SnapshotSender
 from cluster.raft import follower, replication
+from cluster.raft.lineage import Lineage
 from cluster.raft.progress import Progress, ProgressState
 from cluster.raft.state import State
 from cluster.session.table import StoredTable
@@ -67,7 +68,7 @@ def snapshot_misses_what_is_written_meanwhile(patch: Patch) -> None:
 
 @mutant("an installed snapshot keeps the old documents in memory")
 def install_keeps_memory(patch: Patch) -> None:
-    def switch(cache: DocumentCache, generation: int, recovered: tuple[LogIndex, ...]) -> None:
+    def switch(cache: DocumentCache, generation: int, lineage: Lineage) -> None:
         cache.generation = generation
 
     patch.set(DocumentCache, "switch_generation", switch)

@@ -9,6 +9,7 @@ a new line of each shard (`cluster.archive.logs`). If it was off for a while, it
 
 from __future__ import annotations
 
+import dataclasses
 import math
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
@@ -24,6 +25,7 @@ from cluster.errors import ArchiveDamaged, CodeMissing, StorageDamaged
 from cluster.ids import SYSTEM_SHARD, NodeId
 from cluster.placement.recovery import plan_recovery
 from cluster.pump.pump import Pump
+from cluster.raft.lineage import next_line
 from cluster.restore.catalog import Archive, read_catalog
 from cluster.restore.restore import Restore, plan_restore
 from cluster.restore.survivors import newer_entries, portions
@@ -186,8 +188,9 @@ def _survivor(world: World) -> LoneNode | None:
     if world.old_disks:
         _catch_up(world, node, lost)
     plan = plan_recovery([pump.recovery.survey(lost)], lost)
+    line = next_line(0, world.true_wall_ms)
     for each in plan.shards:
-        pump.recovery.recover(each, node.now_ms)
+        pump.recovery.recover(dataclasses.replace(each, line=line), node.now_ms)
         node.run_until(f"shard {each.shard} does not go on", lambda shard=each.shard: node.serves(shard))  # type: ignore[misc]
         if each.shard == SYSTEM_SHARD:
             _order(node, "recover", plan.record("alice@acme", "the others burnt down"))

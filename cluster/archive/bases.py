@@ -13,9 +13,10 @@ import msgspec
 from msgspec import Struct
 
 from cluster.archive.names import BaseName, code_name
-from cluster.archive.objects import check_place, seal, unseal
+from cluster.archive.objects import FORMAT, FORMAT_MIN, check_place, seal, unseal
 from cluster.errors import ArchiveDamaged
 from cluster.ids import LogIndex, Term
+from cluster.raft.lineage import Lineage
 
 FILE_HASH_BYTES = 32
 Records = list[tuple[bytes, bytes]]
@@ -34,8 +35,8 @@ class BaseEnd(Struct, frozen=True, array_like=True):
     """The last object of a base. objects: how many objects with records it has.
 
     term: of the entry at the point. through: no record contains a later entry. now_ms: the shard's time there.
-    start, end: the interval of key hashes that the shard owned. recovered: the entries at which it was recovered without a
-    majority. packs: those that have the state of its documents (`cluster.archive.packs`).
+    start, end: the interval of key hashes that the shard owned. recovered, lines: its lineage, as in its configuration.
+    packs: those that have the state of its documents (`cluster.archive.packs`).
     """
 
     objects: int
@@ -46,6 +47,12 @@ class BaseEnd(Struct, frozen=True, array_like=True):
     end: int
     recovered: tuple[LogIndex, ...]
     packs: tuple[str, ...] = ()
+    lines: tuple[int, ...] = ()
+
+    @property
+    def lineage(self) -> Lineage:
+        """The history that the base belongs to."""
+        return Lineage(self.recovered, self.lines)
 
 
 def encode_records(
@@ -78,7 +85,8 @@ def records_in(name: str, frames: list[bytes]) -> tuple[Records, list[LastRow]]:
 
 def encode_end(cluster: str, semantics: int, base: BaseName, end: BaseEnd, files: Sequence[bytes] = ()) -> bytes:
     """The bytes of the object `base.end`. files: hashes of the large files that its documents name."""
-    return seal(cluster, semantics, (base.folder, end), [b"".join(files)] if files else [])
+    frames = [b"".join(files)] if files else []
+    return seal(cluster, semantics, (base.folder, end), frames, version=FORMAT if end.lines else FORMAT_MIN)
 
 
 def decode_end(body: bytes, cluster: str, base: BaseName) -> BaseEnd:

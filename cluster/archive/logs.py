@@ -1,7 +1,7 @@
 """Objects with log entries. One object has parts of many shards: everything that a node shipped at one time.
 
-A **line** of a shard is the number of its recoveries without a majority. After a recovery, the same indexes can hold other
-entries, so each line has its own entries and its own bases.
+After a recovery without a majority, the same indexes can hold other entries. So each **line** of a shard
+(`cluster.raft.lineage`) has its own entries and its own bases.
 
 Parts may overlap, because a new leader does not know exactly how far the last one got. Then their entries are equal.
 
@@ -14,9 +14,10 @@ from __future__ import annotations
 import msgspec
 from msgspec import Struct
 
-from cluster.archive.objects import index_of, seal, unseal
+from cluster.archive.objects import FORMAT, FORMAT_MIN, index_of, seal, unseal
 from cluster.errors import ArchiveDamaged
 from cluster.ids import LogIndex, ShardId
+from cluster.raft.lineage import Lineage
 from cluster.raft.messages import Run
 
 _encode_runs = msgspec.msgpack.Encoder().encode
@@ -27,27 +28,40 @@ class LogPart(Struct, frozen=True, array_like=True):
     """Entries first..last of a shard, all committed. Configurations are left out: their payloads are empty, as those of a new
     leader's own entries.
 
-    recovered: the entries at which the shard was recovered without a majority, as in its configuration. Documents change their
-    epochs there, so a replay must know them.
+    recovered, lines: the shard's lineage, as in its configuration. Documents change their epochs at its forks, so a replay must
+    know them.
     """
 
     shard: ShardId
     recovered: tuple[LogIndex, ...]
     first: LogIndex
     last: LogIndex
+    lines: tuple[int, ...] = ()
+
+    @property
+    def lineage(self) -> Lineage:
+        """The history that this belongs to."""
+        return Lineage(self.recovered, self.lines)
 
     @property
     def line(self) -> int:
         """Which line of the shard this belongs to."""
-        return len(self.recovered)
+        return self.lineage.line
 
 
 Piece = tuple[LogPart, list[Run]]
 
 
+def part_of(shard: ShardId, lineage: Lineage, first: LogIndex, last: LogIndex) -> LogPart:
+    """The part with these entries of a history."""
+    return LogPart(shard, lineage.forks, first, last, lineage.lines)
+
+
 def encode_log(cluster: str, semantics: int, pieces: list[Piece]) -> bytes:
     """The bytes of an object with log entries. Each part has a frame of its own."""
-    return seal(cluster, semantics, [part for part, _ in pieces], [_encode_runs(runs) for _, runs in pieces])
+    parts = [part for part, _ in pieces]
+    version = FORMAT if any(part.lines for part in parts) else FORMAT_MIN
+    return seal(cluster, semantics, parts, [_encode_runs(runs) for _, runs in pieces], version=version)
 
 
 def decode_log(name: str, body: bytes, cluster: str) -> list[Piece]:

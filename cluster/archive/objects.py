@@ -21,14 +21,17 @@ from cluster import zstd
 from cluster.errors import ArchiveDamaged
 
 MAGIC: Final = b"MOOT"
-FORMAT: Final = 1
+FORMAT: Final = 2
+FORMAT_MIN: Final = 1
+"""Every object has the oldest format that can express it. So older releases read all that they would understand, and objects
+that several nodes write have the same bytes in every release. Format 2 adds line numbers to log objects and ends of bases."""
 FRAME_BYTES_MAX: Final = 64 * 1024 * 1024
 """What a frame has at most when it is decompressed: a few times the largest entry."""
 LEVEL: Final = 1
 """Of zstandard. Logs become a twelfth of their size; higher levels gain little for much more CPU time."""
 
 _START = struct.Struct(">4sBI")
-_BEGINNING = MAGIC + bytes([FORMAT])
+_BEGINNING = MAGIC + bytes([FORMAT_MIN])
 _DIGEST_BYTES = 32
 _encode = msgspec.msgpack.Encoder().encode
 
@@ -87,12 +90,14 @@ class Download(NamedTuple):
         return self.decode(objects.read(name))
 
 
-def seal(cluster: str, semantics: int, index: object, frames: list[bytes], *, compressed: bool = True) -> bytes:
+def seal(
+    cluster: str, semantics: int, index: object, frames: list[bytes], *, compressed: bool = True, version: int = FORMAT_MIN
+) -> bytes:
     """The bytes of an object. compressed: whether the frames are; who reads it must know that."""
     if compressed:
         compress = zstd.compressor(LEVEL)
         frames = [compress(frame) for frame in frames]
-    return assemble(Header(cluster, semantics, "", [len(frame) for frame in frames], _encode(index)), frames)
+    return assemble(Header(cluster, semantics, "", [len(frame) for frame in frames], _encode(index)), frames, version)
 
 
 def unseal(name: str, body: bytes, cluster: str, index: type[Index], *, compressed: bool = True) -> tuple[Index, list[bytes]]:
@@ -133,10 +138,10 @@ def semantics_of(body: bytes) -> int:
     return _header(body).semantics
 
 
-def assemble(header: Header, frames: list[bytes]) -> bytes:
+def assemble(header: Header, frames: list[bytes], version: int = FORMAT_MIN) -> bytes:
     """The bytes of an object with these frames."""
     encoded = _encode(header)
-    body = b"".join([_START.pack(MAGIC, FORMAT, len(encoded)), encoded, *frames])
+    body = b"".join([_START.pack(MAGIC, version, len(encoded)), encoded, *frames])
     return body + _digest(body)
 
 
@@ -162,8 +167,8 @@ def _checked_header(name: str, body: bytes, cluster: str) -> tuple[Header, int]:
     magic, version, size = _START.unpack_from(body)
     if magic != MAGIC:
         raise ArchiveDamaged(f"{name} is no object of a Moot archive", object=name)
-    if version != FORMAT:
-        raise ArchiveDamaged(f"{name} has format {version}; this release reads {FORMAT}", object=name)
+    if not FORMAT_MIN <= version <= FORMAT:
+        raise ArchiveDamaged(f"{name} has format {version}; this release reads {FORMAT_MIN} to {FORMAT}", object=name)
     header = _header(body)
     if header.cluster != cluster:
         raise ArchiveDamaged(f"{name} is of cluster {header.cluster}, not of {cluster}", object=name)

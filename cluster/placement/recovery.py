@@ -48,6 +48,7 @@ class SurvivingReplica:
     highest: the highest replica id that the shard has used, as far as it knows. unwell: why it cannot serve; empty if it can.
     recovered: the entry at which its shard was last recovered; 0 if it never was.
     end: where its interval ends; 0 if its node does not say that.
+    line: the line that its log is in (`cluster.raft.lineage`); 0 if its node does not say that.
     """
 
     shard: ShardId
@@ -61,6 +62,7 @@ class SurvivingReplica:
     unwell: str
     recovered: LogIndex
     end: int
+    line: int = 0
 
     @property
     def newness(self) -> tuple[Term, LogIndex]:
@@ -110,7 +112,8 @@ class ShardRecovery:
         knows its log to be committed; later entries are kept too.
     voters: the nodes of the old voters. rebuilt: the other survivors, whose replicas are deleted and rebuilt.
     caution: a warning for the operator about this choice; empty if there is none.
-    recovered: see SurvivingReplica.
+    recovered, from_line: `recovered` and `line` of the SurvivingReplica.
+    line: the line that begins (`cluster.raft.lineage.next_line`); 0 counts on, as nodes of release 0.3 do.
     """
 
     shard: ShardId
@@ -124,6 +127,8 @@ class ShardRecovery:
     rebuilt: tuple[NodeId, ...]
     caution: str = ""
     recovered: LogIndex = NOWHERE
+    line: int = 0
+    from_line: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -298,6 +303,7 @@ def _from_best(shard: ShardId, replicas: Mapping[NodeId, SurvivingReplica], newe
         rebuilt=tuple(sorted(node for node in replicas if node != source)),
         caution=caution,
         recovered=best.recovered,
+        from_line=best.line,
     )
 
 

@@ -15,6 +15,7 @@ writes to disk. Heartbeats, snapshot transfers and the applying of entries are t
     replication    how a leader sends entries, commits them, and checks its quorum
     progress       what a leader knows of one follower
     configuration  the voters and learners of a group, and the allowed changes
+    lineage        where a log forked from earlier histories, after it lost its majority
     membership     how a leader carries out a configuration change
     transfer       leadership transfer
     reads, lease   linearizable reads without a log entry: by ReadIndex, and by a lease

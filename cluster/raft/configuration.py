@@ -114,6 +114,7 @@ def check(configuration: Configuration) -> None:
         raise InvalidRequest("an outgoing voter stays at least a learner")
     if len(members_of(configuration)) > MEMBERS_MAX:
         raise InvalidRequest(f"a group has at most {MEMBERS_MAX} replicas")
+    configuration.lineage.check()
     if configuration.places:
         if tuple([replica for replica, _ in configuration.places]) != members_of(configuration):
             raise InvalidRequest("places name every replica of the group once, sorted, and no other")
@@ -141,7 +142,8 @@ def next_configuration(
     for replica in now.voters:
         if replica not in new:
             raise InvalidRequest(f"replica {replica} votes: demote it to a learner before it is removed")
-    goal = Configuration(voters, learners, (), max(highest, *new, ReplicaId(0)), _placed(now, new, places), now.recovered)
+    highest = max(highest, *new, ReplicaId(0))
+    goal = Configuration(voters, learners, (), highest, _placed(now, new, places), now.recovered, now.lines)
     check(goal)
     if (voters, learners) == (now.voters, now.learners):
         raise InvalidRequest("that is the configuration already")
@@ -159,14 +161,16 @@ def _placed(now: Configuration, members: set[ReplicaId], places: Places) -> Plac
     return tuple(sorted((replica, node) for replica, node in known.items() if replica in members))
 
 
-def single_survivor(now: Configuration, survivor: ReplicaId, node: NodeId, index: LogIndex) -> Configuration:
+def single_survivor(now: Configuration, survivor: ReplicaId, node: NodeId, index: LogIndex, line: int = 0) -> Configuration:
     """The configuration with which a group goes on from one survivor after it lost its majority. Entry `index` holds it.
+    line: see `Lineage.forked`, which raises InvalidRequest.
 
     This is the only step that breaks the invariant of this module. The caller makes sure that no majority of `now` ever comes
     back (`cluster.placement.recovery`).
     """
     assert survivor > highest_of(now), "the survivor goes on under an id that the group never used"
-    return Configuration((survivor,), (), (), survivor, ((survivor, node),), (*now.recovered, index))
+    lineage = now.lineage.forked(index, line)
+    return Configuration((survivor,), (), (), survivor, ((survivor, node),), lineage.forks, lineage.lines)
 
 
 def leave_joint(joint: Configuration) -> Configuration:

@@ -13,6 +13,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from cluster.ids import LogIndex, NodeId, ReplicaId, Term
+from cluster.raft.lineage import UNFORKED, Lineage
 
 Places = tuple[tuple[ReplicaId, NodeId], ...]
 """The node of each replica, sorted by replica."""
@@ -52,6 +53,7 @@ class Configuration(Struct, frozen=True, array_like=True):
         snapshots say where the group is. Empty if the owner keeps it elsewhere.
     recovered: the entries at which the group went on from one survivor after it had lost its majority. They stay in all later
         configurations, because entries may have been lost there.
+    lines: the numbers of the lines that began at those entries. Read both through `lineage`.
     """
 
     voters: tuple[ReplicaId, ...]
@@ -60,6 +62,12 @@ class Configuration(Struct, frozen=True, array_like=True):
     highest: ReplicaId = ReplicaId(0)
     places: Places = ()
     recovered: tuple[LogIndex, ...] = ()
+    lines: tuple[int, ...] = ()
+
+    @property
+    def lineage(self) -> Lineage:
+        """The forks of the group's log up to this configuration."""
+        return Lineage(self.recovered, self.lines) if self.recovered or self.lines else UNFORKED
 
 
 class SnapshotMeta(Struct, frozen=True, array_like=True):

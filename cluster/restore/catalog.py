@@ -26,10 +26,12 @@ from cluster.archive.logs import LogPart, Piece, decode_log
 from cluster.archive.names import BASES, CODE, DAY_MS, LOGS, BaseName, day_of, parse_base_name, parse_log_name
 from cluster.archive.objects import ObjectGone, Objects, semantics_of
 from cluster.archive.packs import Pack, decode_pack
+from cluster.config import SHARDS_MAX
 from cluster.errors import ArchiveDamaged
 from cluster.ids import LogIndex, ShardId
+from cluster.raft.lineage import Lineage
 from cluster.raft.messages import Run
-from cluster.restore.past import Base, Division, Line, Past, Stretch, comes_later, past_of
+from cluster.restore.past import Base, Division, Line, Past, Stretch, has_happened, past_of
 from cluster.shard.model.entries import SEMANTICS, SPLIT_MARK, decode_split, entry_time_ms
 from cluster.storage.bundles import bundle_hash
 
@@ -150,7 +152,7 @@ def sound(contents: Iterable[tuple[str, Content | ArchiveDamaged]]) -> Iterator[
 
 @dataclass
 class Catalog:
-    """lines: what there is, by shard and line. divisions: how shards began that others were divided into. problems: what is
+    """lines: what there is, by shard and line. divisions: all splits in any line, by their child. problems: what is
     wrong with an object, by its name. since: log objects were read from this day on. whole: there are no older ones.
 
     files, file_bytes: how many large files are complete, if all objects were read.
@@ -160,7 +162,7 @@ class Catalog:
     """
 
     lines: dict[tuple[ShardId, int], Line] = field(default_factory=dict)
-    divisions: dict[ShardId, Division] = field(default_factory=dict)
+    divisions: dict[ShardId, list[Division]] = field(default_factory=dict)
     problems: dict[str, str] = field(default_factory=dict)
     since: str = ""
     whole: bool = True
@@ -172,13 +174,19 @@ class Catalog:
 
     @property
     def shards(self) -> Sequence[int]:
-        """All shards of the cluster. Without a plan that is a guess: their ids rise one by one, and none ever ends. But an
-        earlier moment lacks later ones, and a restore may have left out a split.
+        """All shards of the cluster. Without a plan that is a guess: none ever ends, and their ids rise one by one, except for
+        a jump after a recovery. But an earlier moment lacks later ones, and a restore may have left out a split.
         """
         if self.mapped:
             return self.mapped
-        known = {shard for shard, _ in self.lines} | self.divisions.keys()
-        return range(max(known) + 1 if known else 0)
+        known = sorted({shard for shard, _ in self.lines} | self.divisions.keys())
+        steps = pairwise([-1, *known])
+        return [each for low, high in steps for each in range(low + 1 if high - low <= SHARDS_MAX else high, high + 1)]
+
+    @property
+    def highest_line(self) -> int:
+        """The highest line of any shard, also if it began after the moment that is restored."""
+        return max([number for _, number in self.lines], default=0)
 
     def pasts(self) -> tuple[dict[ShardId, Past], dict[ShardId, str]]:
         """What each shard is restored from; and of the others, why they cannot be."""
@@ -192,13 +200,12 @@ class Catalog:
 
     @property
     def splits(self) -> dict[ShardId, Division]:
-        """The divisions without those that were lost when their shard was recovered without a majority."""
-        newest = {shard: line.recovered for (shard, _), line in sorted(self.lines.items())}
+        """By child, the splits that the restored histories have: none that a recovery has lost, and none after the cuts."""
         return {
             child: each
-            for child, each in self.divisions.items()
-            if (each.line == len(newest[each.shard]) or each.at < newest[each.shard][each.line])
-            and not comes_later(self.divisions, child, self.cuts)
+            for child, divisions in self.divisions.items()
+            for each in sorted(divisions, key=lambda each: each.line)
+            if has_happened(self.lines, self.divisions, each, self.cuts)
         }
 
     @property
@@ -235,20 +242,26 @@ class Catalog:
         than that log, or commands after the moment, the shard ends in that line.
         """
         lines = {key: line for key, line in sorted(self.lines.items()) if key[0] == shard}
-        later = {key: line for key, line in lines.items() if max(line.recovered, default=0) > last}
+        later = {key: line for key, line in lines.items() if line.lineage.fork > last and not self._has_begun(line.lineage)}
         before = [line for key, line in lines.items() if key not in later]
         if before and any(each.last > last or each.time_ms > self.at_ms for each in before[-1].stretches):
             for key, line in later.items():
-                self.cuts[key] = min(self.cuts.get(key, last), LogIndex(line.recovered[-1] - 1))
+                self.cuts[key] = min(self.cuts.get(key, last), LogIndex(line.lineage.fork - 1))
+
+    def _has_begun(self, lineage: Lineage) -> bool:
+        """Whether the number of a line shows that it began before the moment. An abandoned line can have a later fork than the
+        one that replaced it.
+        """
+        return len(lineage.lines) == len(lineage.forks) and (lineage.line + 1) * 1000 <= self.at_ms
 
     def note_wrong(self, name: str, error: ArchiveDamaged) -> None:
         """An object cannot be used. If it is gone since it was listed, it was outdated."""
         if not isinstance(error, ObjectGone):
             self.problems[name] = error.message
 
-    def line(self, shard: ShardId, recovered: tuple[LogIndex, ...]) -> Line:
-        """The line of a shard that began with the last of these recoveries."""
-        return self.lines.setdefault((shard, len(recovered)), Line(recovered))
+    def line(self, shard: ShardId, lineage: Lineage) -> Line:
+        """The line in which this history of a shard ends."""
+        return self.lines.setdefault((shard, lineage.line), Line(lineage))
 
 
 def _reached_ms(bases: list[Base]) -> int:
@@ -355,7 +368,7 @@ def _read_bases(archive: Archive, catalog: Catalog) -> None:
         if isinstance(end, ArchiveDamaged):
             catalog.note_wrong(name, end)
         else:
-            line = catalog.line(ends[name].shard, end.recovered)
+            line = catalog.line(ends[name].shard, end.lineage)
             line.bases.append(Base(ends[name], end))
             line.newest_ms = max(line.newest_ms, end.now_ms)
 
@@ -363,8 +376,8 @@ def _read_bases(archive: Archive, catalog: Catalog) -> None:
 def _complete(body: bytes, cluster: str, base: BaseName, names: set[str]) -> BaseEnd:
     """The end of a base. Raises ArchiveDamaged if something of it is missing."""
     end = decode_end(body, cluster, base)
-    if len(end.recovered) != base.line:
-        raise ArchiveDamaged(f"{base.end} is of line {len(end.recovered)}", object=base.end)
+    if end.lineage.line != base.line:
+        raise ArchiveDamaged(f"{base.end} is of line {end.lineage.line}", object=base.end)
     for number in range(end.objects):
         if base.records(number) not in names:
             raise ArchiveDamaged(f"{base.records(number)} is missing", object=base.records(number))
@@ -376,7 +389,7 @@ def _complete(body: bytes, cluster: str, base: BaseName, names: set[str]) -> Bas
 
 def _note_log(catalog: Catalog, name: str, pieces: list[Piece]) -> None:
     for part, runs in pieces:
-        line = catalog.line(part.shard, part.recovered)
+        line = catalog.line(part.shard, part.lineage)
         time_ms = _time_ms(runs)
         line.stretches.append(Stretch(part.first, part.last, name, part.shard, part.line, time_ms))
         line.newest_ms = max(line.newest_ms, time_ms)
@@ -411,9 +424,11 @@ def _note_divisions(catalog: Catalog, part: LogPart, run: Run) -> None:
             if entry.split.shard != part.shard:
                 continue  # this shard was restored from the log of the one that was split
             at, interval = LogIndex(run.first_index + place), (entry.split.at, entry.end)
-            found, known = Division(part.shard, part.line, at, interval, entry.split), catalog.divisions.get(entry.split.child)
-            if known is None or known.line < found.line:
-                catalog.divisions[entry.split.child] = found
+            born = entry.configuration.lineage if entry.configuration.voters else None
+            found = Division(part.shard, part.lineage, at, interval, entry.split, born)
+            known = catalog.divisions.setdefault(entry.split.child, [])
+            if found not in known:
+                known.append(found)
 
 
 def _compare_doubles(archive: Archive, catalog: Catalog) -> None:

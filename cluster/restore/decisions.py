@@ -15,6 +15,7 @@ from cluster.access import SecretsInForce
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, LogIndex, ReplicaId, ShardId
+from cluster.raft.lineage import LINES_PROTOCOL_VERSION, Lineage
 from cluster.restore.catalog import Archive, sound
 from cluster.restore.past import Division, Past
 from cluster.shard.apply.applier import Applier
@@ -26,7 +27,6 @@ from cluster.shard.model.entries import Command
 from cluster.shard.model.epochs import raise_epoch
 from cluster.shard.model.files import Files
 from cluster.shard.persistence.cache import DocumentCache
-from cluster.shard.system.access import LIMITS_PROTOCOL_VERSION
 from cluster.shard.system.program import SYSTEM_CODE, SystemInstance, SystemProgram
 from cluster.shard.system.recoveries import Recover, Row, decide
 from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE, MapState
@@ -71,11 +71,11 @@ class SystemDocument:
         """What the document holds; nothing if it was never created."""
         return self.live.instance.decisions if isinstance(self.live.instance, SystemInstance) else Decisions()
 
-    def record(self, decisions: Decisions, recovered: tuple[LogIndex, ...]) -> bytes:
-        """The record of the document with other decisions, behind these recoveries of its shard."""
+    def record(self, decisions: Decisions, lineage: Lineage) -> bytes:
+        """The record of the document with other decisions, in the present line of its shard."""
         assert isinstance(self.live.instance, SystemInstance), "replay_decisions has found it alive"
         self.live.instance.decisions = decisions
-        raise_epoch(self.live, recovered)
+        raise_epoch(self.live, lineage)
         return self.live.record()
 
     def note(self, before: MapState | None) -> None:
@@ -105,7 +105,7 @@ def replay_decisions(archive: Archive, past: Past) -> SystemDocument:
     bundles = BundleStore(engine)
     directory = Directory(bundles, loader, {SYSTEM_CODE: SystemProgram(loader, bundles)}, Files(engine))
     cache = DocumentCache(records, directory, 0, bytes_max=MEMORY_BYTES, checkpoints=True)
-    cache.recovered = past.recovered_by(past.point)
+    cache.lineage = past.lineage.until(past.point)
     history = HistoryStore(engine, SYSTEM_SHARD)
     applier = Applier(SYSTEM_SHARD, cache, history, directory, _Unmarked(), lambda failure: None, AppliedDigest(past.point))
     found = SystemDocument(cache.get(SYSTEM_SPACE, SYSTEM_KEY))
@@ -118,7 +118,7 @@ def replay_decisions(archive: Archive, past: Past) -> SystemDocument:
                     applier.apply(index, payload, None, turn, 0.0)
                     found.note(before)
                 else:
-                    cache.pass_recoveries(past.recovered_by(index))
+                    cache.pass_recoveries(past.lineage.until(index))
             engine.write(turn.take().batch)
     found.time_ms = max(applier.now_ms, past.base.end.now_ms if past.base is not None else 0)
     if found.decisions.shard_map is None:
@@ -136,11 +136,26 @@ def restored_map(system: SystemDocument, divisions: Mapping[ShardId, Division], 
     state = system.decisions.shard_map
     assert state is not None, "replay_decisions has found one"
     for _, division in sorted(divisions.items()):
-        state = apply_split(state, division.split, division.at, state.shards[0].replicas)
+        state = _divided(state, division)
     for child, parent in sorted(system.parents.items(), reverse=True):
         if child not in pasts and child not in divisions:
             state = _undone(state, child, parent)
     return replace(state, splits=())
+
+
+def _divided(state: MapState, division: Division) -> MapState:
+    """The map with a split, unless it has the child already, or lacks the parent because a recovery has lost that one too.
+
+    A recovery repeats lost splits in another order than they had. So whichever shard has the split point now is divided.
+    """
+    split, shards = division.split, {each.shard for each in state.shards}
+    if split.child in shards or split.shard not in shards:
+        return state
+    owner = next(each for each in state.shards if each.shard != SYSTEM_SHARD and each.start <= split.at < each.end)
+    if owner.start == split.at:
+        what = f"shards {owner.shard} and {split.child} begin at the same hash: the archive lacks the end of a recovery"
+        raise ArchiveDamaged(what, object=f"shard {split.child}")
+    return apply_split(state, replace(split, shard=owner.shard), division.at, state.shards[0].replicas)
 
 
 def _undone(state: MapState, child: ShardId, parent: ShardId) -> MapState:
@@ -153,7 +168,6 @@ def restored_decisions(
     now: Decisions,
     shard_map: MapState,
     pasts: Mapping[ShardId, Past],
-    number: int,
     node: RegisteredNode,
     cluster: str,
     now_ms: int,
@@ -161,12 +175,12 @@ def restored_decisions(
     has_files: bool,
 ) -> Decisions:
     """What the restored cluster begins with: as after a recovery in which `node` alone survived, under the map `shard_map`.
-    number: of the restore. has_files: whether the archive has large files.
+    has_files: whether the archive has large files.
 
     Old nodes are not even remembered as removed, so their names can be used again. None of them can take part, because they
     know another id of the cluster.
     """
-    ends = {each.shard: LogIndex(pasts[each.shard].restored(number)[-1] - 1) for each in shard_map.shards}
+    ends = {each.shard: pasts[each.shard].last for each in shard_map.shards}
     rows = tuple([Row(shard, node.node, REPLICA, end, end) for shard, end in ends.items()])
     why = f"restored from the archive of cluster {cluster}"
     origins = (*now.origins, cluster) if has_files else now.origins
@@ -182,7 +196,7 @@ def restored_decisions(
         placement=PlacementSettings(replication_factor=now.placement.replication_factor),
         access=replace(now.access, nodes=(), invitations=(), secrets=SecretsInForce()),
         held_alarms=EVERYTHING_HELD,
-        protocol=max(now.protocol, LIMITS_PROTOCOL_VERSION) if origins else now.protocol,
+        protocol=max(now.protocol, LINES_PROTOCOL_VERSION),
         origins=origins,
     )
 

@@ -2,7 +2,7 @@
 
 A shard can have its beginning elsewhere. Then its log is continued backwards, until there is a base or the first entry:
 
-    it was recovered without a majority    the line before has the entries up to there
+    it was recovered without a majority    the parent line has the entries before the fork, and no later one
     it was split off another shard         that one has the entries up to the split, under the same indexes
 
 So a shard that has no base of its own yet loses nothing. Its replay skips the documents that it does not own, as that of every
@@ -14,7 +14,7 @@ An earlier moment is restored in the same way, from another end of the log. `Cut
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from types import MappingProxyType
 from typing import NamedTuple
@@ -24,6 +24,7 @@ from cluster.archive.logs import Piece
 from cluster.archive.names import BaseName
 from cluster.errors import ArchiveDamaged
 from cluster.ids import LogIndex, ShardId
+from cluster.raft.lineage import Lineage
 from cluster.raft.messages import Run
 from cluster.shardmap.hashing import Interval
 from cluster.shardmap.map import Split
@@ -69,23 +70,34 @@ class Stretch(NamedTuple):
 
 
 class Division(NamedTuple):
-    """How a shard began: entry `at` of another one split it off, with this interval of hashes."""
+    """A split: entry `at` of `shard` gave up this interval of hashes.
+
+    lineage: of the line that has the entry. born: the lineage with which the child begins there. It is older if a survivor
+    shipped the entry again, and None if the entry only narrows `shard`, because the child has a history of its own.
+    """
 
     shard: ShardId
-    line: int
+    lineage: Lineage
     at: LogIndex
     interval: Interval
     split: Split
+    born: Lineage | None
+
+    @property
+    def line(self) -> int:
+        """The line of `shard` that has the entry."""
+        return self.lineage.line
+
+
+Divisions = Mapping[ShardId, Sequence[Division]]
+"""By child. After a recovery has lost a split, a later line can split off the same child again."""
 
 
 @dataclass
 class Line:
-    """What an archive has of a shard since one recovery without a majority, or since its beginning: see `cluster.archive.logs`.
+    """What an archive has of one line of a shard (`cluster.raft.lineage`). newest_ms: the time of the newest entry or base."""
 
-    recovered: the entries at which it was recovered until then. newest_ms: the time of the newest entry or base.
-    """
-
-    recovered: tuple[LogIndex, ...]
+    lineage: Lineage
     bases: list[Base] = field(default_factory=list)
     stretches: list[Stretch] = field(default_factory=list)
     newest_ms: int = 0
@@ -140,41 +152,35 @@ class Line:
         return max(fitting, key=lambda each: each.name.point, default=None)
 
 
+Lines = Mapping[tuple[ShardId, int], Line]
+"""By shard and line."""
+
+
 class Past(NamedTuple):
     """What a shard is restored from.
 
-    base: None if the entries begin with the first one. entries: all behind the base, in order. recovered: see `Line`. last: no
-    record and no entry is newer than this. later: how often the shard was recovered after that.
+    base: None if the entries begin with the first one. entries: all after the base, in order. lineage: of the history that they
+    belong to. last: no record and no entry is newer than this.
     """
 
     base: Base | None
     entries: list[Stretch]
-    recovered: tuple[LogIndex, ...]
+    lineage: Lineage
     last: LogIndex
-    later: int = 0
 
     @property
     def point(self) -> LogIndex:
         """Replay begins behind this entry."""
         return LogIndex(0) if self.base is None else self.base.name.point
 
-    def restored(self, number: int) -> tuple[LogIndex, ...]:
-        """The recoveries when the cluster is restored for the `number`th time. Each restore counts once more than the last one,
-        so that no two give a document the same epoch, nor one that it had in the lost cluster.
-        """
-        return (*self.recovered, *[LogIndex(self.last + each) for each in range(1, self.later + number + 1)])
-
-    def recovered_by(self, index: LogIndex) -> tuple[LogIndex, ...]:
-        """The recoveries up to this entry."""
-        return tuple([each for each in self.recovered if each <= index])
-
-
-_NOTHING = Line(())
+    def restored(self, line: int) -> Lineage:
+        """The lineage of the restored shard, which continues in this line."""
+        return self.lineage.forked(LogIndex(self.last + 1), line)
 
 
 def past_of(
-    lines: Mapping[tuple[ShardId, int], Line],
-    divisions: Mapping[ShardId, Division],
+    lines: Lines,
+    divisions: Divisions,
     shard: ShardId,
     cuts: Cuts = NO_CUTS,
     at_ms: float = math.inf,
@@ -184,26 +190,18 @@ def past_of(
 
     Raises ArchiveDamaged if entries of the shard are missing, or if there was no such shard yet.
     """
-    owner, number = shard, max([line for each, line in lines if each == shard], default=-1)
-    while (
-        number > 0
-        and cuts.get((shard, number), INDEX_MAX) < lines[shard, number].recovered[-1]
-        and (shard, number - 1) in lines
-    ):
-        number -= 1  # that recovery came later
-    until = cuts.get((shard, number))
-    division = divisions.get(shard)
-    if comes_later(divisions, shard, cuts):
-        raise ArchiveDamaged(f"shard {shard} was not split off yet", object=f"shard {shard}")
-    if number < 0:
-        if division is None:
-            raise ArchiveDamaged(f"nothing of shard {shard} is in the archive", object=f"shard {shard}")
-        owner, number, until, interval, _ = division
-    recovered = tuple([index for index in lines[owner, number].recovered if until is None or index <= until])
-    later = max([line for each, line in lines if each == owner]) - len(recovered)
+    lineage = lineage_at(lines, divisions, shard, cuts)
+    if lineage is None:
+        known = any(each.born is not None for each in divisions.get(shard, ()))
+        why = f"shard {shard} was not split off yet" if known else f"nothing of shard {shard} is in the archive"
+        raise ArchiveDamaged(why, object=f"shard {shard}")
+    owner, until = shard, cuts.get((shard, lineage.line))
+    if (shard, lineage.line) not in lines:
+        until = origins(divisions, shard, lineage)[0].at
+    history = lineage if until is None else lineage.until(until)
     entries: list[Stretch] = []
     while True:
-        line = lines.get((owner, number), _NOTHING)
+        line = lines.get((owner, lineage.line)) or Line(lineage)
         chain = line.chain(until)
         entries = chain + entries
         begins = chain[0].first if chain else None if until is None else LogIndex(until + 1)
@@ -213,25 +211,64 @@ def past_of(
         if begins is None:
             raise ArchiveDamaged(f"nothing of shard {shard} can be used", object=f"shard {shard}")
         until = LogIndex(begins - 1)
-        division = divisions.get(owner)
-        if division is not None and division.at == until:
-            owner, number, interval = division.shard, division.line, interval or division.interval
-        elif number:
-            number -= 1
+        division = next((each for each in origins(divisions, owner, lineage) if each.at == until), None)
+        if division is not None:
+            owner, lineage, interval = division.shard, division.lineage, interval or division.interval
+        elif is_inherited(lineage, until):
+            lineage = lineage.parent
         else:
             raise ArchiveDamaged(f"shard {shard} lacks {_missing(line, until)}", object=f"shard {shard}")
     point = LogIndex(0) if base is None else base.name.point
     behind = [each._replace(first=max(each.first, LogIndex(point + 1))) for each in entries if each.last > point]
-    newest = [each.last for each in behind[-1:]] + [point if base is None else base.end.through, *recovered]
-    return Past(base, behind, recovered, max(newest), later)
+    newest = [each.last for each in behind[-1:]] + [point if base is None else base.end.through, history.fork]
+    return Past(base, behind, history, max(newest))
 
 
-def comes_later(divisions: Mapping[ShardId, Division], shard: ShardId, cuts: Cuts) -> bool:
-    """Whether a shard was split off behind the cuts, or one from which it stems."""
-    while (division := divisions.get(shard)) is not None:
-        if cuts.get((division.shard, division.line), INDEX_MAX) < division.at:
+def is_inherited(lineage: Lineage, index: LogIndex) -> bool:
+    """Whether a line has an entry from its parent. What the parent has from the fork on was abandoned."""
+    return index < lineage.fork
+
+
+def lineage_at(lines: Lines, divisions: Divisions, shard: ShardId, cuts: Cuts) -> Lineage | None:
+    """The lineage of the newest line that a shard had begun at the cuts. None if there was no such shard yet."""
+    own = {number: line.lineage for (each, number), line in lines.items() if each == shard}
+    born = {each.born.line: each.born for each in divisions.get(shard, ()) if each.born is not None}
+    for number, lineage in sorted((born | own).items(), reverse=True):
+        cut = cuts.get((shard, number), INDEX_MAX)
+        # A survivor ships entries from before its fork again. They stand in for an earlier line that the archive lacks.
+        began_later = cut < lineage.fork and any(lineage.until(cut).line <= earlier < number for earlier in own)
+        if not began_later and not _is_split_off_later(divisions, shard, lineage, cuts):
+            return lineage
+    return None
+
+
+def origins(divisions: Divisions, shard: ShardId, lineage: Lineage) -> list[Division]:
+    """The splits with which this history of a shard can have begun, the newest first."""
+    found = [
+        (each.born.line, each.line, each)
+        for each in divisions.get(shard, ())
+        if each.born is not None and lineage.includes(each.born.line, each.at)
+    ]
+    return [each for *_, each in sorted(found, key=lambda each: each[:2], reverse=True)]
+
+
+def has_happened(lines: Lines, divisions: Divisions, division: Division, cuts: Cuts) -> bool:
+    """Whether a split is in the history that its shard has at the cuts. A recovery may have lost it."""
+    shard, at = division.shard, division.at
+    lineage = lineage_at(lines, divisions, shard, cuts)
+    if lineage is None or not lineage.includes(division.line, at) or cuts.get((shard, lineage.line), INDEX_MAX) < at:
+        return False
+    # A later line that has this index decides: its survivor may have had another entry there, which was not committed.
+    later = [lines[shard, number] for number in lineage.numbers if number > division.line and (shard, number) in lines]
+    return not any(each.first <= at <= each.last for line in later for each in line.stretches)
+
+
+def _is_split_off_later(divisions: Divisions, shard: ShardId, lineage: Lineage, cuts: Cuts) -> bool:
+    """Whether this history of a shard began after the cuts, or that of a shard from which it stems."""
+    while found := origins(divisions, shard, lineage):
+        shard, lineage = found[0].shard, found[0].lineage
+        if cuts.get((shard, lineage.line), INDEX_MAX) < found[0].at:
             return True
-        shard = division.shard
     return False
 
 

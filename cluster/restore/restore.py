@@ -29,6 +29,7 @@ from cluster.errors import ArchiveDamaged, InvalidRequest, Overloaded, StorageDa
 from cluster.ids import SYSTEM_SHARD, DocumentId, LogIndex, NodeId, ShardId, Term
 from cluster.pump import node_metadata
 from cluster.raft.configuration import encode
+from cluster.raft.lineage import restored_line
 from cluster.raft.messages import Configuration, HardState, Run, SnapshotMeta
 from cluster.restore.catalog import Archive, Catalog, read_catalog, sound
 from cluster.restore.code import CodeCheck
@@ -119,7 +120,7 @@ def planned(archive: Archive, catalog: Catalog) -> Plan:
     system = replay_decisions(archive, pasts[SYSTEM_SHARD])
     known = () if system.decisions.shard_map is None else system.decisions.shard_map.shards
     for shard in {each.shard for each in known} & catalog.divisions.keys():
-        system.parents.setdefault(shard, catalog.divisions[shard].shard)  # a base may have known of it already
+        system.parents.setdefault(shard, catalog.divisions[shard][0].shard)  # a base may have known of it already
     shard_map = restored_map(system, catalog.splits, pasts)
     lacking = [each.shard for each in shard_map.shards if each.shard not in pasts]
     if lacking:
@@ -178,25 +179,27 @@ class Restore:
         self._code_check = CodeCheck(self._codes)
         self._packs: dict[str, tuple[dict[bytes, bytes], dict[bytes, LastRow]]] = {}
         """The records and last rows of some packs, by document."""
-        self._logs = {
-            shard.shard: _Log(shard.shard, plan.pasts[shard.shard], number, node.node, engine) for shard in plan.others
-        }
 
     def run(self, now_ms: int) -> Iterator[str]:
         """Write everything, and say after each of the plan's objects which one it was. now_ms: Unix milliseconds.
 
         Raises ArchiveDamaged, Unavailable, and what the engine raises; then the engine is of no use.
         """
+        line = restored_line(self._plan.catalog.highest_line, now_ms, self._number)
+        logs = [self._log(shard.shard, line) for shard in self._plan.others]
         self._write_code()
         for shard in self._plan.others:
             yield from self._write_records(shard)
-        yield from self._write_entries()
+        yield from self._write_entries(logs)
         batch = Batch()
-        for log in self._logs.values():
+        for log in logs:
             log.end(batch)
-        self._write_decisions(now_ms, batch)
+        self._write_decisions(self._log(SYSTEM_SHARD, line), now_ms, batch)
         self._write(batch)
         self._engine.sync()
+
+    def _log(self, shard: ShardId, line: int) -> _Log:
+        return _Log(shard, self._plan.pasts[shard], line, self._node.node, self._engine)
 
     def _write(self, batch: Batch) -> None:
         while True:
@@ -270,10 +273,10 @@ class Restore:
             what = f"{stub.pack} does not have {keys.document_of(stored)} as it was: {error.message}"
             raise ArchiveDamaged(what, object=stub.pack) from error
 
-    def _write_entries(self) -> Iterator[str]:
+    def _write_entries(self, logs: list[_Log]) -> Iterator[str]:
         """Read each object once, and give every shard what it needs of it. They come in any order."""
         wanted: dict[str, list[tuple[_Log, Stretch]]] = {}
-        for log in self._logs.values():
+        for log in logs:
             for stretch in log.past.entries:
                 wanted.setdefault(stretch.name, []).append((log, stretch))
         for name, pieces in sound(self._archive.logs(self._plan.logs)):
@@ -286,34 +289,32 @@ class Restore:
             yield name
         self._code_check.check_entries()
 
-    def _write_decisions(self, now_ms: int, batch: Batch) -> None:
+    def _write_decisions(self, log: _Log, now_ms: int, batch: Batch) -> None:
         """The system shard has no entries left to replay. Its record has the new decisions, as the node's own copy of them."""
-        system, past = self._plan.system, self._plan.pasts[SYSTEM_SHARD]
+        system = self._plan.system
         decisions = restored_decisions(
             self._plan.decisions,
             self._plan.shard_map,
             self._plan.pasts,
-            self._number,
             self._node,
             self._archive.cluster,
             now_ms,
             has_files=self._plan.files,
         )
-        log = _Log(SYSTEM_SHARD, past, self._number, self._node.node, self._engine)
-        RecordStore(self._engine, SYSTEM_SHARD).put(batch, 0, system.live.id, system.record(decisions, log.recovered))
-        log.found(log.recovered[-1], Term(1), [], system.time_ms, batch)
+        RecordStore(self._engine, SYSTEM_SHARD).put(batch, 0, system.live.id, system.record(decisions, log.lineage))
+        log.found(log.lineage.fork, Term(1), [], system.time_ms, batch)
         node_metadata.remember_directory(batch, decisions.encode())
 
 
 class _Log:
     """The log of one restored shard while its entries come in.
 
-    recovered: the entries at which the shard was recovered without a majority. The last ones are the restore.
+    line: the one that the restore begins. lineage: its last fork is the restore.
     """
 
-    def __init__(self, shard: ShardId, past: Past, number: int, node: NodeId, engine: Engine) -> None:
+    def __init__(self, shard: ShardId, past: Past, line: int, node: NodeId, engine: Engine) -> None:
         self.past = past
-        self.recovered = past.restored(number)
+        self.lineage = past.restored(line)
         self._shard = shard
         self._node = node
         self._engine = engine
@@ -330,13 +331,13 @@ class _Log:
 
         Configurations are not in the archive. Those at which documents begin a new epoch are written again.
         """
-        past, end = self.past, self.recovered[-1]
+        past, end = self.past, self.lineage.fork
         begun = (past.base.end.term, past.base.end.now_ms) if past.base is not None else (Term(1), 0)
         archived = past.entries[-1].last if past.entries else past.point
         newest = max(self._terms.values(), default=begun[0])
         self.add(Run(LogIndex(archived + 1), newest, [b""] * (end - archived)), batch)
         starts = [(first, self._terms[first]) for first in sorted(self._terms)]
-        for index in self.recovered:
+        for index in self.lineage.forks:
             if index > past.point:
                 term = next(term for first, term in reversed(starts) if first <= index)
                 put_entries(self._shard, Run(index, term, [encode(self._configuration(index))]), batch)
@@ -347,17 +348,17 @@ class _Log:
 
         starts: entries behind it with their terms, which may repeat. now_ms: the shard's time at the point.
         """
-        configured = tuple([index for index in self.recovered if index > point])
+        configured = tuple([index for index in self.lineage.forks if index > point])
         changes = [start for place, start in enumerate(starts) if not place or start[1] != starts[place - 1][1]]
         snapshot = NO_SNAPSHOT
         if point:
             configuration = self._configuration(point)
-            snapshot = SnapshotMeta(point, term, configuration, max(configuration.recovered, default=LogIndex(0)))
+            snapshot = SnapshotMeta(point, term, configuration, configuration.lineage.fork)
         newest = changes[-1][1] if changes else term
         found_log(self._shard, HardState(newest, NO_HARD_STATE.vote, configured), snapshot, batch, changes)
         RecordStore(self._engine, self._shard).put_metadata(batch, msgspec.msgpack.encode(ShardMetadata(now_ms)))
 
     def _configuration(self, index: LogIndex) -> Configuration:
         """The one at this entry: the new node, and what happened before."""
-        recovered = tuple([each for each in self.recovered if each <= index])
-        return Configuration((REPLICA,), places=((REPLICA, self._node),), recovered=recovered)
+        lineage = self.lineage.until(index)
+        return Configuration((REPLICA,), places=((REPLICA, self._node),), recovered=lineage.forks, lines=lineage.lines)

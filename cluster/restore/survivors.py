@@ -23,8 +23,8 @@ def newer_entries(archive: Archive, catalog: Catalog, survivor: ShardRecovery) -
     Raises ArchiveDamaged, also if entries are missing between the two, and Unavailable. If the catalog is not whole, older
     objects may have them.
     """
-    for (shard, _), line in catalog.lines.items():
-        if shard != survivor.shard or max(line.recovered, default=0) != survivor.recovered:
+    for (shard, number), line in catalog.lines.items():
+        if shard != survivor.shard or line.lineage.fork != survivor.recovered or survivor.from_line not in (0, number):
             continue
         there = line.chain(None)
         if not there:

@@ -20,7 +20,7 @@ Marks = tuple[tuple[int, LogIndex], ...]
 
 
 class Archived(Struct, frozen=True, array_like=True, order=True):
-    """line: how often the shard was recovered without a majority (`cluster.archive.logs`). through: all entries of that line up
+    """line: the line of the shard that this is about (`cluster.raft.lineage`). through: all entries of that line up
     to here have arrived, as far as there are any. base: the point of the newest complete base behind which no entry up to
     `through` is missing; 0 if there is none. based_ms: when it was begun, by the shard's time. marks: see `Marks`; only where
     documents leave the disks.

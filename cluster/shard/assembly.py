@@ -147,7 +147,7 @@ def open_replica(
         entered=entered,
     )
     members.adopt(raft.committed_configuration)
-    cache.recovered = raft.configuration_at(applied).recovered
+    cache.lineage = raft.configuration_at(applied).lineage
     history = HistoryStore(around.engine, shard.shard)
     voters = _Voters(raft, members, around.directory)
     applier = Applier(shard.shard, cache, history, around.directory, around.marker, around.on_failure, AppliedDigest(applied))

@@ -493,7 +493,7 @@ class ShardReplica:
             for place, payload in enumerate(run.payloads):
                 index = LogIndex(run.first_index + place)
                 if not payload:
-                    self.cache.pass_recoveries(self.raft.configuration_at(index).recovered)
+                    self.cache.pass_recoveries(self.raft.configuration_at(index).lineage)
                 elif not self._apply_entry(index, run.term, payload, now_ms, turn):
                     return False
                 self.applied = index

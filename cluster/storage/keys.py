@@ -11,7 +11,8 @@ refuses control characters), so keys also sort by name.
     LOG      shard:u32 index:u64                            one Raft entry: term:u64 payload
     RECORDS  shard:u32 generation:u32 space 0x00 key        one document's record
     HISTORY  shard:u32 space 0x00 key 0x00 epoch:u32 first_index:u64
-                                                            count:u32 and the commands of one document from one entry
+                                                            count:u32 and the commands of one document from one entry;
+                                                            an epoch from 0xffffffff on is 0xffffffff epoch:u64
     BUNDLES  hash:32                                        a bundle; the name is its checksum
              0x00 "code" hash:32                            an empty value: records or history from a peer name this bundle
              0x00 "files" 0x01 hash:32                      a large file is here: where its parts are
@@ -67,6 +68,10 @@ _SHARD_PAIR = struct.Struct(">II")
 _SHARD_PAIR_KIND = struct.Struct(">IIB")
 _U64 = struct.Struct(">Q")
 _EPOCH_INDEX = struct.Struct(">IQ")
+_ESCAPE = 0xFFFF_FFFF
+_WIDE_EPOCH_INDEX = struct.Struct(">IQQ")
+_WIDE_MARK = b"\0\xff\xff\xff\xff"
+"""The end of a name and the escape. UTF-8 has no byte 0xff, so a key with a narrow epoch never has this at that place."""
 _CHECKSUM = struct.Struct(">I")
 _U32 = struct.Struct(">I")
 _SHARD_KIND = struct.Struct(">BIB")
@@ -74,7 +79,7 @@ _TERM_START = struct.Struct(">BIQ")
 
 SHARD_MAX = 0xFFFF_FFFF
 GENERATION_MAX = 0xFFFF_FFFF
-EPOCH_MAX = 0xFFFF_FFFF
+EPOCH_MAX = (1 << 53) - 1
 INDEX_MAX = 0xFFFF_FFFF_FFFF_FFFF
 
 
@@ -156,9 +161,12 @@ def check_record_name(name: bytes) -> None:
 
 def check_history_name(name: bytes) -> None:
     """Raise InvalidName unless `name`, from another node, is a valid HISTORY key without its shard."""
-    document, position = name[: -_EPOCH_INDEX.size], name[-_EPOCH_INDEX.size :]
-    if len(position) < _EPOCH_INDEX.size or document[-1:] != b"\0":
+    document = name[: -_position_of(name).size]
+    if document[-1:] != b"\0":
         raise InvalidName(f"history name {name!r} is cut short")
+    epoch, first_index = history_position(name)
+    if epoch > EPOCH_MAX or name != history_entry(document, epoch, first_index):
+        raise InvalidName(f"history name {name!r} has an impossible epoch")
     _check_document(*document[:-1].partition(b"\0"))
 
 
@@ -177,7 +185,7 @@ def waits_due(shard: ShardId, generation: int) -> bytes:
 
 def history_document_of(name: bytes) -> DocumentId:
     """The document of a HISTORY key without its shard."""
-    return document_of(name[: -_EPOCH_INDEX.size - 1])
+    return document_of(name[: -_position_of(name).size - 1])
 
 
 def due_name(due_ms: int, document: DocumentId) -> bytes:
@@ -266,10 +274,18 @@ def history_document(shard: ShardId, document: DocumentId) -> bytes:
 
 def history_entry(prefix: bytes, epoch: int, first_index: int) -> bytes:
     """The HISTORY key of a value. prefix: that of the document."""
-    return prefix + _EPOCH_INDEX.pack(epoch, first_index)
+    if epoch < _ESCAPE:
+        return prefix + _EPOCH_INDEX.pack(epoch, first_index)
+    return prefix + _WIDE_EPOCH_INDEX.pack(_ESCAPE, epoch, first_index)
 
 
 def history_position(key: bytes) -> tuple[int, int]:
     """(epoch, first_index) of a HISTORY key."""
-    epoch, first_index = _EPOCH_INDEX.unpack_from(key, len(key) - _EPOCH_INDEX.size)
+    layout = _position_of(key)
+    epoch, first_index = layout.unpack_from(key, len(key) - layout.size)[-2:]
     return epoch, first_index
+
+
+def _position_of(key: bytes) -> struct.Struct:
+    """The layout of the position at the end of a HISTORY key."""
+    return _WIDE_EPOCH_INDEX if key.endswith(_WIDE_MARK, 0, -2 * _U64.size) else _EPOCH_INDEX

@@ -18,6 +18,7 @@ from cluster.ids import ShardId
 from cluster.node.membership.cluster_file import load_cluster_file
 from cluster.node.membership.data_directory import load_directory_identity
 from cluster.node.object_store import Created, ObjectStore
+from cluster.raft.lineage import Lineage
 from cluster.restore.catalog import Archive, Catalog, read_catalog
 from cluster.restore.restore import Restore
 from cluster.security.archive_keys import ArchiveKeys
@@ -67,7 +68,7 @@ def test_list_misses_no_shard_that_the_cluster_does_not_have(archive: Path, monk
 
     def guessed(archive: Archive) -> Catalog:
         catalog = read_catalog(archive)
-        catalog.line(ShardId(3), ())
+        catalog.line(ShardId(3), Lineage())
         return catalog
 
     monkeypatch.setattr("cluster.cli.backup.read_catalog", guessed)

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from itertools import islice
 
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.placement.recovery import RecoveryPlan, ShardRecovery, Survey, plan_recovery
+from cluster.raft.lineage import next_line
 from tests.pump.world import SimulatedNode, World
 
 REASON = "two machines burnt down"
@@ -31,9 +33,13 @@ def survivors(world: World, lost: frozenset[NodeId]) -> list[SimulatedNode]:
     return [node for node in world.nodes.values() if node.up and node.name not in lost]
 
 
-def recover(world: World, *lost: str, steps: int = 100) -> RecoveryPlan:
-    """Carry out a plan. steps: stop after this many, like an operator whose command is interrupted."""
+def recover(world: World, *lost: str, steps: int = 100, dated: bool = False) -> RecoveryPlan:
+    """Carry out a plan. steps: stop after this many, like an operator whose command is interrupted. dated: number the new
+    lines by the clock.
+    """
     plan, gone = planned(world, *lost), names(*lost)
+    if dated:
+        plan = replace(plan, shards=tuple(replace(each, line=next_line(each.from_line, world.wall_ms)) for each in plan.shards))
 
     def carry_out() -> Iterator[None]:
         for node in survivors(world, gone):

@@ -12,6 +12,7 @@ from cluster.archive.logs import LogPart, encode_log
 from cluster.archive.names import BaseName, log_name
 from cluster.archive.objects import ObjectGone
 from cluster.ids import DocumentId, LogIndex, NodeId, ShardId, Term
+from cluster.raft.lineage import Lineage
 from cluster.raft.messages import Configuration, Run
 from cluster.restore.catalog import Archive, Catalog, read_catalog
 from cluster.restore.past import Past
@@ -47,11 +48,11 @@ class Bucket:
         return self.objects[name]
 
     def log(self, first: int, last: int, shard: int = 1, recovered: tuple[int, ...] = (), day: int = 0, **more: object) -> str:
-        """Add an object with some entries of a shard. more: `payload` of all of them, `cluster`, `node`."""
+        """Add an object with some entries of a shard. more: `payload` of all of them, `cluster`, `node`, `lines`."""
         now_ms = NOON_MS + day * DAY_MS
         payload = more.get("payload", encode_entry(Entry(1, now_ms, bytes(32), [])))
         runs = [Run(LogIndex(first), Term(1), [payload] * (last - first + 1))] if last >= first else []  # type: ignore[list-item]
-        part = LogPart(ShardId(shard), tuple(map(LogIndex, recovered)), LogIndex(first), LogIndex(last))
+        part = LogPart(ShardId(shard), tuple(map(LogIndex, recovered)), LogIndex(first), LogIndex(last), more.get("lines", ()))
         node = str(more.get("node", "n1"))
         self._logs[node] += 1
         name = log_name(now_ms, NodeId(node), 1, self._logs[node])
@@ -135,7 +136,7 @@ def test_a_recovered_shard_goes_on_from_the_line_before() -> None:
     bucket.log(21, 40, recovered=(25,))
     past = bucket.past()
     assert [(each.line, each.first, each.last) for each in past.entries] == [(0, 1, 20), (1, 21, 40)]
-    assert past.recovered == (25,)
+    assert past.lineage == Lineage((25,))
 
 
 def test_a_base_of_the_line_before_counts_only_if_it_has_nothing_that_was_lost() -> None:
@@ -150,7 +151,7 @@ def test_a_base_of_the_line_before_counts_only_if_it_has_nothing_that_was_lost()
 
 
 def divided(bucket: Bucket, index: int, child: int, at: int, shard: int = 1) -> None:
-    entry = SplitEntry(1, Split(ShardId(shard), at, ShardId(child)), HASH_SPACE, Configuration(()))
+    entry = SplitEntry(1, Split(ShardId(shard), at, ShardId(child)), HASH_SPACE, Configuration((1,)))
     bucket.log(index, index, shard, payload=encode_split(entry))
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from cluster.access import Access, Authority, Grant, Invitation, NodeAccess, Role
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId
+from cluster.raft.lineage import Lineage
 from cluster.restore.decisions import restored_decisions
 from cluster.restore.past import Past, Stretch
 from cluster.shard.model.directory import Decisions, Isolated
@@ -22,7 +23,7 @@ def stretch(first: int, last: int, shard: int) -> Stretch:
 
 
 def past(last: int, *entries: Stretch) -> Past:
-    return Past(None, list(entries), (), LogIndex(last))
+    return Past(None, list(entries), Lineage(), LogIndex(last))
 
 
 PASTS = {
@@ -33,7 +34,7 @@ PASTS = {
 
 
 def decided(before: Decisions, shard_map: MapState) -> Decisions:
-    return restored_decisions(before, shard_map, PASTS, 1, node(NodeId("n1")), "00ff", 1_000, has_files=False)
+    return restored_decisions(before, shard_map, PASTS, node(NodeId("n1")), "00ff", 1_000, has_files=False)
 
 
 def test_one_node_has_every_shard_and_nothing_else_moves() -> None:

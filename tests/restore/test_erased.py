@@ -8,6 +8,7 @@ from cluster.archive.erased import ErasedName, encode_erased
 from cluster.archive.names import ERASED
 from cluster.ids import DocumentId, LogIndex, ShardId
 from cluster.pump.archiving.config import ArchiveConfig
+from cluster.raft.lineage import Lineage
 from cluster.restore.catalog import Archive
 from cluster.restore.erased import erased_later
 from cluster.restore.past import Past, Stretch
@@ -85,7 +86,7 @@ def test_what_was_erased_before_a_recovery_can_be_used_again(ends: tuple[int, in
     bucket, a = Bucket(), DocumentId("tally", "a")
     bucket.objects[str(ErasedName(ShardId(1), 0, LogIndex(5), 0))] = encode_erased(CLUSTER, a)
     entries = [Stretch(LogIndex(1), LogIndex(3), "", ShardId(1), 0), Stretch(LogIndex(4), LogIndex(last), "", ShardId(1), line)]
-    past = Past(None, entries, (LogIndex(6),) * line, LogIndex(last))
+    past = Past(None, entries, Lineage((LogIndex(6),) * line), LogIndex(last))
     assert (a in erased_later(Archive(bucket, CLUSTER), {ShardId(1): past})) == is_left_out
 
 
@@ -107,7 +108,7 @@ def test_another_erasure_at_the_same_place_of_a_later_line_counts() -> None:
     bucket, documents = Bucket(), [DocumentId("tally", key) for key in "ab"]
     for line, document in enumerate(documents):
         bucket.objects[str(ErasedName(ShardId(1), line, LogIndex(5), 0))] = encode_erased(CLUSTER, document)
-    past = Past(None, [Stretch(LogIndex(1), LogIndex(9), "", ShardId(1), 0)], (), LogIndex(9))
+    past = Past(None, [Stretch(LogIndex(1), LogIndex(9), "", ShardId(1), 0)], Lineage(), LogIndex(9))
     erased = erased_later(Archive(bucket, CLUSTER), {ShardId(1): past})
     assert [document in erased for document in documents] == [False, True]
 

@@ -117,7 +117,7 @@ def test_every_document_comes_back_and_its_session_goes_on() -> None:
     assert (repeated.payload, repeated.epoch) == (last.payload, last.epoch), "a repeat gets its first answer"
     new = client.insist(Kind.SEND, "h", "add", {"amount": 1}, session=session_id(1), sequence=12)
     assert new.failure is None
-    assert new.epoch == last.epoch + 1_000_000, "no position means two things"
+    assert new.epoch == last.epoch + restored_epochs(store), "no position means two things"
     after.nodes[NODE].pump.save_records(None)
     after.run(100)
     assert [begins_with_record(after, DocumentId("tally", key)) for key in "abcdefg"] == [True] * 7
@@ -256,7 +256,9 @@ def test_an_earlier_moment_comes_back_whatever_happened_later() -> None:
     assert {key: record(after, key) for key in KEYS} == before
     assert not record(after, "new").alive
     assert [space.deployments for space in after.nodes[NODE].directory.decisions.spaces] == [1]
-    assert after.client().insist(Kind.SEND, "a", "add", {"amount": 1}).epoch == 2_000_001, "later than all that anybody saw"
+    assert after.client().insist(Kind.SEND, "a", "add", {"amount": 1}).epoch == restored_epochs(store) + 1, (
+        "later than all that anybody saw"
+    )
     now = restored(store, at_ms=world.wall_ms)
     assert {key: record(now, key) for key in KEYS} == {key: record(world, key) for key in KEYS}
 
@@ -266,9 +268,10 @@ def test_two_restores_of_one_archive_share_no_position() -> None:
     store.run(500)
     first, second = restored(store), restored(store, 2)
     epochs = [world.client().insist(Kind.SEND, "a", "add", {"amount": 1}).epoch for world in (first, second)]
-    assert epochs == [1_000_001, 2_000_001]
+    assert epochs == [restored_epochs(store) + 1, restored_epochs(store, 2) + 1]
+    assert epochs[0] < epochs[1]
     assert client.insist(Kind.CREATE, "new").epoch == 1
-    assert second.client().insist(Kind.CREATE, "new").epoch == 2_000_001
+    assert second.client().insist(Kind.CREATE, "new").epoch == epochs[1]
 
 
 def split(world: World, store: Store) -> None:
@@ -361,7 +364,12 @@ def test_a_base_that_is_newer_than_all_entries_is_enough() -> None:
     for name, body in records:
         key = document_of(name).key
         assert record(after, key) == comparable(body)
-        assert after.client().insist(Kind.SEND, key, "add", {"amount": 1}).epoch == 1_000_001
+        assert after.client().insist(Kind.SEND, key, "add", {"amount": 1}).epoch == restored_epochs(store) + 1
+
+
+def restored_epochs(store: Store, number: int = 1) -> int:
+    """What a restore adds to the epochs of line 0, if the old world has stood still since."""
+    return (store.world.wall_ms // 1000 + number) * 1_000_000
 
 
 def crash_and_recover(world: World, store: Store) -> None:
@@ -389,7 +397,7 @@ def test_a_shard_that_was_recovered_before_comes_back_in_a_later_epoch(based: bo
     after = restored(store)
     check_equal(after, world)
     epochs = [each.client("n1").insist(Kind.SEND, "a", "add", {"amount": 1}).epoch for each in (world, after)]
-    assert epochs == [1_000_001, 2_000_001]
+    assert epochs == [1_000_001, restored_epochs(store) + 1]
 
 
 def test_a_moment_before_a_recovery_has_what_the_survivor_lacked() -> None:
@@ -463,7 +471,7 @@ def test_a_shard_that_was_restored_from_the_log_of_another_one_can_be_restored_a
     store.run(300)
     forget_bases(store, CHILD)
     second, archive = archived_again(store)
-    assert read_catalog(archive).divisions[CHILD].shard == PARENT
+    assert read_catalog(archive).splits[CHILD].shard == PARENT
     check_equal(restored(second), world)
 
 

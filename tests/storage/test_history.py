@@ -140,3 +140,23 @@ def test_every_flipped_bit_of_a_value_is_told() -> None:
         engine.corrupt(Family.HISTORY, key, bytes(rotten))
         with pytest.raises(StorageDamaged):
             read(history, 1)
+
+
+@pytest.mark.parametrize("document", [DocumentId("s", "k"), LOBBY])
+def test_keys_of_wide_epochs_sort_after_the_others_which_keep_their_bytes(document: DocumentId) -> None:
+    prefix = keys.history_document(SHARD, document)
+    epochs = [0, 1, 0xFFFF_FFFE, 0xFFFF_FFFF, 1 << 32, 1_780_000_000_000_001, keys.EPOCH_MAX]
+    positions = [(epoch, index) for epoch in epochs for index in (0, 0xFFFF_FFFF, keys.INDEX_MAX)]
+    made = [keys.history_entry(prefix, *position) for position in positions]
+    assert made == sorted(made)
+    assert [keys.history_position(key) for key in made] == positions
+    assert keys.history_entry(prefix, 2, 3) == prefix + bytes.fromhex("000000020000000000000003")
+    for name in [key[len(keys.history_shard(SHARD)) :] for key in made]:
+        keys.check_history_name(name)
+        assert keys.history_document_of(name) == document
+
+
+@pytest.mark.parametrize("epoch", ["ffffffff", "ffffffff0000000000000001", "ffffffff0020000000000000"])
+def test_a_name_with_an_epoch_in_the_wrong_form_is_refused(epoch: str) -> None:
+    with pytest.raises(InvalidName, match="impossible epoch"):
+        keys.check_history_name(b"s\0k\0" + bytes.fromhex(epoch) + bytes(8))

@@ -327,7 +327,7 @@ def _configuration(number: int) -> dict[str, Any]:
     """Decoders check that the members of a group fit together."""
     one, two, three = range(3 * number, 3 * number + 3)
     places = ((one, "n1"), (two, "n2"), (three, "n3"))
-    return {"voters": (one, two), "learners": (three,), "outgoing": (one, three), "places": places}
+    return {"voters": (one, two), "learners": (three,), "outgoing": (one, three), "places": places, "lines": ()}
 
 
 CHECKED: Mapping[str, Callable[[int], Mapping[str, Any]]] = {

@@ -92,7 +92,7 @@ class Archiver:
             archived = replica.stored.archived()
             hold = replica.archive = LogHold(archived, self._backlog)
             hold.commands_based = replica.commands_run - max(0, replica.applied - archived.base)  # one an entry, or more
-        line = len(replica.raft.configuration.recovered)
+        line = replica.raft.configuration.lineage.line
         if hold.archived.line < line:
             hold.arrived(Archived(line), replica.applied, now_ms)
         if not replica.health.may_propose:

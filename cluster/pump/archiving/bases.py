@@ -183,7 +183,7 @@ class BaseWriter:
                 self._queue.postpone(replica, now_ms, DOUBT_PAUSE_MS)
                 continue
             self._number += 1
-            line = len(raft.configuration.recovered)
+            line = raft.configuration.lineage.line
             self._base = Base(
                 replica=replica,
                 name=BaseName(replica.id, line, point, self._context.node, self._boot, self._number),
@@ -278,14 +278,16 @@ class BaseWriter:
         if base.name.shard == SYSTEM_SHARD:
             base.codes |= self._context.directory.codes | self._code.at_hand(self._context.directory.decisions.parts)
         if self._code.ship(base.codes):
+            lineage = base.replica.raft.configuration.lineage
             end = BaseEnd(
                 base.objects,
                 base.term,
                 base.through,
                 base.time_ms,
                 *base.interval,
-                base.replica.raft.configuration.recovered,
+                lineage.forks,
                 tuple(sorted(base.packs)),
+                lineage.lines,
             )
             base.on_its_way = 1
             self._due_ms = math.inf

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator, Set
 from functools import partial
 from typing import NamedTuple
 
-from cluster.archive.logs import LogPart, Piece, encode_log
+from cluster.archive.logs import LogPart, Piece, encode_log, part_of
 from cluster.archive.names import log_name
 from cluster.archive.objects import Upload
 from cluster.errors import StorageDamaged
@@ -153,11 +153,11 @@ class LogShipper:
             return
         self._bytes += sum([len(payload) for run in runs for payload in run.payloads])
         if begun is None:
-            recovered = self._replicas[shard].raft.configuration.recovered
-            self._pieces.append((LogPart(shard, recovered, runs[0].first_index, runs[-1].last_index), runs))
+            lineage = self._replicas[shard].raft.configuration.lineage
+            self._pieces.append((part_of(shard, lineage, runs[0].first_index, runs[-1].last_index), runs))
         else:
             part, before = begun
-            self._pieces[-1] = (LogPart(shard, part.recovered, part.first, runs[-1].last_index), before + runs)
+            self._pieces[-1] = (part_of(shard, part.lineage, part.first, runs[-1].last_index), before + runs)
 
     def _entries(self, replica: ShardReplica | None, begun: Piece | None) -> list[Run]:
         """The next entries that the archive lacks; empty if this node cannot tell or does not lead any more, or if they do not
@@ -170,7 +170,7 @@ class LogShipper:
         first = LogIndex(max(after, replica.raft.snapshot.index) + 1)
         if first > replica.applied:
             return []
-        if begun is not None and (first != after + 1 or begun[0].recovered != replica.raft.configuration.recovered):
+        if begun is not None and (first != after + 1 or begun[0].lineage != replica.raft.configuration.lineage):
             return []
         return replica.raft.entries(first, replica.applied, READ_BYTES)
 
@@ -181,7 +181,7 @@ class LogShipper:
             return
         last = replica.applied
         if replica.archive.archived.through < last <= replica.raft.snapshot.index:
-            self._pieces.append((LogPart(shard, replica.raft.configuration.recovered, LogIndex(last + 1), last), []))
+            self._pieces.append((part_of(shard, replica.raft.configuration.lineage, LogIndex(last + 1), last), []))
 
     def _ship(self, now_ms: float, wall_ms: int) -> None:
         next_ms = now_ms if self._bytes >= self._object_bytes else self._began_ms + self._every_ms
@@ -226,9 +226,9 @@ class LogShipper:
         replica = self._replicas.get(shard)
         if replica is None or replica.archive is None or not replica.serves:
             return
-        archived, recovered = replica.archive.archived, replica.raft.configuration.recovered
-        if archived.through and archived.line == len(recovered):
-            self._pieces.append((LogPart(shard, recovered, LogIndex(archived.through + 1), archived.through), []))
+        archived, lineage = replica.archive.archived, replica.raft.configuration.lineage
+        if archived.through and archived.line == lineage.line:
+            self._pieces.append((part_of(shard, lineage, LogIndex(archived.through + 1), archived.through), []))
 
     def _stored(self, parts: list[LogPart], began_ms: float, next_ms: float, now_ms: float) -> None:
         """Everything has arrived. If the object was full, there is more, and the next one follows at once."""

@@ -161,6 +161,7 @@ class QuorumRecovery:
             )
         if order.replica <= now.highest or order.term <= now.term:
             raise InvalidRequest("a shard goes on under a new id and in a later term")
+        replica.raft.configuration.lineage.check_next(order.line)
         replica.stored.give_up(self._turn)  # a snapshot that a lost leader was sending has entries that are gone
         self._write(replica, order)
         self._held.save(msgspec.structs.replace(record, replica=order.replica, highest=order.replica, term=order.term))
@@ -172,7 +173,7 @@ class QuorumRecovery:
         raft = replica.raft
         log = replica.log
         first, index = LogIndex(raft.last_index + 1), LogIndex(replica.stored.newest_entry + 1)
-        configuration = single_survivor(raft.configuration, order.replica, self._node, index)
+        configuration = single_survivor(raft.configuration, order.replica, self._node, index, order.line)
         self._held.stop(order.shard)
         configured = (*[at for at in log.hard_state.configured if at < index], index)
         run = Run(first, order.term, [b""] * (index - first) + [encode(configuration)])
@@ -203,6 +204,7 @@ def surviving(replica: ShardReplica) -> SurvivingReplica:
         tuple([nodes[voter] for voter in now.outgoing]),
         highest_of(now),
         "" if replica.health.may_lead else replica.health.cause,
-        now.recovered[-1] if now.recovered else LogIndex(0),
+        now.lineage.fork,
         replica.cache.interval[1],
+        now.lineage.line,
     )

@@ -334,7 +334,7 @@ class StoredShard:
         self.save_metadata(metadata, turn)
         if resets_log:
             self._log.reset(turn.batch, meta)
-        self._cache.switch_generation(partial.generation, meta.configuration.recovered)
+        self._cache.switch_generation(partial.generation, meta.configuration.lineage)
         self._cache.on_change = None
         self._note(None, turn.batch)
         self._lack(applied, max(meta.index, partial.through), metadata.now_ms, turn.batch)

@@ -28,7 +28,7 @@ class Cursor(Struct, frozen=True, array_like=True):
     """Up to where somebody has the changes of a shard: the document `key` of entry `index`, or none of that entry if `key` is
     empty. A split leaves both parts with it.
 
-    recoveries: how often the shard had been recovered without a majority by then. After another one, entries have the numbers
+    recoveries: the shard's line by then (`cluster.raft.lineage`). After another recovery, new entries have the numbers
     of lost ones. since: documents that took no part in this entry, and do not since, are not told. All zero at the beginning.
     """
 

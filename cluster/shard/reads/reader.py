@@ -392,7 +392,7 @@ class Reader:
                 size += len(body)
                 stands = self._cache.peek_with_stubs(operation.space, key) or decode_record(body)
                 if stands.alive:
-                    epoch = epoch_after(stands, self._cache.recovered)
+                    epoch = epoch_after(stands, self._cache.lineage)
                     documents.append({"key": key, "epoch": epoch, "index": stands.index})
                     if len(documents) == limit:
                         more = base64.urlsafe_b64encode(key.encode()).decode()

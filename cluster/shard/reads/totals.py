@@ -266,7 +266,7 @@ class Totals:
     def _next_changes(self, space: Space, count: _Count, changes: Changes, cursor: Cursor) -> bytes:
         """A page of what has changed behind a cursor: a NextChanges as JSON. Raises StorageDamaged."""
         changes.unasked = 0
-        recoveries = len(self._cache.recovered)
+        recoveries = self._cache.lineage.line
         last = next(iter(count.changed.values()))[0] - 1 if count.changed else changes.newest
         if not cursor.index:
             cursor = Cursor(recoveries, since=last)
@@ -384,7 +384,7 @@ class Totals:
                     stands = self._cache.peek_with_stubs(space.name, key) or decode_record(body)
                     shown = self._look_at(space, count, key, None, stands)
                     for changes in count.followed.values():
-                        index = max([stands.applied_through, *self._cache.recovered[-1:]])
+                        index = max(stands.applied_through, self._cache.lineage.fork)
                         changes.place(key, index, takes_part=changes.aggregate.given(shown) is not None)
                 count.after = found[-1][0] if found else None
             if self._counts[space.name].busy:

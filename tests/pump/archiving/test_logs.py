@@ -18,6 +18,7 @@ from cluster.pump.archiving.erasures import notes_of
 from cluster.pump.archiving.uploads import Uploads
 from cluster.pump.config import PumpConfig
 from cluster.raft.config import RaftConfig
+from cluster.raft.lineage import Lineage
 from cluster.raft.messages import Run
 from cluster.restore.catalog import Archive, read_catalog
 from cluster.session.operations import Kind
@@ -138,7 +139,7 @@ def test_a_part_ends_where_the_log_does_not_go_on(change: dict[str, object], shi
     """Reading takes several steps. Meanwhile the log can be cut, because the archive is too late, or the shard recovers."""
     raft = SimpleNamespace(
         snapshot=SimpleNamespace(index=0),
-        configuration=SimpleNamespace(recovered=()),
+        configuration=SimpleNamespace(lineage=Lineage()),
         entries=lambda first, last, bytes_max: [Run(first, 1, [b""])],
     )
     hold = SimpleNamespace(archived=Archived())
@@ -153,7 +154,7 @@ def test_a_part_ends_where_the_log_does_not_go_on(change: dict[str, object], shi
     for step in range(10):
         if step == 2:
             raft.snapshot.index = change.get("cut", 0)
-            raft.configuration.recovered = change.get("recovered", ())
+            raft.configuration.lineage = Lineage(change.get("recovered", ()))
         shipper.tick(0, 0, lambda: True)
     (upload,) = uploads.take()
     assert [(part.first, part.last) for part, _ in decode_log("", upload.encode(), "")] == shipped

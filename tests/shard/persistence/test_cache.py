@@ -15,6 +15,7 @@ from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import Settings
 from cluster.errors import CodeMissing, InvalidBundle, StorageDamaged
 from cluster.ids import DocumentId, LogIndex
+from cluster.raft.lineage import Lineage
 from cluster.session.table import SESSION_MEMORY_BYTES, Answer
 from cluster.shard.model.document import DOCUMENT_MEMORY_BYTES, LiveDocument
 from cluster.shard.model.entries import CommandKind
@@ -148,7 +149,7 @@ def test_the_memory_of_all_documents_is_always_known() -> None:
     assert taken() < three + 4 * SESSION_MEMORY_BYTES
     parts.cache.narrow(tuple(sorted(key_hash("tally", key) for key in "ab")))  # type: ignore[arg-type]
     assert 0 < taken() < three
-    parts.cache.switch_generation(1, ())
+    parts.cache.switch_generation(1, Lineage())
     assert taken() == 0
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from cluster.ids import LogIndex, ShardId
+from cluster.raft.lineage import Lineage
 from cluster.shard.apply.shelving import shelve_command, unshelve_command
 from cluster.shard.messages.turn import Turn
 from cluster.shard.model.document import FREEZE_AFTER_DIVERGENCE, decode_record
@@ -82,7 +83,7 @@ def erased_and_shelved() -> tuple[Parts, Command]:
     assert history_of(parts) == []
     stub = parts.cache.stored(live.id)
     assert stub is not None
-    away.cache.switch_generation(1, ())
+    away.cache.switch_generation(1, Lineage())
     away.records.put(batch := Batch(), 1, live.id, stub)
     away.engine.write(batch)
     away.index = parts.index

@@ -1,0 +1,175 @@
+"""A restore follows one history through recoveries and splits, and begins epochs that no earlier history had."""
+
+from dataclasses import replace
+
+import pytest
+
+from cluster.archive.names import BASES, CODE, LOGS, NODES
+from cluster.archive.objects import MAGIC
+from cluster.errors import ArchiveDamaged, InvalidRequest
+from cluster.pump.archiving.config import ArchiveConfig
+from cluster.raft.lineage import UNFORKED, Lineage
+from cluster.raft.messages import Configuration
+from cluster.restore.catalog import Archive, read_catalog
+from cluster.session.operations import Kind
+from cluster.shard.model.entries import SplitEntry, encode_split
+from cluster.shardmap.hashing import HASH_SPACE
+from cluster.shardmap.map import Split
+from tests.pump.archiving.store import add, started
+from tests.pump.recoveries import planned, recover
+from tests.restore.restored import NODE, record, restored
+from tests.restore.test_catalog import CLUSTER, DAY_MS, NOON_MS, Bucket
+
+FIRST, SECOND = NOON_MS // 1000 + 100, NOON_MS // 1000 + 2 * DAY_MS // 1000
+"""Lines that began on day 0 and on day 2."""
+
+
+def log(bucket: Bucket, first: int, last: int, lineage: Lineage = UNFORKED, shard: int = 1, **more) -> None:
+    bucket.log(first, last, shard, lineage.forks, lines=lineage.lines, **more)
+
+
+def split(bucket: Bucket, index: int, lineage: Lineage = UNFORKED, voters: tuple[int, ...] = (1,), child: int = 2) -> None:
+    members = Configuration(voters, recovered=lineage.forks, lines=lineage.lines)
+    log(
+        bucket,
+        index,
+        index,
+        lineage,
+        payload=encode_split(SplitEntry(1, Split(1, HASH_SPACE // 2, child), HASH_SPACE, members)),
+    )
+
+
+def path(past) -> list[tuple[int, int, int, int]]:
+    return [(each.shard, each.line, each.first, each.last) for each in past.entries]
+
+
+def test_the_parent_line_fills_no_gap_from_the_fork_on() -> None:
+    bucket, lineage = Bucket(), UNFORKED.forked(25, FIRST)
+    log(bucket, 1, 60)
+    log(bucket, 26, 40, lineage)
+    assert bucket.missing() == "shard 1 lacks the entries 1 to 25"
+    log(bucket, 25, 25, lineage)
+    assert path(bucket.past()) == [(1, 0, 1, 24), (1, FIRST, 25, 25), (1, FIRST, 26, 40)]
+
+
+def test_two_lines_with_one_parent_never_mix() -> None:
+    bucket = Bucket()
+    log(bucket, 1, 30)
+    log(bucket, 5, 50, UNFORKED.forked(10, FIRST))
+    log(bucket, 20, 22, UNFORKED.forked(20, SECOND))
+    assert path(bucket.past()) == [(1, 0, 1, 19), (1, SECOND, 20, 22)]
+
+
+def test_a_moment_in_an_abandoned_line_is_restored_from_that_line() -> None:
+    bucket = Bucket()
+    log(bucket, 1, 30)
+    log(bucket, 25, 40, UNFORKED.forked(25, FIRST), day=1)
+    log(bucket, 10, 10, UNFORKED.forked(10, SECOND), payload=b"", day=2)
+    catalog = read_catalog(Archive(bucket, CLUSTER), at_ms=NOON_MS + DAY_MS)
+    catalog.note_later_recovery(1, 9)
+    assert path(catalog.pasts()[0][1]) == [(1, 0, 1, 24), (1, FIRST, 25, 40)]
+
+
+def lost_split() -> tuple[Bucket, Lineage]:
+    """Shard 2 was split off at entry 15 and went on. Then shard 1 was recovered from a log that ended with entry 9."""
+    bucket, lineage = Bucket(), UNFORKED.forked(10, FIRST)
+    log(bucket, 1, 14)
+    split(bucket, 15)
+    log(bucket, 16, 20, shard=2)
+    log(bucket, 10, 10, lineage, payload=b"")
+    return bucket, lineage
+
+
+def test_a_child_that_is_split_off_again_begins_in_the_new_line() -> None:
+    bucket, lineage = lost_split()
+    split(bucket, 11, lineage)
+    inherited = [(1, 0, 1, 9), (1, FIRST, 10, 10), (1, FIRST, 11, 11)]
+    assert path(bucket.past(2)) == inherited
+    log(bucket, 17, 18, lineage, shard=2)
+    assert bucket.missing(2) == "shard 2 lacks the entries 1 to 16"
+    log(bucket, 12, 16, lineage, shard=2)
+    assert path(bucket.past(2)) == [*inherited, (2, FIRST, 12, 16), (2, FIRST, 17, 18)]
+
+
+def test_a_split_without_voters_narrows_the_parent_and_is_no_origin() -> None:
+    bucket, lineage = lost_split()
+    assert bucket.catalog().splits == {}
+    split(bucket, 11, lineage, voters=())
+    assert bucket.catalog().splits[2].at == 11
+    assert path(bucket.past(2)) == [(1, 0, 1, 14), (1, 0, 15, 15), (2, 0, 16, 20)]
+
+
+def test_shard_ids_may_jump() -> None:
+    bucket = Bucket()
+    log(bucket, 1, 14)
+    split(bucket, 15, child=100_000)
+    assert list(bucket.catalog().shards) == [0, 1, 100_000]
+
+
+def lose_two(world, store) -> None:
+    for name in ("n2", "n3"):
+        world.nodes[name].crash()
+    store.run(3_000)
+
+
+def test_a_gap_in_a_new_line_is_refused_until_it_has_a_base() -> None:
+    world, store, client = started(ArchiveConfig(every_ms=100, backlog_bytes=2_000))
+    add(client, store, 3)
+    add(world.go_on_without(world.nodes[NODE]), store, 60)
+    store.run(500)
+    store.away = True
+    lose_two(world, store)
+    world.nodes[NODE].boot()
+    store.run(1_000)
+    recover(world, "n2", "n3", dated=True)
+    client = world.client(NODE)
+    add(client, store, 50)
+    store.away, store.refuses = False, lambda name: name.startswith(BASES)
+    store.run(10_000)
+    with pytest.raises(ArchiveDamaged, match="lacks the entries"):
+        restored(store)
+    store.refuses = lambda name: False
+    store.run(30_000)
+    assert record(restored(store), "a") == record(world, "a")
+
+
+def test_a_restore_begins_a_later_epoch_than_a_recovery_that_the_archive_missed() -> None:
+    world, store, client = started()
+    add(client, store, 3)
+    store.run(500)
+    store.away = True
+    lose_two(world, store)
+    recover(world, "n2", "n3", dated=True)
+    seen = world.client(NODE).insist(Kind.SEND, "a", "add", {"amount": 77})
+    after = restored(store)
+    assert 1 << 32 < seen.epoch < after.client().insist(Kind.SEND, "a", "add", {"amount": 5}).epoch < 1 << 53
+    assert after.nodes[NODE].directory.decisions.protocol == 4
+
+
+def test_only_objects_with_line_numbers_have_format_2() -> None:
+    def formats(*folders: str) -> set[int]:
+        return {store.objects[name][len(MAGIC)] for folder in folders for name in store.names(folder)}
+
+    world, store, client = started()
+    add(client, store, 3)
+    lose_two(world, store)
+    assert formats("") == {1}
+    recover(world, "n2", "n3", dated=True)
+    add(world.client(NODE), store, 3)
+    store.run(500)
+    assert (formats(LOGS), formats(BASES), formats(CODE, NODES)) == ({1, 2}, {1, 2}, {1})
+    for name in store.names(BASES):
+        if store.objects[name][len(MAGIC)] == 2:
+            del store.objects[name]
+    assert record(restored(store), "a") == record(world, "a")
+
+
+def test_an_order_with_an_impossible_line_changes_nothing() -> None:
+    world, store, _ = started()
+    lose_two(world, store)
+    pump = world.nodes[NODE].pump
+    pump.recovery.bar(frozenset({"n2", "n3"}))
+    order = planned(world, "n2", "n3").shards[0]
+    with pytest.raises(InvalidRequest, match="not -1"):
+        pump.recovery.recover(replace(order, line=-1), world.now_ms)
+    assert planned(world, "n2", "n3").shards[0] == order
