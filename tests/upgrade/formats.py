@@ -68,6 +68,9 @@ _SINCE_3: Mapping[str, str] = {
     "Work.traceparent": "0.3.0: likewise, at its workers",
 }
 _SINCE_4 = {
+    "Configuration.lines": "0.4.0: empty until a recovery or restore numbers its line; after that, older releases are refused",
+    "LogPart.lines": "0.4.0: likewise, and the object then has archive format 2",
+    "BaseEnd.lines": "0.4.0: likewise",
     "command require": "0.4.0: sent only while all nodes know it; after that, older releases are refused",
 }
 ADDED: Mapping[str, Mapping[str, str]] = {
