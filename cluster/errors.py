@@ -399,6 +399,10 @@ class QuorumStands(RejectedError):
     """
 
 
+class NotHalted(RejectedError):
+    """No replica that answers has halted at this command."""
+
+
 class CommandApplied(RejectedError):
     """Another replica has applied the command or is about to, so its outcome stands and it is not isolated."""
 
@@ -589,7 +593,7 @@ class ReleaseMismatch(OperatorError):
 class ApplyHalted(OperatorError):
     """This shard's apply stopped on this node: a fault that is not an answer of a handler.
 
-    suspect: the place in its entry of the command that ended the node.
+    suspect: the offset in its entry of the command that caused it.
     """
 
 

@@ -10,18 +10,18 @@ import typer
 from rich.text import Text
 
 from cluster.cli.leader import Lost, ShardLeader, lost_quorums, way_out
-from cluster.cli.output import Exit, Refused, Unreachable, changing, command, if_json, out, say, state, styled, table
+from cluster.cli.output import Exit, Unreachable, changing, command, if_json, out, say, state, styled, table
 from cluster.cli.reach import Cluster, run
 from cluster.cli.status import replicas_cell, shard_row
 from cluster.errors import ClusterError
-from cluster.overview.calls import Place, ask_all, ask_one
+from cluster.overview import isolation
+from cluster.overview.calls import Place
 from cluster.overview.gateways import gateways
 from cluster.overview.rows import row_of, value_of
 from cluster.overview.status import overview_data
 from cluster.overview.words import numbers
 
 TRANSFER_TIMEOUT_S: Final = 30.0
-ISOLATE_TIMEOUT_S: Final = 30.0
 
 ShardNumber = Annotated[int, typer.Argument(help="The shard's number, as `moot shards list` shows it.", min=0, metavar="SHARD")]
 
@@ -235,37 +235,22 @@ def isolate(
     index: Annotated[int, typer.Argument(help="The Raft index of the entry.", min=1)],
     offset: Annotated[int, typer.Argument(help="The command's place in the entry, from 0.", min=0)],
     reason: Annotated[str, typer.Option("--reason", help="Why; it is kept for the audit.")],
+    unsafe: Annotated[
+        bool, typer.Option("--unsafe", help="Go on although a replica may have acknowledged the command, which is lost then.")
+    ] = False,
 ) -> None:
-    """Skip one command that crashes nodes, and freeze its document.
+    """Skip one command that halts a shard, and freeze its document.
 
-    All replicas answer the command with POISONED and do not run it. All other documents continue. `moot shards list --halted`
-    shows which command to isolate. The command finds a node on which the shard has halted by itself.
+    All replicas answer the command with POISONED and do not run it. All other documents continue. `moot status` shows which
+    command to isolate. It is refused if a replica has applied the command, because that replica rebuilds the halted ones. If a
+    replica does not answer, it needs --unsafe, and the document continues in a higher epoch.
 
-    Exit codes: 0 isolated. 3 no node answers. 4 no node has halted at this command. 5 not known: look with --halted.
+    Exit codes: 0 isolated. 3 no node answers, or no majority. 4 refused. 5 not known: look with --halted.
 
     Example: moot shards isolate 3 1042 0 --reason "regular expression runs for ever"
     """
-    node, document = run(_isolate(cluster.places, shard, index, offset, reason))
-    place = {"shard": shard, "raft_index": index, "offset": offset, "document": document}
-    if_json({**place, "isolated": True, "asked": node})
-    frozen = document or "its document"
-    say(f"isolated command {offset} of entry {index} of shard {shard}; {frozen} is frozen, all others go on")
-
-
-async def _isolate(addresses: list[Place], shard: int, index: int, offset: int, reason: str) -> tuple[str, str | None]:
-    """Isolate the command through a node that has halted at it. Returns the id of the node, and the command's document."""
-    places = await gateways(addresses)
-    answers = await ask_all(places, "ListHalted")
-    halted = [row for answer in answers.values() if not isinstance(answer, ClusterError) for row in answer.halted]
-    node = next((row.node_id for row in halted if (row.shard_id, row.raft_index, row.offset) == (shard, index, offset)), "")
-    if not node:
-        silent = [name for name, answer in answers.items() if isinstance(answer, ClusterError)]
-        raise Refused(
-            f"shard {shard} has not halted at command {offset} of entry {index} on any node that answers"
-            + (f"; {', '.join(silent)} did not answer" if silent else ""),
-            next_step="moot shards list --halted shows what has",
-            reason="NOT_HALTED",
-        )
-    fields = {"shard_id": shard, "raft_index": index, "offset": offset, "cause": reason}
-    answer: Any = await ask_one(places[node], "PoisonCommand", timeout_s=ISOLATE_TIMEOUT_S, **fields)
-    return node, value_of(answer, "document")
+    done = run(isolation.isolate(cluster.places, shard, index, offset, reason, unsafe=unsafe))
+    place = {"shard": shard, "raft_index": index, "offset": offset, "document": done.document}
+    if_json({**place, "isolated": True, "asked": done.node, "epoch": done.epoch or None})
+    frozen = f"{done.document or 'its document'} is frozen" + (f" in epoch {done.epoch}" if done.epoch else "")
+    say(f"isolated command {offset} of entry {index} of shard {shard}; {frozen}, all others go on")

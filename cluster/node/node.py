@@ -83,6 +83,7 @@ from cluster.pump.assembly import PumpSurroundings, open_pump
 from cluster.pump.deploy.analyses import AnalysedLoader
 from cluster.pump.lanes import Lane
 from cluster.pump.pump import Pump, PumpConfig
+from cluster.pump.replicas.halts import HALTS_PROTOCOL_VERSION
 from cluster.python_support import require_supported_python
 from cluster.raft.config import RaftConfig
 from cluster.session.operations import Kind, Operation, Reply
@@ -186,6 +187,7 @@ class Node:
             inbound_max=files.peers,
             delayed_links=None if config.chaos == "off" else self._held_links,
         )
+        self.pump.halts.knows_halts = lambda node: self.transport.version_of(node) >= HALTS_PROTOCOL_VERSION
         self._packets = PeerPackets(self.transport.take_packets)
         self._http: HttpGateway | None = None
         long_steps = LongSteps(self.transport, monotonic_ms, config.election_timeout_ms, self.pump.liveness.standstill_ms_max)

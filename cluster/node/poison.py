@@ -3,7 +3,7 @@
 Handlers are not able to end their node by anything that they are allowed to do. A bug of Moot or a hole in the sandbox may let
 one do it all the same. So a marker of the running command is written to a memory-mapped page before the command runs; the
 kernel keeps the page when the process dies. The next start counts it. A command that ended the process twice is suspected, and
-its shard halts there until an operator isolates the command.
+the replica halts there until it is rebuilt from one that has applied the command, or an operator isolates the command.
 
 A command that does not end at all holds the event loop. The watchdog, a thread, then ends the process, which counts like any
 other end.

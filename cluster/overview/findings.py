@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, Final
 
+from cluster.overview.halts import remedy_of
 from cluster.overview.hindrances import failing_code, hoarding_clients, lost_packets, slow_disks, slow_workers
 from cluster.overview.releases import mixture, python_mixture
 from cluster.overview.slowness import long_work, slow_answers, waiting_answers
@@ -90,7 +91,7 @@ def _shards(data: dict[str, Any]) -> Iterator[Finding]:
         if (row["shard"], row["node_id"]) in lagging:
             continue  # its leader says more
         text = f"shard {row['shard']} halted on {row['node_id']} at entry {row['raft_index']}: {row['cause']}"
-        yield _finding("error", "halted", text, "moot shards list --halted")
+        yield _finding("error", "halted", text, remedy_of(row))
 
 
 # -- replication -----------------------------------------------------------------------------------------------------

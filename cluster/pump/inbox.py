@@ -31,6 +31,7 @@ from cluster.pump.divergence.detector import DivergenceDetector
 from cluster.pump.files.part import FilesPart
 from cluster.pump.lanes import Lane
 from cluster.pump.placement.agent import PlacementAgent
+from cluster.pump.replicas.halts import Halts
 from cluster.pump.replicas.lifecycle import ReplicaLifecycle
 from cluster.pump.replicas.lost_logs import LostLogs
 from cluster.pump.snapshot.transfers import NUMBER_MAX, Transfers
@@ -59,6 +60,7 @@ from cluster.shard.messages.files import (
     PartReply,
     PartRequest,
 )
+from cluster.shard.messages.halts import HaltQuery, HaltReply
 from cluster.shard.messages.placement import OrderItem, ReportItem
 from cluster.shard.messages.turn import (
     AbsentItem,
@@ -127,6 +129,7 @@ class Inbox:
         control: ControlCalls,
         lifecycle: ReplicaLifecycle,
         lost_logs: LostLogs,
+        halts: Halts,
         transfers: Transfers,
         divergences: DivergenceDetector,
         placement: PlacementAgent,
@@ -144,6 +147,8 @@ class Inbox:
             LogShortItem: Row(lost_logs.on_log_short, identified=True),
             **dict.fromkeys(get_args(TransferItem | PullItem), Row(self._on_transfer, identified=False)),
             **dict.fromkeys((AppliedItem, HealedItem, *get_args(DivergenceItem)), Row(self._on_comparison, identified=True)),
+            HaltQuery: Row(halts.on_query, identified=True, check=check_halt),
+            HaltReply: Row(halts.on_reply, identified=True),  # its numbers are only compared with those of the halt here
             # About the replicas that a node has, lacks or should have.
             AbsentItem: Row(lifecycle.on_absent, identified=True, check=check_replica),
             InquiryItem: Row(lifecycle.on_inquiry, identified=True, check=check_replica),
@@ -358,6 +363,13 @@ def check_message(item: RaftItem) -> None:
             raise InvalidRequest("a snapshot is of its leader's term or an earlier one")
     else:
         check_numbers(astuple(message))  # the others have only numbers and flags
+
+
+def check_halt(item: HaltQuery) -> None:
+    """Check which command is meant."""
+    check_numbers([item.index, item.term, item.offset])
+    check_space(item.space)
+    check_key(item.key)
 
 
 def check_hold(item: HoldRequest | HoldReply) -> None:

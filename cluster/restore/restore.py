@@ -37,6 +37,7 @@ from cluster.restore.decisions import REPLICA, SystemDocument, replay_decisions,
 from cluster.restore.erased import Erased, erased_later
 from cluster.restore.past import Past, Stretch, past_of
 from cluster.shard.apply.shelving import whole_record
+from cluster.shard.isolations import IsolationNote, LoggedIsolation, logged_in, store_note
 from cluster.shard.model.directory import Decisions
 from cluster.shard.model.document import STUB_FORMAT, decode_head, decode_record, waiting_of
 from cluster.shard.model.entries import FirstRow, decode_row, encode_row
@@ -320,10 +321,12 @@ class _Log:
         self._engine = engine
         self._terms: dict[LogIndex, Term] = {}
         """The first entry of each run, with its term."""
+        self._isolations: list[LoggedIsolation] = []
 
     def add(self, run: Run, batch: Batch) -> None:
         """Store some entries."""
         self._terms[run.first_index] = run.term
+        self._isolations += logged_in(run)
         put_entries(self._shard, run, batch)
 
     def end(self, batch: Batch) -> None:
@@ -341,6 +344,7 @@ class _Log:
             if index > past.point:
                 term = next(term for first, term in reversed(starts) if first <= index)
                 put_entries(self._shard, Run(index, term, [encode(self._configuration(index))]), batch)
+        store_note(RecordStore(self._engine, self._shard), IsolationNote(tuple(self._isolations)), batch)
         self.found(past.point, begun[0], starts, begun[1], batch)
 
     def found(self, point: LogIndex, term: Term, starts: list[tuple[LogIndex, Term]], now_ms: int, batch: Batch) -> None:

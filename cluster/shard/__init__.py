@@ -5,6 +5,8 @@ Read in this order:
 
     replica              the replica: step, apply, housekeeping
     health               what can be wrong with a replica, what it may still do, and what ends it
+    halted               what a replica can tell about a command that has halted its shard
+    isolations           the isolated commands in the log, and promises not to run a command
     intake               operations of clients, from their arrival until they are answered
     refusals             answers to operations that do not run
     slewed_clock         the time of the shard: it never goes back and never stands still

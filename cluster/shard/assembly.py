@@ -13,6 +13,7 @@ from cluster.raft.events import Liveness
 from cluster.raft.messages import Configuration
 from cluster.shard.apply.applier import Applier, HandlerFailure, RunningMarker
 from cluster.shard.compaction import CompactionConfig
+from cluster.shard.isolations import Isolations
 from cluster.shard.members import Members
 from cluster.shard.messages.turn import Turn
 from cluster.shard.model.digest import AppliedDigest
@@ -167,6 +168,7 @@ def open_replica(
         members=members,
         log=log,
         stored=stored,
+        isolations=Isolations(records, log),
         cache=cache,
         batcher=Batcher(
             cache,

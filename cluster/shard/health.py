@@ -4,7 +4,8 @@ Two tables say all of it. `FORBIDS` lists what a replica in a condition may not 
 event begins and ends. Several conditions can hold at once; each has a reason for operators.
 
 A replica that may not lead still votes and acknowledges entries, so the shard keeps its quorum. Damaged and diverged state is
-replaced from the leader. A halt waits for an operator, since every replica that runs the same command halts too.
+replaced from the leader. So is a replica that has halted at a command, if another one has applied it; otherwise an operator
+isolates the command (`cluster.pump.replicas.halts`).
 """
 
 from __future__ import annotations
@@ -45,6 +46,8 @@ class Ability(Enum):
     """Append commands to the log as the leader."""
     APPLY = auto()
     """Apply committed entries."""
+    REPLAY = auto()
+    """Apply entries again that it had applied before a halt."""
     READ = auto()
     """Answer reads that need not be the newest."""
     COMPARE = auto()
@@ -60,7 +63,7 @@ class HealthEvent(Enum):
     RETRY = auto()
     """What apply waits for may have arrived."""
     DECISIONS_CHANGED = auto()
-    """The system shard deployed code or isolated commands. A command that halted apply may be skipped now."""
+    """Code was deployed, or a command was isolated. A command that halted apply may be skipped now."""
     APPLY_FAILED = auto()
     STATE_UNREADABLE = auto()
     STATE_WRONG = auto()
@@ -76,11 +79,11 @@ class HealthEvent(Enum):
 
 
 FORBIDS: Mapping[Condition, frozenset[Ability]] = {
-    Condition.DAMAGED: frozenset({Ability.LEAD, Ability.PROPOSE, Ability.APPLY, Ability.READ, Ability.COMPARE}),
+    Condition.DAMAGED: frozenset(Ability) - {Ability.VOTE},
     Condition.HALTED: frozenset({Ability.LEAD, Ability.PROPOSE, Ability.APPLY, Ability.COMPARE}),
-    Condition.SILENT: frozenset({Ability.VOTE, Ability.LEAD, Ability.PROPOSE, Ability.APPLY, Ability.COMPARE}),
+    Condition.SILENT: frozenset(Ability) - {Ability.READ},
     Condition.DIVERGED: frozenset({Ability.LEAD, Ability.PROPOSE, Ability.READ}),
-    Condition.STALLED: frozenset({Ability.PROPOSE, Ability.APPLY}),
+    Condition.STALLED: frozenset({Ability.PROPOSE, Ability.APPLY, Ability.REPLAY}),
     Condition.NO_ROOM: frozenset({Ability.PROPOSE}),
     Condition.LOG_LOST: frozenset(),
 }
@@ -137,6 +140,7 @@ class Health:
         "may_lead",
         "may_propose",
         "may_read",
+        "may_replay",
         "may_vote",
         "no_room",
         "stalled",
@@ -157,6 +161,7 @@ class Health:
         self.may_lead = Ability.LEAD not in forbidden
         self.may_propose = Ability.PROPOSE not in forbidden
         self.may_apply = Ability.APPLY not in forbidden
+        self.may_replay = Ability.REPLAY not in forbidden
         self.may_read = Ability.READ not in forbidden
         self.may_compare = Ability.COMPARE not in forbidden
         wrong = [each for each in Condition if each in reasons and each is not Condition.NO_ROOM]

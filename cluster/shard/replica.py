@@ -12,7 +12,7 @@ What a replica may still do when something is wrong with it is in `cluster.shard
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 
 from cluster.empty import NO_ENTRIES, NO_ITEMS
 from cluster.errors import ApplyHalted, CodeMissing, InvalidRequest, PositionRewound, StorageDamaged
@@ -29,13 +29,15 @@ from cluster.raft.events import (
     SnapshotFailed,
     Transfer,
 )
-from cluster.raft.messages import AppendEntriesReply, Message, RequestVote, SnapshotMeta, TimeoutNow
+from cluster.raft.messages import AppendEntries, AppendEntriesReply, Message, RequestVote, SnapshotMeta, TimeoutNow
 from cluster.session.operations import Operation
 from cluster.shard.apply.applier import Applier
 from cluster.shard.archived import LogHold
 from cluster.shard.compaction import NOTHING_RETAINED, CompactionConfig, safe_floor
+from cluster.shard.halted import discard_if_overruled
 from cluster.shard.health import WELL, HealthEvent
 from cluster.shard.intake import Intake
+from cluster.shard.isolations import Isolations
 from cluster.shard.leader_transfer import LeaderTransfer
 from cluster.shard.members import Members
 from cluster.shard.messages.divergence import AppliedItem
@@ -43,7 +45,7 @@ from cluster.shard.messages.turn import RaftItem, StreamKey, Turn
 from cluster.shard.model.digest import AppliedDigest
 from cluster.shard.model.directory import Isolated
 from cluster.shard.model.document import LiveDocument
-from cluster.shard.model.entries import SPLIT_MARK
+from cluster.shard.model.entries import ISOLATING_MARK, SPLIT_MARK, Isolation, isolations_in
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.snapshot import ShardMetadata, StoredShard
 from cluster.shard.persistence.split_data import SplitStaging
@@ -78,6 +80,7 @@ class ShardReplica:
         "_old",
         "_on_decisions",
         "_removed",
+        "_replay_to",
         "announced_leader",
         "applied",
         "archive",
@@ -88,6 +91,8 @@ class ShardReplica:
         "id",
         "intake",
         "interval_changed",
+        "isolation_ready",
+        "isolations",
         "log",
         "malformed_messages",
         "members",
@@ -112,6 +117,7 @@ class ShardReplica:
         members: Members,
         log: ShardLog,
         stored: StoredShard,
+        isolations: Isolations,
         cache: DocumentCache,
         batcher: Batcher,
         applier: Applier,
@@ -144,6 +150,11 @@ class ShardReplica:
         """Whether it was at rest when the pump last looked at it, and has had the same role, term and leader since."""
 
         self.applied = log.snapshot.index
+        self._replay_to = self.applied
+        """The last entry before the one at which apply halted. A halted replica replays its log up to here."""
+        self.isolations = isolations
+        self.isolation_ready = False
+        """Whether the command at which it has halted may be isolated, as soon as this replica leads. The pump sets it."""
         self.stored = stored
         self.cache = cache
         self.fanout = fanout
@@ -178,6 +189,30 @@ class ShardReplica:
     def serves(self) -> bool:
         """Whether this replica may answer reads and writes as the leader."""
         return self.leads and self.health.may_lead
+
+    @property
+    def may_campaign(self) -> bool:
+        """Whether this replica may become and stay the leader. A halted one may, to commit an isolation."""
+        health = self.health
+        if health.may_lead or health.suspected_offset is None or not health.may_replay:
+            return health.may_lead
+        return self.isolation_ready or any(each.index > self.raft.commit_index for each in self.isolations.logged)
+
+    @property
+    def next_index(self) -> LogIndex:
+        """The entry that apply waits for, or has halted at."""
+        return LogIndex(max(self.applied, self._replay_to) + 1)
+
+    @property
+    def wants_snapshot(self) -> bool:
+        """Whether its own log cannot bring this replica further: it is damaged, or has halted at a command."""
+        return bool(self.health.damaged) or self.health.suspected_offset is not None
+
+    @property
+    def snapshot_index_min(self) -> LogIndex:
+        """The oldest snapshot that helps a replica which `wants_snapshot`."""
+        applied = self.raft.applied_index
+        return applied if self.health.damaged else max(applied, self.next_index)
 
     @property
     def digest(self) -> AppliedDigest:
@@ -216,7 +251,7 @@ class ShardReplica:
         log that asks for votes cannot win without the entries that are here. Then this replica campaigns instead and replicates
         those entries. It steps down afterwards, because it may not serve.
         """
-        if not self.health.may_vote or not (self.health.may_lead or self.leads or self._must_campaign):
+        if not self.health.may_vote or not (self.health.may_lead or self.leads or self._must_campaign or self.may_campaign):
             return _NEVER
         return self.raft.deadline_ms
 
@@ -255,7 +290,9 @@ class ShardReplica:
     @property
     def apply_waits(self) -> bool:
         """Whether there are committed entries that can be applied now."""
-        return self.applied < self.raft.commit_index and self.health.may_apply
+        if self.health.may_apply:
+            return self.applied < self.raft.commit_index
+        return self.applied < self._replay_to and self.health.may_replay
 
     @property
     def is_used(self) -> bool:
@@ -275,8 +312,8 @@ class ShardReplica:
 
     @property
     def incomplete(self) -> bool:
-        """Whether something must be fetched from other replicas: state that is damaged or only partly here, or history."""
-        return bool(self.health.damaged) or self.stored.partial is not None or self.stored.lacking is not None
+        """Whether something must be fetched from other replicas: a snapshot, the rest of one, or history."""
+        return self.wants_snapshot or self.stored.partial is not None or self.stored.lacking is not None
 
     @property
     def reads_await_confirmation(self) -> bool:
@@ -333,7 +370,7 @@ class ShardReplica:
 
     def _process(self, sender: ReplicaId, message: Message, now_ms: float, turn: Turn) -> None:
         kind = type(message)
-        if kind is TimeoutNow and not self.health.may_lead:
+        if kind is TimeoutNow and not self.may_campaign:
             return  # it would lead and serve nobody; the leader tries the next voter
         if isinstance(message, AppendEntriesReply) and message.rejected:
             short = short_log_of(self, sender, message)
@@ -349,6 +386,8 @@ class ShardReplica:
         """Pass an event to Raft and add its effects to the turn."""
         if not self.health.may_vote:
             return Effects()
+        isolations = self.isolations
+        commit_before = self.raft.commit_index if isolations.logged else 0
         try:
             effects = self.raft.step(event, now_ms)
         except InvalidRequest:
@@ -363,6 +402,12 @@ class ShardReplica:
         if persist is not None:
             self.log.persist(turn.batch, persist)
             turn.persisted.append((self.id, persist.term, persist.sequence))
+            try:
+                isolations.log_changed(persist.runs, turn.batch)
+            except StorageDamaged as error:
+                self.silence(error, turn)
+        if isolations.logged:
+            self._follow_isolations(effects, commit_before)
         if effects.configuration is not None:
             self._removed = self._removed | self.members.adopt(effects.configuration)
             if self.cache.directory.compilations.voters_changed():
@@ -389,6 +434,17 @@ class ShardReplica:
             self.digest.retell()
             self._on_role_change(turn)
         return effects
+
+    def _follow_isolations(self, effects: Effects, commit_before: int) -> None:
+        """Keep followers from running an isolated command, and end a halt whose isolation was just committed."""
+        isolations, commit = self.isolations, self.raft.commit_index
+        for sent in (effects.send_now, effects.send_after_persist):
+            for place, (receiver, message) in enumerate(sent):
+                if isinstance(message, AppendEntries):
+                    sent[place] = (receiver, isolations.limit_commit(message))
+        decided = [each.isolation.index for each in isolations.logged if commit_before < each.index <= commit]
+        if self.health.suspected_offset is not None and self.next_index in decided:
+            self.health = self.health.after(HealthEvent.DECISIONS_CHANGED)
 
     def silence(self, error: StorageDamaged, turn: Turn) -> None:
         """The log, or a message about it, contradicts Raft's guarantees. This replica takes no part in Raft any more. Other
@@ -476,7 +532,8 @@ class ShardReplica:
             self._note_damage(turn)
         if self.fanout.owes:
             self.fanout.serve_answered(turn)
-        if self.leads and self.intake.led_term is None and self.raft.term_of(self.applied) == self.raft.term:
+        begins = self.leads and self.intake.led_term is None and self.applied == self.raft.applied_index  # not during a replay
+        if begins and self.raft.term_of(self.applied) == self.raft.term:
             self.intake.lead(self.raft.term)
         if self.applied - self._compact_looked_at >= self._compaction.every_entries:
             self.compact(now_ms, turn)
@@ -484,8 +541,10 @@ class ShardReplica:
     def _apply_some(self, now_ms: float, turn: Turn, expired: Callable[[], bool]) -> bool:
         """Apply the entries of one read of the log. False when apply must stop for this turn."""
         first = LogIndex(self.applied + 1)
+        last = self.raft.commit_index if self.health.may_apply else self._replay_to
+        applied_before = self.raft.applied_index
         try:
-            runs = self.raft.entries(first, self.raft.commit_index, APPLY_READ_BYTES)
+            runs = self.raft.entries(first, last, APPLY_READ_BYTES)
         except StorageDamaged as error:
             self.silence(error, turn)
             return False
@@ -497,8 +556,9 @@ class ShardReplica:
                 elif not self._apply_entry(index, run.term, payload, now_ms, turn):
                     return False
                 self.applied = index
-                self.raft.applied_to(index)
-                if self.archive is not None:
+                if index >= applied_before:
+                    self.raft.applied_to(index)
+                if self.archive is not None and index > applied_before:
                     self.archive.grew(index, len(payload))
                 if expired() and index > self.cache.written_through:  # skipping entries is cheaper than reading them again
                     return False
@@ -510,16 +570,14 @@ class ShardReplica:
         try:
             if payload[0] == SPLIT_MARK:
                 return apply_split(self, index, term, payload, turn)
-            changed = self._applier.apply(index, payload, proposed.origins if proposed else None, turn, now_ms)
-        except CodeMissing as error:
-            self.health = self.health.after(HealthEvent.CODE_MISSING, error.message)
-            self.raft.apply_stalled()
-            return False
-        except StorageDamaged as error:
-            self.found_unreadable(error.message, turn)
-            return False
-        except ApplyHalted as error:
-            self._halt(error, turn)
+            isolated: Mapping[int, Isolation] = NO_ENTRIES
+            if self.isolations.logged or self.isolations.promises or payload[0] == ISOLATING_MARK:
+                isolated = self._look_ahead(index, term, payload, turn)
+                if self.health.damaged:
+                    return False
+            changed = self._applier.apply(index, payload, proposed.origins if proposed else None, turn, now_ms, isolated)
+        except (ApplyHalted, CodeMissing, StorageDamaged) as error:
+            self._stop_apply(error, now_ms, turn)
             return False
         if proposed is not None:
             self.intake.applied(proposed, turn)
@@ -530,15 +588,54 @@ class ShardReplica:
                 self._on_decisions(live, turn)
         return True
 
+    def _look_ahead(self, index: LogIndex, term: Term, payload: bytes, turn: Turn) -> Mapping[int, Isolation]:
+        """The isolated commands of an entry. If the entry isolates an earlier command, check that this replica has not run it.
+
+        Raises ApplyHalted or StorageDamaged.
+        """
+        for isolation in isolations_in(payload):
+            # Behind a recovery or restore, all replicas descend from one state.
+            if isolation.index < index and self.raft.configuration.lineage.fork < index:
+                discard_if_overruled(self, isolation, turn)
+            self.isolations.newest = isolation
+        return self.isolations.of_entry(index, term, payload, self.raft.commit_index)
+
+    def _stop_apply(self, error: ApplyHalted | CodeMissing | StorageDamaged, now_ms: float, turn: Turn) -> None:
+        """The next entry cannot be applied."""
+        if isinstance(error, CodeMissing):
+            self.health = self.health.after(HealthEvent.CODE_MISSING, error.message)
+            self.raft.apply_stalled()
+        elif isinstance(error, StorageDamaged):
+            self.found_unreadable(error.message, turn)
+        else:
+            suspect = error.details.get("suspect")
+            self._replay_to = self.applied
+            self.isolation_ready = False
+            self.health = self.health.after(HealthEvent.APPLY_FAILED, error.message, None if suspect is None else int(suspect))
+            self.intake.answer_all(turn)
+        if self._applier.within_entry:
+            self._rewind(now_ms, turn)
+
+    def _rewind(self, now_ms: float, turn: Turn) -> None:
+        """Return to the stored records and replay the log, as after a restart: the cache was discarded within an entry."""
+        self.intake.clock.raise_to(self._applier.now_ms, now_ms)
+        self.intake.stop_leading()
+        self.intake.answer_all(turn)
+        self.applied = self.log.snapshot.index
+        self.cache.lineage = self.raft.configuration_at(self.applied).lineage
+        self.split_staging = self.cache.on_change = None
+        self._applier.now_ms = 0
+        self._applier.within_entry = False
+        self.digest.restart(self.applied)
+
     def set_room(self, no_room: str) -> None:
         """no_room: why the node's disk takes no entries now; empty if it does."""
         self.health = self.health.after(HealthEvent.ROOM_GONE if no_room else HealthEvent.ROOM_BACK, no_room)
 
     def _halt(self, error: ApplyHalted, turn: Turn) -> None:
-        """This node cannot go on with the shard. Clients that wait ask the next leader."""
-        suspect = error.details.get("suspect")
-        offset = int(suspect) if suspect is not None else None
-        self.health = self.health.after(HealthEvent.APPLY_FAILED, error.message, offset)
+        """This node cannot run a document's code outside of apply. Clients that wait ask the next leader."""
+        if not self.health.halted:
+            self.health = self.health.after(HealthEvent.APPLY_FAILED, error.message)
         self.intake.answer_all(turn)
 
     def found_unreadable(self, what: str, turn: Turn) -> None:
@@ -574,8 +671,6 @@ class ShardReplica:
         if it returns False, because it stopped when `expired()`.
         """
         self.retry_apply()
-        if self._applier.within_entry:
-            return True
         try:
             if self._on_decisions is not None:
                 self._on_decisions(self.cache.get(SYSTEM_SPACE, SYSTEM_KEY), turn)
@@ -596,13 +691,13 @@ class ShardReplica:
     def decisions_changed(self, isolated: list[Isolated]) -> bool:
         """There is new code, or commands were isolated: apply may be able to go on. Returns whether it waited.
 
-        A halt within an entry needs a restart. A replica that ran a command before it was isolated has a state that no other
-        replica will have, so its state is replaced.
+        isolated: by the system document, as releases before 0.4 do it. A replica that ran such a command has a state that no
+        other replica will have, so its state is replaced.
         """
-        if isolated and any(item.shard == self.id and item.index <= self.applied for item in isolated):
+        if isolated and any(item.shard == self.id and item.index <= self.raft.applied_index for item in isolated):
             self.health = self.health.after(HealthEvent.STATE_WRONG, "it had passed a command that is isolated now")
         waited = not self.health.may_apply
-        if self._applier.within_entry or not self.health.may_vote:
+        if not self.health.may_vote:
             self.retry_apply()
         elif waited:
             self.health = self.health.after(HealthEvent.DECISIONS_CHANGED)
@@ -616,17 +711,15 @@ class ShardReplica:
         return stalled
 
     def save_all(self, turn: Turn) -> None:
-        """Write all records, so that the stored shard stands at the applied index. Nothing is written if apply stopped within
-        an entry, because a record would claim the whole entry.
-        """
-        if self._applier.within_entry or self.health.damaged:
+        """Write all records, so that the stored shard stands at the applied index."""
+        if self.health.damaged:
             return
         self.cache.save_all(turn.batch)
         self.stored.save_metadata(ShardMetadata(self.time_ms), turn)
 
     def save_some(self, through: LogIndex, turn: Turn) -> bool:
         """Write some of the records that lack entries up to `through`. Returns whether that was the rest."""
-        if self._applier.within_entry or self.health.damaged:
+        if self.health.damaged:
             return True
         return self.cache.save_some(through, turn.batch)
 
@@ -644,14 +737,15 @@ class ShardReplica:
         self._applier.now_ms = 0
         self.intake.clock.raise_to(metadata.now_ms, now_ms)
         self.health = self.health.after(HealthEvent.SNAPSHOT_INSTALLED)
-        self._applier.within_entry = False
+        self._replay_to = meta.index
+        self.isolations.snapshot_installed(meta.index, turn.batch)
         self.digest.restart(meta.index)
 
     def cut_old_log(self, now_ms: float, turn: Turn) -> bool:
         """Cut what was applied before the last call, however little it is. Returns whether anything was left of that."""
         old, self._old = min(self._old, self.applied), self.applied  # a snapshot may have stood before the last call
         lasts = old > self.log.snapshot.index
-        if lasts and self.health.may_apply and not (self.health.damaged or self._applier.within_entry):
+        if lasts and self.health.may_apply:
             self.retention = self.retention.forget_before(old)
             self.compact(now_ms, turn, old)
         return lasts

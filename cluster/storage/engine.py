@@ -50,6 +50,11 @@ class Batch:
         self.operations.append((family, start, None, end))
         self.bytes += len(start) + len(end)
 
+    def truncate(self, operations: int, size: int) -> None:
+        """Drop the changes that were added since the batch had so many operations and bytes."""
+        del self.operations[operations:]
+        self.bytes = size
+
     def extend(self, other: Batch) -> None:
         self.operations.extend(other.operations)
         self.bytes += other.bytes

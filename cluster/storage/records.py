@@ -41,6 +41,7 @@ _KINDS = (
     keys.SHARD_WRITTEN,
     keys.SHARD_ARCHIVED,
     keys.SHARD_CUT,
+    keys.SHARD_ISOLATIONS,
 )
 
 
@@ -120,8 +121,8 @@ class RecordStore:
 
     def transfer_note(self, kind: int) -> bytes | None:
         """A note of the shard, in its own encoding: about a snapshot that is being received (SHARD_PARTIAL), missing history
-        (SHARD_LACKING), damage (SHARD_DAMAGED), documents that leave it (SHARD_LEAVING), the archive (SHARD_ARCHIVED), or
-        histories without a beginning (SHARD_CUT). Raises StorageDamaged.
+        (SHARD_LACKING), damage (SHARD_DAMAGED), documents that leave it (SHARD_LEAVING), the archive (SHARD_ARCHIVED),
+        histories without a beginning (SHARD_CUT), or isolated commands (SHARD_ISOLATIONS). Raises StorageDamaged.
         """
         return self._load(kind)
 

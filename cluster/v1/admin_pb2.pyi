@@ -4278,6 +4278,7 @@ class Halted(_message.Message):
     DOCUMENT_FIELD_NUMBER: _builtins.int
     CAUSE_FIELD_NUMBER: _builtins.int
     NODE_ID_FIELD_NUMBER: _builtins.int
+    KIND_FIELD_NUMBER: _builtins.int
     shard_id: _builtins.int
     """The shard."""
     raft_index: _builtins.int
@@ -4288,6 +4289,12 @@ class Halted(_message.Message):
     """Why."""
     node_id: _builtins.str
     """The node."""
+    kind: _builtins.str
+    """The kind of halt, which determines the remedy; empty before release 0.4. At a command: "asking" (the other replicas),
+    "rebuilding" (from one that has applied it), "command" (it must be isolated), "isolating", "quorum" (too few voters to
+    isolate it), "system" (it is in shard 0). Otherwise: "code" (this node cannot run it), "log" (it contradicts Raft's
+    guarantees), "damaged", "diverged", "stalled", "lost", "lagging".
+    """
     @_builtins.property
     def document(self) -> _documents_pb2.Document:
         """The command's document."""
@@ -4301,10 +4308,11 @@ class Halted(_message.Message):
         document: _documents_pb2.Document | None = ...,
         cause: _builtins.str = ...,
         node_id: _builtins.str = ...,
+        kind: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["document", b"document"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cause", b"cause", "document", b"document", "node_id", b"node_id", "offset", b"offset", "raft_index", b"raft_index", "shard_id", b"shard_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cause", b"cause", "document", b"document", "kind", b"kind", "node_id", b"node_id", "offset", b"offset", "raft_index", b"raft_index", "shard_id", b"shard_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -4477,6 +4485,7 @@ class PoisonCommandRequest(_message.Message):
     RAFT_INDEX_FIELD_NUMBER: _builtins.int
     OFFSET_FIELD_NUMBER: _builtins.int
     CAUSE_FIELD_NUMBER: _builtins.int
+    UNSAFE_FIELD_NUMBER: _builtins.int
     shard_id: _builtins.int
     """The shard."""
     raft_index: _builtins.int
@@ -4485,6 +4494,10 @@ class PoisonCommandRequest(_message.Message):
     """The command's offset in the entry."""
     cause: _builtins.str
     """Why, for the audit."""
+    unsafe: _builtins.bool
+    """Go on although a replica may have applied the command. Acknowledged commands of the document may be lost then, and its
+    epoch rises. Without it, such a call fails with ISOLATION_UNSAFE.
+    """
     def __init__(
         self,
         *,
@@ -4492,10 +4505,11 @@ class PoisonCommandRequest(_message.Message):
         raft_index: _builtins.int = ...,
         offset: _builtins.int = ...,
         cause: _builtins.str = ...,
+        unsafe: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cause", b"cause", "offset", b"offset", "raft_index", b"raft_index", "shard_id", b"shard_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cause", b"cause", "offset", b"offset", "raft_index", b"raft_index", "shard_id", b"shard_id", "unsafe", b"unsafe"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -4508,18 +4522,26 @@ class PoisonCommandResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     DOCUMENT_FIELD_NUMBER: _builtins.int
+    PENDING_FIELD_NUMBER: _builtins.int
+    EPOCH_FIELD_NUMBER: _builtins.int
+    pending: _builtins.bool
+    """The isolation has begun and is not committed yet. Repeat the call to learn how it ends."""
+    epoch: _builtins.int
+    """The document's new epoch; 0 if it keeps its epoch."""
     @_builtins.property
     def document(self) -> _documents_pb2.Document:
-        """The document that is frozen now."""
+        """The document that is frozen."""
 
     def __init__(
         self,
         *,
         document: _documents_pb2.Document | None = ...,
+        pending: _builtins.bool = ...,
+        epoch: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["document", b"document"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["document", b"document"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["document", b"document", "epoch", b"epoch", "pending", b"pending"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -21,7 +21,8 @@ from tests.cli.terminal import environment
 from tests.gateway.serving import eventually
 
 VISITS = {"space": "counter", "key": "visits"}
-HALTED = {"shard_id": 3, "raft_index": 1042, "offset": 1, "cause": "it ended the process twice", "node_id": "n2"}
+OLD_HALTED = {"shard_id": 3, "raft_index": 1042, "offset": 1, "document": VISITS, "cause": "it ended twice", "node_id": "n2"}
+HALTED = {**OLD_HALTED, "kind": "command"}
 ISOLATE = ("shards", "isolate", "3", "1042", "1", "--reason", "runs for ever", "--json")
 MOVE = ("shards", "move", "3", "--from", "n1", "--to", "n4", "--json")
 
@@ -35,8 +36,27 @@ async def test_isolate_asks_a_node_that_has_halted_even_if_another_is_named(tmp_
         assert (done.code, done.json["isolated"], done.json["asked"]) == (Exit.DONE, True, "n2")
         assert done.json["document"] == "counter/visits"
         (asked,) = nodes[1].asked("PoisonCommand")
-        assert asked == {"shard_id": 3, "raft_index": 1042, "offset": 1, "cause": "runs for ever"}
+        assert asked == {"shard_id": 3, "raft_index": 1042, "offset": 1, "cause": "runs for ever", "unsafe": False}
         assert nodes[0].asked("PoisonCommand") == nodes[2].asked("PoisonCommand") == []
+
+
+async def test_isolate_waits_for_the_commit_and_reports_a_higher_epoch(tmp_path: Path) -> None:
+    async with scripted("n2") as (node,):
+        node.answers["ListHalted"] = [{"halted": [HALTED]}]
+        node.answers["PoisonCommand"] = [{"document": VISITS, "pending": True}, {"document": VISITS, "epoch": 10_002}]
+        done = await typed(node, tmp_path, *ISOLATE, "--unsafe")
+        assert (done.code, done.json["epoch"]) == (Exit.DONE, 10_002)
+        assert [asked["unsafe"] for asked in node.asked("PoisonCommand")] == [True, True]
+
+
+async def test_isolate_does_not_let_an_older_node_overrule_a_replica(tmp_path: Path) -> None:
+    async with scripted("n1", "n2") as nodes:
+        nodes[0].answers["ListHalted"] = [{"halted": []}]
+        nodes[1].answers["ListHalted"] = [{"halted": [OLD_HALTED]}]
+        nodes[1].answers["GetShardConfiguration"] = [{"members": [{"node_id": "n1"}, {"node_id": "n2"}]}]
+        refused = await typed(nodes[0], tmp_path, *ISOLATE)
+        assert (refused.code, refused.json["error"]["reason"]) == (Exit.REFUSED, "COMMAND_APPLIED")
+        assert nodes[1].asked("PoisonCommand") == []
 
 
 async def test_isolate_without_a_halted_node_is_refused_and_names_unreachable_nodes(tmp_path: Path) -> None:

@@ -13,6 +13,7 @@ def abilities(health: Health) -> set[Ability]:
         Ability.LEAD: health.may_lead,
         Ability.PROPOSE: health.may_propose,
         Ability.APPLY: health.may_apply,
+        Ability.REPLAY: health.may_replay,
         Ability.READ: health.may_read,
         Ability.COMPARE: health.may_compare,
     }
@@ -29,8 +30,8 @@ def test_a_well_replica_may_do_everything() -> None:
     [
         (HealthEvent.STATE_UNREADABLE, {Ability.VOTE}),
         (HealthEvent.STATE_WRONG, {Ability.VOTE}),
-        (HealthEvent.APPLY_FAILED, {Ability.VOTE, Ability.READ}),
-        (HealthEvent.DIVERGENCE_FOUND, {Ability.VOTE, Ability.APPLY, Ability.COMPARE}),
+        (HealthEvent.APPLY_FAILED, {Ability.VOTE, Ability.REPLAY, Ability.READ}),
+        (HealthEvent.DIVERGENCE_FOUND, {Ability.VOTE, Ability.APPLY, Ability.REPLAY, Ability.COMPARE}),
         (HealthEvent.CODE_MISSING, {Ability.VOTE, Ability.LEAD, Ability.READ, Ability.COMPARE}),
         (HealthEvent.COPIES_MISSING, {Ability.VOTE, Ability.LEAD, Ability.READ, Ability.COMPARE}),
         (HealthEvent.LOG_CONTRADICTED, {Ability.READ}),

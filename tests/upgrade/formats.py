@@ -71,6 +71,8 @@ _SINCE_4 = {
     "Configuration.lines": "0.4.0: empty until a recovery or restore numbers its line; after that, older releases are refused",
     "LogPart.lines": "0.4.0: likewise, and the object then has archive format 2",
     "BaseEnd.lines": "0.4.0: likewise",
+    **dict.fromkeys(("HaltQuery", "HaltReply"), "0.4.0: sent only to nodes that speak version 4 of the peer protocol"),
+    **dict.fromkeys(("isolat* *", "SHARD_ISOLATIONS"), "0.4.0: only with log semantics 4, which older releases refuse"),
     "command require": "0.4.0: sent only while all nodes know it; after that, older releases are refused",
 }
 ADDED: Mapping[str, Mapping[str, str]] = {
@@ -337,6 +339,7 @@ CHECKED: Mapping[str, Callable[[int], Mapping[str, Any]]] = {
     "Configuration": _configuration,
     "Division": lambda number: {"semantics": LOG.written},
     "Entry": lambda number: {"semantics": LOG.written},
+    "IsolatingEntry": lambda number: {"semantics": LOG.written},
     "Record": lambda number: {"format": RECORD.written},
     "SplitEntry": lambda number: {"semantics": LOG.written},
     "_Wire": lambda number: {"format": BUNDLE.written},
@@ -483,6 +486,14 @@ def _first_rows(entries: str) -> Iterator[Format]:
         yield Format("first history row", STORE, first, encode, at(f"{entries}:decode_first_row"))
 
 
+def _isolations(entries: str) -> Iterator[Format]:
+    """Isolations in a shard's log; not in releases before 0.4."""
+    with suppress(AttributeError):
+        entry, encode = at(f"{entries}:IsolatingEntry"), at(f"{entries}:encode_entry")
+        yield Format("isolating entry", LOG, entry, encode, at(f"{entries}:decode_entry"))
+        yield _packed("isolation note", STORE, "cluster.shard.isolations:IsolationNote")
+
+
 def _archive() -> Iterator[Format]:
     """What is in the objects of an archive. Log entries and records are there as nodes store them."""
     try:
@@ -590,6 +601,7 @@ def formats() -> list[Format]:
         _packed("snapshot position", STORE, "cluster.raft.messages:SnapshotMeta"),
         Format("history row", STORE, at(f"{entries}:HistoryRow"), at(f"{entries}:encode_row"), at(f"{entries}:decode_row")),
         *_first_rows(entries),
+        *_isolations(entries),
         _packed("node identity", STORE, "cluster.storage.format:NodeIdentity"),
         _packed("held replica", STORE, "cluster.pump.node_metadata:Held"),
         Format(

@@ -7,14 +7,17 @@ from collections.abc import Iterator
 from cluster.access import Role
 from cluster.errors import ClusterError, CommandApplied, InvalidRequest, IsolationUnsafe, LogLost
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, Principal, ShardId
-from cluster.node.admin.context import AdminContext, Row, list_limit
+from cluster.node.admin.context import AdminContext, Row, list_limit, wait_until
 from cluster.node.admin.node_calls import call_node
 from cluster.node.admin.status import lagging_replicas
+from cluster.pump.pump import Pump
+from cluster.pump.replicas.halts import HALTS_PROTOCOL_VERSION, Remedy
 from cluster.shard.apply.applier import HandlerFailure
+from cluster.shard.halted import halted_document, members_since
 from cluster.shard.messages.divergence import Divergence
-from cluster.shard.model.entries import decode_entry
+from cluster.shard.model.entries import RULES
 from cluster.shard.replica import ShardReplica
-from cluster.shard.system.program import OPERATOR
+from cluster.shard.system.program import OPERATOR, REASON_CHARACTERS_MAX, REQUIRE_CHANNEL
 
 
 async def list_halted(context: AdminContext, request: Row) -> Row:
@@ -25,11 +28,12 @@ async def list_halted(context: AdminContext, request: Row) -> Row:
     rows = [
         {
             "shard_id": replica.id,
-            "raft_index": replica.applied + 1,
+            "raft_index": replica.next_index,
             "offset": replica.health.suspected_offset or 0,
-            "document": _halted_at(replica),
+            "document": _document_row(replica),
             "cause": replica.health.cause,
             "node_id": pump.node,
+            "kind": _kind_of(pump, replica),
         }
         for replica in pump.replicas.values()
         if replica.health.cause
@@ -42,20 +46,28 @@ async def list_halted(context: AdminContext, request: Row) -> Row:
             "document": None,
             "cause": f"{LogLost.reason}: {lost.why}; {_replacement_of(pump.replicas.get(shard))}",
             "node_id": pump.node,
+            "kind": "lost",
         }
         for shard, lost in pump.lost.items()
     ]
     return {"halted": [*rows, *_lagging(context)]}
 
 
-def _halted_at(replica: ShardReplica) -> Row | None:
-    """The document of the command at which a replica has halted; None if it halted for another reason."""
-    offset = replica.health.suspected_offset
-    if offset is None:
-        return None
-    index = LogIndex(replica.applied + 1)
-    command = decode_entry(replica.raft.entries(index, index, 0)[0].payloads[0]).commands[offset]
-    return {"space": command.space, "key": command.key}
+def _kind_of(pump: Pump, replica: ShardReplica) -> str:
+    """Why a replica does not apply its log: see `Halted.kind` in admin.proto."""
+    health = replica.health
+    if not health.may_vote:
+        return "log"
+    if health.damaged:
+        return "damaged"
+    if health.suspected_offset is not None:
+        return pump.halts.remedy(replica, pump.now_ms).value
+    return "code" if health.halted else "diverged" if health.diverged else "stalled"
+
+
+def _document_row(replica: ShardReplica) -> Row | None:
+    document = halted_document(replica)
+    return None if document is None else {"space": document.space, "key": document.key}
 
 
 def _lagging(context: AdminContext) -> Iterator[Row]:
@@ -68,6 +80,7 @@ def _lagging(context: AdminContext) -> Iterator[Row]:
             "document": None,
             "cause": f"it lacks entries and does not take them from its leader on {context.pump.node}",
             "node_id": each.node,
+            "kind": "lagging",
         }
 
 
@@ -81,40 +94,66 @@ def _replacement_of(replica: ShardReplica | None) -> str:
 async def poison_command(context: AdminContext, request: Row) -> Row:
     """AdminService.PoisonCommand: isolate the command at which a shard has halted on this node.
 
-    Raises InvalidRequest, CommandApplied or IsolationUnsafe.
+    Raises InvalidRequest, CommandApplied, IsolationUnsafe or Unavailable; then nothing is changed.
     """
     pump = context.pump
-    shard = ShardId(request["shard_id"])
+    shard, index, offset = ShardId(request["shard_id"]), LogIndex(request["raft_index"]), request["offset"]
+    reason, unsafe = request["cause"], request.get("unsafe", False)
     if shard == SYSTEM_SHARD or pump.router.map.get(shard) is None:
         raise InvalidRequest(f"shard {shard} has no commands that can be isolated")
+    if len(reason) > REASON_CHARACTERS_MAX:
+        raise InvalidRequest(f"a reason has at most {REASON_CHARACTERS_MAX} characters, not {len(reason)}")
     replica = pump.replicas.get(shard)
-    index, offset = request["raft_index"], request["offset"]
-    if (
-        replica is None
-        or not replica.health.halted
-        or (replica.applied + 1, replica.health.suspected_offset) != (index, offset)
-    ):
-        raise InvalidRequest(
-            f"shard {shard} has not halted at command {offset} of entry {index} on node {pump.node}; "
-            "ask a node where it has (`moot status` says which)"
-        )
-    document = _halted_at(replica)
-    await _check_all_halted(context, replica, index)
-    payload = {"shard": shard, "index": index, "offset": offset, "reason": request["cause"]}
-    await context.system_document.send("isolate", payload)
-    return {"document": document}
+    if replica is None:
+        raise _not_halted(pump, shard, index, offset)
+
+    def halted() -> bool:
+        return (replica.next_index, replica.health.suspected_offset) == (index, offset)
+
+    def settled() -> bool:
+        """False while the replica asks the others, or tries the entry again."""
+        if halted():
+            return pump.halts.remedy(replica, pump.now_ms) is not Remedy.ASKING
+        return replica.next_index != index or not replica.apply_waits
+
+    await wait_until(settled)
+    if (logged := replica.isolations.find(index, offset, replica.raft.commit_index)) is not None:
+        return {"document": {"space": logged.space, "key": logged.key}, "epoch": logged.epoch}
+    if not halted():
+        raise _not_halted(pump, shard, index, offset)
+    document = _document_row(replica)
+    if pump.halts.old_peers:
+        await _check_all_halted(context, replica, index)
+        await context.system_document.send("isolate", {"shard": shard, "index": index, "offset": offset, "reason": reason})
+        return {"document": document}
+    pump.halts.check(replica, pump.now_ms, unsafe=unsafe)
+    if not RULES[pump.directory.semantics].isolates:
+        await context.system_document.send(REQUIRE_CHANNEL, {"protocol": HALTS_PROTOCOL_VERSION})
+    pump.halts.isolate(replica, reason, pump.now_ms, unsafe=unsafe)
+    return {"document": document, "pending": True}
 
 
-async def _check_all_halted(context: AdminContext, replica: ShardReplica, index: int) -> None:
-    """Raise CommandApplied or IsolationUnsafe unless every other replica has halted at this entry or an earlier one."""
-    leader = context.pump.routes.leader(replica.id)
-    if leader not in (None, replica.node):
-        raise CommandApplied(f"{leader} leads shard {replica.id} and has not halted at entry {index}")
-    for node in [node for _, node in replica.raft.configuration.places if node != replica.node]:
+def _not_halted(pump: Pump, shard: ShardId, index: int, offset: int) -> InvalidRequest:
+    return InvalidRequest(
+        f"shard {shard} has not halted at command {offset} of entry {index} on node {pump.node}; "
+        "ask a node where it has (`moot status` says which)"
+    )
+
+
+async def _check_all_halted(context: AdminContext, replica: ShardReplica, index: LogIndex) -> None:
+    """Raise CommandApplied or IsolationUnsafe unless every other replica has halted at this entry or an earlier one.
+
+    Nodes before release 0.4 make no promises, and learn of an isolation only from the system document.
+    """
+    for node in sorted(set(members_since(replica, index).values()) - {replica.node}):
         try:
             listed = await call_node(context.ask_node, node, "ListHalted", {}, str(OPERATOR))
         except ClusterError as error:
-            raise IsolationUnsafe(f"{node} does not answer, and may have acknowledged entry {index}", nodes=node) from error
+            raise IsolationUnsafe(
+                f"{node} does not answer, and may have acknowledged the command. Isolation without it needs release 0.4 on "
+                f"{', '.join(context.pump.halts.old_peers)}",
+                nodes=node,
+            ) from error
         rows = [row for row in listed["halted"] if (row["shard_id"], row["node_id"]) == (replica.id, node)]
         if not any(row["document"] is not None and row["raft_index"] <= index for row in rows):
             raise CommandApplied(f"the replica of shard {replica.id} on {node} has not halted at entry {index}")

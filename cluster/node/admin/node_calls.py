@@ -47,6 +47,8 @@ ADDED: Final = {
         "python_version": 3,
     },
     "ListNodes": {"nodes.vitals.files_short": 2},
+    "ListHalted": {"halted.kind": 3},
+    "PoisonCommand": {"pending": 3, "epoch": 3},
     "DeploySpace": {"warnings": 2},
     "GetUsage": {"steps_read": 2},
     "EraseDocument": {"archive_keeps_versions": 2},

@@ -172,7 +172,7 @@ class LogShipper:
             return []
         if begun is not None and (first != after + 1 or begun[0].lineage != replica.raft.configuration.lineage):
             return []
-        return replica.raft.entries(first, replica.applied, READ_BYTES)
+        return list(map(replica.isolations.for_archive, replica.raft.entries(first, replica.applied, READ_BYTES)))
 
     def _tell_of_cut(self, shard: ShardId) -> None:
         """Add a part without entries if all that the archive lacks were cut: no later entry may come to show the gap."""

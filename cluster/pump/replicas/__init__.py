@@ -8,6 +8,7 @@
 | `housekeeping.py` | sends replicas what they lack, compares their documents, and has them tidy up |
 | `peer_failures.py` | what follows when a peer's messages, process or heartbeats are gone |
 | `lagging.py` | finds replicas that lack entries and do not get them from their leader |
+| `halts.py` | finds the remedy for a replica that has halted at a command, and isolates the command |
 | `old_logs.py` | has logs cut that rest |
 | `unquiesce.py` | wakes quiescent groups, some at a time |
 | `lost_logs.py` | takes down replicas that lost their logs, and has them replaced |

@@ -9,6 +9,7 @@ from __future__ import annotations
 from cluster.pump.context import PumpContext
 from cluster.pump.divergence.detector import DivergenceDetector
 from cluster.pump.placement.agent import PlacementAgent
+from cluster.pump.replicas.halts import Halts
 from cluster.pump.replicas.lagging import LaggingReplicas
 from cluster.pump.replicas.lifecycle import ReplicaLifecycle
 from cluster.pump.replicas.old_logs import OldLogs
@@ -27,6 +28,7 @@ class Housekeeping:
         transfers: Transfers,
         divergences: DivergenceDetector,
         lifecycle: ReplicaLifecycle,
+        halts: Halts,
         lagging: LaggingReplicas,
         old_logs: OldLogs,
         placement: PlacementAgent,
@@ -36,6 +38,7 @@ class Housekeeping:
         self._transfers = transfers
         self._divergences = divergences
         self._lifecycle = lifecycle
+        self._halts = halts
         self._lagging = lagging
         self._old_logs = old_logs
         self._placement = placement
@@ -74,7 +77,7 @@ class Housekeeping:
         while untidy:
             shard = next(iter(untidy))
             replica = context.replicas[shard]
-            if replica.health.damaged and replica.leader_node is None:
+            if replica.wants_snapshot and replica.leader_node is None:
                 # It has no election timer, at which others find a sleeping leader again.
                 replica.handle(LivenessChanged(), now_ms, context.turn)
             if replica.incomplete:
@@ -84,6 +87,7 @@ class Housekeeping:
                     return
                 self._divergences.housekeep(replica, now_ms, context.turn)
             del untidy[shard]
+            self._halts.look_after(replica, now_ms)
             if self._placement.look_at(replica, now_ms) or replica.needs_housekeeping:
                 context.schedule.moved[shard] = None
             context.replica_changed(replica, now_ms)

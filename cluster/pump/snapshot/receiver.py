@@ -70,7 +70,7 @@ class SnapshotReceiver:
         if opening.receiver != replica.replica or opening.term < replica.raft.term or not _may_install(replica):
             _close(replica, opening.sender, opening.transfer, False, turn)
             return
-        if not replica.health.damaged and opening.point <= replica.raft.commit_index:
+        if not replica.wants_snapshot and opening.point <= replica.raft.commit_index:
             replica.stored.give_up(turn)
             self._incoming.pop(replica.id, None)  # a transfer from an earlier leader is not needed either
             _close(replica, opening.sender, opening.transfer, True, turn)
@@ -85,7 +85,7 @@ class SnapshotReceiver:
 
     def _make_ready(self, replica: ShardReplica, opening: SnapshotOpening, turn: Turn) -> bool:
         """Prepare a key generation for the chunks. False if the snapshot is older than what this replica has applied."""
-        least = replica.applied if replica.health.damaged else 0
+        least = replica.snapshot_index_min if replica.wants_snapshot else 0
         if not 0 <= opening.floor <= opening.point or opening.point < max(least, 1):
             return False
         partial = replica.stored.partial
@@ -148,10 +148,10 @@ class SnapshotReceiver:
         if end is None or end.meta.index != partial.point:
             return False
         resets = replica.raft.needs_snapshot(end.meta)
-        if not resets and not replica.health.damaged:
+        if not resets and not replica.wants_snapshot:
             replica.stored.give_up(turn)
             return True
-        if not resets and not replica.applied <= end.meta.index <= replica.raft.commit_index:
+        if not resets and not replica.snapshot_index_min <= end.meta.index <= replica.raft.commit_index:
             return False
         start, ends = replica.cache.interval
         whole_until = min(end.end, partial.interval_end or end.end)  # an earlier sender may have had a split that this lacks
@@ -198,14 +198,14 @@ class SnapshotReceiver:
                     self._pull(incoming, now_ms, turn, again=True)
 
     def look_after(self, replica: ShardReplica, turn: Turn) -> None:
-        """Ask the leader for a snapshot if a replica is damaged. Erase a partial one that is not needed. Called at
+        """Ask the leader for a snapshot if a replica wants one. Erase a partial one that is not needed. Called at
         housekeeping.
         """
         if replica.id in self._incoming:
             return
         partial = replica.stored.partial
         leader = replica.leader_node
-        if replica.health.damaged:
+        if replica.wants_snapshot:
             if leader is not None and _may_install(replica):
                 turn.send_bulk(leader, SnapshotRequest(replica.id, replica.replica))
         elif partial is not None and partial.point <= replica.raft.commit_index:

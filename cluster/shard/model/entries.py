@@ -173,6 +173,30 @@ class Entry(Struct, array_like=True, frozen=True):
     traces: list[tuple[int, bytes]] | None = None
 
 
+class Isolation(Struct, array_like=True, frozen=True):
+    """The decision that a command is answered with `Poisoned` instead of running, and that its document is frozen.
+
+    index, offset: the command. space, key: its document. before: the document's position before the command's entry.
+    epoch: the document's new epoch, if a replica may have applied the command; 0 if none has.
+    """
+
+    index: LogIndex
+    offset: int
+    space: str
+    key: str
+    reason: str
+    before: tuple[int, int]
+    epoch: int
+
+
+class IsolatingEntry(Entry, array_like=True, frozen=True):
+    """An entry with isolations (`cluster.shard.isolations`). A leader logs it without commands, behind the isolated command.
+    In the archive, the entry of that command carries the isolation too.
+    """
+
+    isolations: tuple[Isolation, ...] = ()
+
+
 class _EntryTime(Struct, array_like=True, frozen=True):
     """The beginning of an Entry; the rest is skipped, not read."""
 
@@ -235,11 +259,15 @@ class _RowPlace(Struct, array_like=True, frozen=True):
 SPLIT_MARK = 0
 """The first byte of an encoded SplitEntry. An entry with commands begins with the first byte of an array."""
 
+ISOLATING_MARK = 0x90 | len(IsolatingEntry.__struct_fields__)
+"""The first byte of an encoded IsolatingEntry: an array with so many members."""
+
 _FIRST_ROW_MARK = 0x90 | len(FirstRow.__struct_fields__)
 """The first byte of an encoded FirstRow: an array with so many members."""
 
 _encoder = msgspec.msgpack.Encoder()
 _decode_entry = of_msgpack(Entry, StorageDamaged, "a committed entry does not decode")
+_decode_isolating = of_msgpack(IsolatingEntry, StorageDamaged, "a committed entry does not decode")
 _decode_time = of_msgpack(_EntryTime, StorageDamaged, "a committed entry does not decode")
 _decode_split = of_msgpack(SplitEntry, StorageDamaged, "a committed division does not decode")
 _decode_place = of_msgpack(_RowPlace, StorageDamaged, "a history row does not decode")
@@ -255,9 +283,20 @@ def encode_entry(entry: Entry) -> bytes:
 
 def decode_entry(payload: bytes) -> Entry:
     """Decode a committed payload. Raises StorageDamaged if it is not what a leader encoded."""
-    entry = _decode_entry(payload)
+    entry = _decode_isolating(payload) if payload and payload[0] == ISOLATING_MARK else _decode_entry(payload)
     _check_semantics(entry.semantics)
     return entry
+
+
+def isolations_in(payload: bytes) -> tuple[Isolation, ...]:
+    """The isolations in an entry that is not empty. Raises StorageDamaged."""
+    return _decode_isolating(payload).isolations if payload[0] == ISOLATING_MARK else ()
+
+
+def with_isolations(payload: bytes, *added: Isolation) -> bytes:
+    """An entry of commands that also carries these isolations. Raises StorageDamaged."""
+    entry = _decode_isolating(payload)
+    return encode_entry(msgspec.structs.replace(entry, isolations=tuple(dict.fromkeys((*entry.isolations, *added)))))
 
 
 def entry_time_ms(payload: bytes) -> int:

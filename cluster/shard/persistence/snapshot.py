@@ -17,12 +17,12 @@ import msgspec
 from msgspec import Struct
 
 from cluster.errors import InvalidName, StorageDamaged
-from cluster.ids import LogIndex, ShardId
+from cluster.ids import DocumentId, LogIndex, ShardId
 from cluster.raft.messages import HardState, SnapshotMeta
 from cluster.shard.archived import Archived
 from cluster.shard.messages.turn import Turn
 from cluster.shard.model.document import decode_head, waiting_of
-from cluster.shard.model.entries import decode_first_row, is_cut, row_index
+from cluster.shard.model.entries import Isolation, decode_first_row, is_cut, row_index
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.erased_history import erase_ahead, erased_through, erases, is_erasure
 from cluster.shard.persistence.last_rows import as_first
@@ -376,6 +376,12 @@ class StoredShard:
             codes += [head.code_hash for head in map(decode_head, filter(None, (row.record, row.later))) if head.alive]
             for code_hash in filter(None, codes):
                 self._cache.directory.name_code(code_hash, batch)
+
+    def replace_history(self, document: DocumentId, isolation: Isolation, applied: LogIndex, batch: Batch) -> None:
+        """Delete a document's history from the entry of an isolated command on, and have it fetched from other replicas."""
+        epoch, index = isolation.before
+        self._history.cut(batch, document, epoch, index + 1)
+        self._lack(LogIndex(isolation.index - 1), applied, 0, batch)
 
     def lack_next(self, turn: Turn) -> None:
         """Lack one more entry, which only the shard's other replicas have. So all of the history must come from them."""

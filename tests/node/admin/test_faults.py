@@ -8,11 +8,10 @@ from typing import Any, cast
 import pytest
 
 from cluster.access import NO_ACCESS, Access, Grant, NodeAccess, Role
-from cluster.errors import CommandApplied
 from cluster.gossip.messages import State
 from cluster.ids import NodeId, ShardId
 from cluster.node.admin.context import AdminContext, Row
-from cluster.node.admin.faults import list_divergences, list_halted, poison_command
+from cluster.node.admin.faults import list_divergences, list_halted
 from cluster.session.operations import Kind
 from cluster.shard.health import HealthEvent
 from cluster.shard.messages.divergence import Divergence, Remedy
@@ -44,19 +43,6 @@ async def test_the_document_whose_command_ends_processes_is_named() -> None:
     world.run_until(lambda: replica.raft.commit_index > replica.applied)
     (found,) = await halted(halts)
     assert (found["document"], found["offset"]) == ({"space": "tally", "key": "a"}, 0)
-
-
-async def test_a_command_that_other_replicas_have_applied_is_not_isolated() -> None:
-    world = World(shards=1)
-    client = world.start("a")
-    weak = world.others(world.leader("a"))[0]
-    index = world.leader("a").pump.replicas[SHARD].raft.last_index + 1
-    weak.marker.suspects[SHARD, index] = 0
-    client.result(Kind.SEND, "a", "add", {"amount": 4})
-    world.run_until(lambda: bool(weak.pump.replicas[SHARD].health.halted))
-    context = cast(AdminContext, SimpleNamespace(pump=weak.pump))
-    with pytest.raises(CommandApplied):
-        await poison_command(context, {"shard_id": SHARD, "raft_index": index, "offset": 0, "cause": "test"})
 
 
 SECURE = Access(

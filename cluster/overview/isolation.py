@@ -1,0 +1,73 @@
+"""Isolates a command that has halted a shard: the logic of `moot shards isolate`."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+from cluster.errors import ClusterError, CommandApplied, IsolationUnsafe, NotHalted, OutcomeUnknown
+from cluster.overview.calls import Place, ask_all, ask_one
+from cluster.overview.gateways import gateways
+from cluster.overview.rows import value_of
+
+CALL_TIMEOUT_S: Final = 30.0
+POLL_S: Final = 0.25
+POLLS_MAX: Final = 120
+
+
+@dataclass(frozen=True, slots=True)
+class Isolated:
+    """A command that is isolated. node: the one that was asked. epoch: the document's new epoch; 0 if it has kept its epoch."""
+
+    node: str
+    document: str | None
+    epoch: int
+
+
+async def isolate(
+    addresses: Sequence[Place], shard: int, index: int, offset: int, reason: str, *, unsafe: bool = False
+) -> Isolated:
+    """Isolate a command through a node that has halted at it, and wait until that is committed.
+
+    unsafe: go on although a replica may have applied the command. Raises NotHalted, CommandApplied, IsolationUnsafe,
+    Unavailable if the shard has no majority, and OutcomeUnknown if the isolation has begun and is not committed in time.
+    """
+    places = await gateways(addresses)
+    answers = await ask_all(places, "ListHalted")
+    rows = {
+        node: row
+        for node, answer in answers.items()
+        if not isinstance(answer, ClusterError)
+        for row in answer.halted
+        if (row.shard_id, row.node_id) == (shard, node) and row.HasField("document")
+    }
+    silent = [node for node, answer in answers.items() if isinstance(answer, ClusterError)]
+    halted = [node for node, row in rows.items() if (row.raft_index, row.offset) == (index, offset)]
+    if not halted:
+        raise NotHalted(
+            f"shard {shard} has not halted at command {offset} of entry {index} on any node that answers"
+            + (f"; {', '.join(silent)} did not answer" if silent else "")
+        )
+    node = min(halted, key=lambda each: (rows[each].kind != "isolating", rows[each].kind != "command", not rows[each].kind))
+    if not rows[node].kind:
+        await _check_all_halted(places[node], shard, index, rows, silent)
+    fields = {"shard_id": shard, "raft_index": index, "offset": offset, "cause": reason, "unsafe": unsafe}
+    for _ in range(POLLS_MAX):
+        answer = await ask_one(places[node], "PoisonCommand", timeout_s=CALL_TIMEOUT_S, **fields)
+        if not answer.pending:
+            return Isolated(node, value_of(answer, "document"), answer.epoch)
+        await asyncio.sleep(POLL_S)
+    raise OutcomeUnknown(f"the isolation has begun on {node}, and shard {shard} has not committed it yet")
+
+
+async def _check_all_halted(place: Place, shard: int, index: int, rows: Mapping[str, Any], silent: Sequence[str]) -> None:
+    """Raise unless every replica has halted at this entry or an earlier one. Nodes before release 0.4 do not check that."""
+    configuration = await ask_one(place, "GetShardConfiguration", shard_id=shard)
+    for node in [member.node_id for member in configuration.members]:
+        if node in silent:
+            message = f"{node} does not answer, and may have acknowledged the command. Isolation without it needs release 0.4"
+            raise IsolationUnsafe(message, nodes=node)
+        if node not in rows or rows[node].raft_index > index:
+            raise CommandApplied(f"the replica of shard {shard} on {node} has not halted at entry {index}")
