@@ -1,39 +1,28 @@
 """`moot shards recover`: restores shards that have lost the majority of their voters for good.
 
-`cluster.placement.recovery` explains the steps, their order and the reasons. This module asks every node that answers, makes
-the plan, shows it, and carries it out step by step. After an interruption the same command continues.
-
-If the cluster has an archive, it may have commands that no survivor has. Then these come first (`cluster.restore.survivors`).
+This module reads the options and prints the plan. `cluster.overview.recovery` has the procedure.
 """
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Iterable, Mapping
-from dataclasses import replace
-from typing import Annotated, Any, Final
+from collections.abc import Callable, Mapping
+from typing import Annotated, Any
 
 import typer
 
 from cluster.cli.archive_place import ArchivePlace, KeyFile, MachineCredentials
 from cluster.cli.output import CommandFailed, Refused, WrongUsage, changing, if_json, out, progress, say, styled, table
 from cluster.cli.reach import Cluster, run
-from cluster.errors import ArchiveDamaged, ClusterError, InvalidRequest, NothingSurvives, StaleConfiguration
-from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
-from cluster.overview.calls import Place, ask_all, ask_one
+from cluster.errors import InvalidRequest, NothingSurvives
+from cluster.ids import NodeId, ShardId
+from cluster.overview.calls import Place, ask_one
 from cluster.overview.gateways import gateways
+from cluster.overview.recovery import Recovery, RecoveryInterrupted
 from cluster.overview.rows import rows_of
 from cluster.overview.words import moment, numbers
-from cluster.placement.recovery import RecoveryPlan, ShardRecovery, ShardStart, Survey, SurvivingReplica, plan_recovery
-from cluster.restore.catalog import Archive, Catalog, read_catalog
+from cluster.placement.recovery import RecoveryPlan
+from cluster.restore.catalog import Archive
 from cluster.restore.past import Stretch
-from cluster.restore.survivors import newer_entries, portions
-
-STEP_TIMEOUT_S: Final = 60.0
-AT_ONCE_MAX: Final = 32
-"""How many shards are recovered at the same time."""
-PLANS_MAX: Final = 4
-"""How often the plan is made again for what is left to do."""
 
 
 @changing("moot shards recover --list")
@@ -89,17 +78,18 @@ def recover(
         return
     names = _named(lost, asked=dry_run or (unsafe and bool(reason)), unsafe=unsafe)
     gone = frozenset(NodeId(_lost_node(name, cluster)) for name in names)
-    work = _Recovery(addresses, gone, frozenset(map(ShardId, shard or ())), reason)
+    work = Recovery(addresses, gone, frozenset(map(ShardId, shard or ())), reason)
     plan = run(work.plan())
     if archive:
-        work.read_archive(ArchivePlace(archive, machine, key_file))
+        with progress("reading", None) as advance:
+            work.read_archive(_archive_of(work.cluster, ArchivePlace(archive, machine, key_file), advance))
     newer = work.newer(plan)
     if not (give_up or dry_run or plan.barred):
         _check_none_dead(plan, work.archives)
     _show(plan, newer, offer=not archive and work.archives)
     if not dry_run and not plan.done:
         out.print()
-        plan = run(work.carry_out(plan))
+        plan = _carry_out(work, plan)
     if not dry_run:
         cluster.forget(plan.lost)
     if_json(_row(plan, newer, done=not dry_run))
@@ -142,190 +132,25 @@ def _check_none_dead(plan: RecoveryPlan, archives: bool) -> None:
         )
 
 
-class _Recovery:
-    """One run of the command."""
-
-    def __init__(self, addresses: list[Place], lost: frozenset[NodeId], only: frozenset[ShardId], reason: str) -> None:
-        self._addresses = addresses
-        self._lost = lost
-        self._only = only
-        self._reason = reason
-        self._survivors: dict[str, Place] = {}
-        """By node id, the nodes that answered and are not lost."""
-        self._archive: tuple[Archive, Catalog] | None = None
-        self._place: ArchivePlace | None = None
-        self.archives = False
-        """Whether the cluster has an archive."""
-        self._cluster = ""
-
-    async def plan(self) -> RecoveryPlan:
-        """Make the plan from the answers of all nodes. Raises what `plan_recovery` raises."""
-        places = await gateways(self._addresses)
-        answers = await ask_all(places, "SurveyReplicas", lost=sorted(self._lost))
-        surveys = [survey_of(answer) for answer in answers.values() if not isinstance(answer, ClusterError)]
-        self._survivors = {survey.node: places[survey.node] for survey in surveys if survey.node not in self._lost}
-        plan = plan_recovery(surveys, self._lost, self._only)
-        if not self._cluster:
-            status = await ask_one(next(iter(self._survivors.values())), "GetStatus")
-            self._cluster, self.archives = status.cluster_id, status.HasField("archive")
-        return plan
-
-    def read_archive(self, place: ArchivePlace, *, whole: bool = False) -> None:
-        """Find out what the archive of this cluster has: in the newest days, or in all. Raises CommandFailed,
-        ConfigurationInvalid and Unavailable.
-        """
-        if self._cluster not in place.clusters:
-            raise WrongUsage(
-                "this cluster has no archive there",
-                state="nothing changed",
-                next_step="name what the nodes have as `archive`: moot config show",
-            )
-        with progress("reading", None) as advance:
-            archive = place.archive(self._cluster, advance)
-            self._archive, self._place = (archive, read_catalog(archive, whole=whole)), place
-
-    def newer(self, plan: RecoveryPlan) -> dict[ShardId, list[Stretch]]:
-        """What the archive has, and no survivor, by shard. Raises ArchiveDamaged and Unavailable."""
-        if self._archive is None or self._place is None:
-            return {}
-        try:
-            found = {each.shard: newer_entries(*self._archive, each) for each in plan.shards}
-        except ArchiveDamaged:
-            if self._archive[1].whole:
-                raise
-            self.read_archive(self._place, whole=True)  # a shard may have been idle since older days
-            return self.newer(plan)
-        return {shard: stretches for shard, stretches in found.items() if stretches}
-
-    async def carry_out(self, plan: RecoveryPlan) -> RecoveryPlan:
-        """Carry out the plan, then look for further shards and recover them too. Raises CommandFailed.
-
-        There may be further shards because a recovered shard may finish a split, and the new shard lacks the same voters.
-        """
-        done: tuple[ShardRecovery, ...] = ()
-        for _ in range(PLANS_MAX):
-            try:
-                await self._carry_out(plan)
-                done += plan.shards
-                if self._only:  # these shards have their quorum now, so a new plan for them would be refused
-                    return plan
-            except StaleConfiguration:
-                pass  # a log has grown since the plan was made
-            plan = await self.plan()
-            if plan.done:
-                return replace(plan, shards=done)
-        raise CommandFailed(
-            f"shards still lack their majority: {numbers([each.shard for each in plan.shards])}",
-            state="the others go on",
-            next_step="the same command again goes on from there",
-            reason="NOT_DONE",
+def _archive_of(cluster: str, place: ArchivePlace, advance: Callable[[], None]) -> Archive:
+    """The archive of the cluster. Raises CommandFailed, ConfigurationInvalid and Unavailable."""
+    if cluster not in place.clusters:
+        raise WrongUsage(
+            "this cluster has no archive there",
+            state="nothing changed",
+            next_step="name what the nodes have as `archive`: moot config show",
         )
-
-    async def _carry_out(self, plan: RecoveryPlan) -> None:
-        begun = plan.barred
-        try:
-            for name, address in self._survivors.items():
-                await self._step(address, "BarNodes", f"{name} takes nothing from them any more", lost=plan.lost)
-                begun = True
-            if newer := self.newer(plan):
-                for each in plan.shards:
-                    await self._bring_back(each, newer.get(each.shard, []))
-                raise StaleConfiguration("the logs are longer now")
-            system = [each for each in plan.shards if not each.shard]
-            await self._go_on(system)
-            fields = [_fields(each) for each in (plan.unrecorded, *plan.shards) if each is not None]
-            any_address = next(iter(self._survivors.values()))
-            unreported = [{"shard_id": each.shard, "start": each.start} for each in plan.unreported]
-            record = {"lost": plan.lost, "reason": self._reason, "shards": fields, "dead": plan.dead, "unreported": unreported}
-            await self._step(any_address, "RecordRecovery", "the cluster has removed them", **record)
-            await self._go_on(each for each in plan.shards if each.shard)
-        except StaleConfiguration:
-            raise
-        except ClusterError as error:
-            if not begun:
-                raise
-            raise CommandFailed(
-                error.message,
-                state="the recovery stands half way, and the lost nodes cannot come back any more",
-                next_step="the same command again goes on from there",
-                reason=error.reason,
-            ) from None
-
-    async def _bring_back(self, each: ShardRecovery, stretches: list[Stretch]) -> None:
-        """Have the survivor of a shard append what the archive has."""
-        assert self._archive is not None, "it has something"
-        for portion in portions(self._archive[0], stretches):
-            entries = {"first_index": portion.first_index, "term": portion.term, "payloads": portion.payloads}
-            fields = {"shard_id": each.shard, "recovered": each.recovered, **entries}
-            await ask_one(self._survivors[each.source], "AppendArchived", timeout_s=STEP_TIMEOUT_S, **fields)
-        if stretches:
-            say(styled("  done", "green") + f"  shard {each.shard} has the entries up to {stretches[-1].last} from the archive")
-
-    async def _go_on(self, shards: Iterable[ShardRecovery]) -> None:
-        room = asyncio.Semaphore(AT_ONCE_MAX)
-
-        async def one(each: ShardRecovery) -> None:
-            async with room:
-                what = f"shard {each.shard} goes on from {each.source}"
-                await self._step(self._survivors[each.source], "RecoverShard", what, recovery=_fields(each))
-
-        await asyncio.gather(*map(one, shards))
-
-    async def _step(self, address: Place, method: str, what: str, **fields: Any) -> None:
-        await ask_one(address, method, timeout_s=STEP_TIMEOUT_S, **fields)
-        say(styled("  done", "green") + f"  {what}")
+    return place.archive(cluster, advance)
 
 
-# -- messages of nodes -------------------------------------------------------------------------------------------------------
-
-
-def survey_of(answer: Any) -> Survey:
-    """The survey in an answer of AdminService.SurveyReplicas."""
-    return Survey(
-        NodeId(answer.node_id),
-        _names(answer.heard),
-        _names(answer.barred),
-        _names(answer.known),
-        tuple([_replica(each) for each in answer.replicas]),
-        answer.shard_map_version,
-        {ShardId(each.shard_id): tuple(map(NodeId, each.node_ids)) for each in answer.shards},
-        _names(answer.removed),
-        LogIndex(answer.recorded),
-        tuple([ShardStart(ShardId(each.shard_id), each.start, each.reported) for each in answer.starts]),
-    )
-
-
-def _names(nodes: Iterable[str]) -> frozenset[NodeId]:
-    return frozenset(map(NodeId, nodes))
-
-
-def _replica(each: Any) -> SurvivingReplica:
-    return SurvivingReplica(
-        ShardId(each.shard_id),
-        Term(each.term),
-        Term(each.last_term),
-        LogIndex(each.last_index),
-        LogIndex(each.commit_index),
-        tuple(map(NodeId, each.voters)),
-        tuple(map(NodeId, each.outgoing)),
-        ReplicaId(each.highest_replica_id),
-        each.unwell,
-        LogIndex(each.recovered),
-        each.end,
-    )
-
-
-def _fields(each: ShardRecovery) -> dict[str, Any]:
-    """The message of admin.proto for one recovered shard."""
-    return {
-        "shard_id": each.shard,
-        "source": each.source,
-        "replica_id": each.replica,
-        "term": each.term,
-        "last_term": each.last_term,
-        "last_index": each.last_index,
-        "commit_index": each.commit_index,
-    }
+def _carry_out(work: Recovery, plan: RecoveryPlan) -> RecoveryPlan:
+    """Raises CommandFailed."""
+    try:
+        return run(work.carry_out(plan, lambda step: say(styled("  done", "green") + f"  {step}")))
+    except RecoveryInterrupted as error:
+        raise CommandFailed(
+            error.message, state=error.state, next_step="the same command again goes on from there", reason=error.reason
+        ) from None
 
 
 # -- output ----------------------------------------------------------------------------------------------------------------

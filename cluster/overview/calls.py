@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
+from google.protobuf.descriptor import MethodDescriptor
 from google.protobuf.message import Message
+from google.protobuf.message_factory import GetMessageClass
 
 from cluster.client import HandshakeFailed
 from cluster.client.channel import open_channel
@@ -52,6 +55,34 @@ class Way:
         """The nodes at `addresses`."""
         return [self.at(address) for address in self.addresses]
 
+    def wall_ms(self) -> int:
+        """The caller's clock, in Unix milliseconds."""
+        return int(time.time() * 1000)
+
+    async def call(self, place: Place, method: MethodDescriptor, request: Message, timeout_s: float) -> Any:
+        """Make one call over gRPC. The simulator overrides this and `wall_ms` to run the operator's commands."""
+        self.check(place.address)
+        credentials = _credentials(self)
+        metadata = await credentials.metadata()
+        if place.node:
+            metadata = (*metadata, (NODE_METADATA, place.node))
+        kept = self.channels
+        channel = kept.get(place.address) if kept is not None else None
+        if channel is None:
+            channel = open_channel(place.address, credentials)
+            if kept is not None:
+                kept[place.address] = channel
+        path = f"/{method.containing_service.full_name}/{method.name}"
+        decode = GetMessageClass(method.output_type).FromString
+        try:
+            return await channel.call(path, request.SerializeToString(), decode, metadata, timeout_s)
+        except RpcError as failed:
+            error = await why_failed(failed, place.address, credentials)
+        finally:
+            if kept is None:
+                await channel.close()
+        raise error
+
 
 @dataclass(frozen=True, slots=True)
 class Place:
@@ -80,29 +111,8 @@ async def ask_documents(place: Place, method: str, *, timeout_s: float = 2.0, **
 
 
 async def _call(place: Place, module: Any, service: str, method: str, fields: Mapping[str, Any], timeout_s: float) -> Any:
-    place.way.check(place.address)
     descriptor = module.DESCRIPTOR.services_by_name[service].methods_by_name[method]
-    request: Message = getattr(module, descriptor.input_type.name)(**fields)
-    credentials = _credentials(place.way)
-    metadata = await credentials.metadata()
-    if place.node:
-        metadata = (*metadata, (NODE_METADATA, place.node))
-    kept = place.way.channels
-    channel = kept.get(place.address) if kept is not None else None
-    if channel is None:
-        channel = open_channel(place.address, credentials)
-        if kept is not None:
-            kept[place.address] = channel
-    path = f"/{descriptor.containing_service.full_name}/{method}"
-    decode = getattr(module, descriptor.output_type.name).FromString
-    try:
-        return await channel.call(path, request.SerializeToString(), decode, metadata, timeout_s)
-    except RpcError as failed:
-        error = await why_failed(failed, place.address, credentials)
-    finally:
-        if kept is None:
-            await channel.close()
-    raise error
+    return await place.way.call(place, descriptor, GetMessageClass(descriptor.input_type)(**fields), timeout_s)
 
 
 async def ask_all(places: Mapping[str, Place], method: str, **fields: Any) -> dict[str, Any]:

@@ -74,7 +74,9 @@ def _shards(data: dict[str, Any]) -> Iterator[Finding]:
     short = [shard for shard in data["shards_under_replicated"] if shard not in stopped]
     if stopped:
         text = f"{numbers(stopped)}: no majority of the voters is alive, so nothing is taken there"
-        choices = "start the nodes that are down, and nothing is lost; if they are gone for good: moot shards list"
+        missing = ",".join(data["voters_missing"])  # a node of release 0.3 does not name them
+        recover = f"moot shards recover --lost {missing} --dry-run" if missing else "moot shards list"
+        choices = f"start the nodes that are down, and nothing is lost; if they are gone for good: {recover}"
         yield _finding("error", "quorum", text, choices)
     if leaderless:
         yield _finding("error", "leader", f"{numbers(leaderless)}: no leader", "an election takes seconds; then: moot nodes")
@@ -260,7 +262,8 @@ def _away(row: dict[str, Any], worked_on: bool, hangs: bool) -> Finding:
     if hangs:
         text = f"{name} {what}: its process hangs; its machine takes what the others send, but nothing comes back"
         return _finding("error", "node", text, "see whether the process is stopped or its machine swaps; else start it again")
-    return _finding("error", "node", f"{name} {what}", f"start it, or find out: moot nodes --why {name}")
+    for_good = f"if it is gone for good: moot node decommission {name}"
+    return _finding("error", "node", f"{name} {what}", f"start it, or find out: moot nodes --why {name}; {for_good}")
 
 
 def _files(name: str) -> Finding:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Sequence
 from typing import Any, Final, Protocol
 
@@ -111,6 +110,7 @@ async def overview_data(
         "shards_total": status.shards_total,
         "shards_leaderless": list(status.shards_leaderless),
         "shards_without_quorum": list(status.shards_without_quorum),
+        "voters_missing": list(status.voters_missing),
         "shards_under_replicated": list(status.shards_under_replicated),
         "shards_changing": sorted({shard for answer, _ in heard for shard in answer.shards_changing}),
         "shard_map_version": status.shard_map_version,
@@ -133,12 +133,12 @@ async def overview_data(
         "recent_work": [row for row in map(slowness_row, [answer for answer, _ in heard]) if row is not None],
         "nodes": rows,
     }
-    return _judged(data, whole=bool(status.healthy) and status.nodes_alive == status.nodes_total)
+    return _judged(data, speaker.way.wall_ms(), whole=bool(status.healthy) and status.nodes_alive == status.nodes_total)
 
 
-def _judged(data: dict[str, Any], *, whole: bool) -> dict[str, Any]:
+def _judged(data: dict[str, Any], now_ms: int, *, whole: bool) -> dict[str, Any]:
     """Add the findings and a verdict. whole: whether all nodes are alive and every shard has its leader and all replicas."""
-    found = findings(data, int(time.time() * 1000))
+    found = findings(data, now_ms)
     placement = data["placement"]
     known = placement is not None and (
         not placement["automatic"]

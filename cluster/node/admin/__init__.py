@@ -4,6 +4,7 @@
 |---|---|
 | `service.py` | finds the function that answers a method; begin here |
 | `context.py` | what these functions use of their node, and look-ups that several of them share |
+| `node_loop.py` | what they use of its loop |
 | `status.py` | health of the cluster, the list of nodes |
 | `shards.py` | intervals, leaders and configurations of shards |
 | `moves.py` | moves a replica, transfers leadership |

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
@@ -16,9 +15,11 @@ from cluster.errors import Applied, InvalidRequest, NoReplica, NotLeader, Unavai
 from cluster.ids import DocumentId, NodeId, ShardId
 from cluster.node.admin.leader_calls import LeaderCalls
 from cluster.node.admin.node_calls import AskNode
+from cluster.node.admin.node_loop import AdminLoop
 from cluster.node.call_times import CallTimes
 from cluster.node.code_analysis import CodeAnalysis
-from cluster.node.loop import NodeLoop
+from cluster.node.loop import monotonic_ms
+from cluster.node.membership.join_server import wall_ms
 from cluster.node.membership.membership import NodeStatus
 from cluster.node.membership.shared_secrets import SharedSecrets
 from cluster.node.peer_packets import PeerPackets
@@ -111,11 +112,11 @@ class AdminContext:
     security: None in a plain cluster. chaos: which faults operators may cause here, see the setting. delayed_links: what this
     node sends to its peers, to hold it back. archive_days: see the setting; None without an archive. read_archive: calls a
     function with the archive, in a thread; None without one. histories: for those who read one page by page. freezing: held
-    while the list of frozen shards is replaced.
+    while the list of frozen shards is replaced. monotonic_ms, wall_ms: the clocks of the node.
     """
 
     cluster_id: str
-    loop: NodeLoop
+    loop: AdminLoop
     code: CodeAnalysis
     engine: Engine
     nodes: Callable[[], list[NodeStatus]]
@@ -139,7 +140,9 @@ class AdminContext:
     archive_days: int | None = None
     read_archive: ReadArchive | None = None
     delayed_links: DelayedLinks = field(default_factory=DelayedLinks)
-    started_ms: float = field(default_factory=lambda: time.monotonic() * 1000)
+    monotonic_ms: Callable[[], float] = monotonic_ms
+    wall_ms: Callable[[], int] = wall_ms
+    started_ms: float = field(default_factory=monotonic_ms)
     histories: EpochsRead = field(default_factory=EpochsRead)
     freezing: asyncio.Lock = field(default_factory=asyncio.Lock)
 

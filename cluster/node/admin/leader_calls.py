@@ -17,7 +17,7 @@ from cluster.errors import ClusterError, InvalidRequest, OutcomeUnknown, TooLarg
 from cluster.ids import ShardId
 from cluster.logs import log_event
 from cluster.node.admin.leader_messages import LeaderMethod, RequestT, ResponseT
-from cluster.node.loop import NodeLoop
+from cluster.node.admin.node_loop import AdminLoop
 from cluster.session.failures import error_of, failure_of
 from cluster.session.operations import Kind, Operation, Reply
 from cluster.shard.messages.turn import StreamKey
@@ -38,7 +38,7 @@ AskLeader = Callable[[Operation, float, ShardId], Awaitable[Reply]]
 class LeaderCalls:
     """Both ends of these calls on one node."""
 
-    def __init__(self, loop: NodeLoop, ask: AskLeader) -> None:
+    def __init__(self, loop: AdminLoop, ask: AskLeader) -> None:
         self._loop = loop
         self._ask = ask
         self._handlers: dict[str, Callable[[bytes], Awaitable[bytes]]] = {}

@@ -9,7 +9,6 @@ caught up.
 
 from __future__ import annotations
 
-import time
 from typing import Final
 
 import msgspec
@@ -47,19 +46,19 @@ async def set_maintenance_as_leader(context: AdminContext, request: SetMaintenan
     node = context.system_document.registered_node(request.node_id)
     if not node.belongs:
         raise NodeRemoved(f"node {node.node} was removed from the cluster for good", node=node.node)
-    now_ms = int(time.time() * 1000)
+    now_ms = context.wall_ms()
     settings = pump.directory.decisions.placement
     ends = request.duration_ms == 0
     if ends and settings.maintained(now_ms) != node.node:
-        return SetMaintenanceResponse(current_maintenance(pump))
+        return SetMaintenanceResponse(current_maintenance(context))
     settings.check_maintenance(node.node, now_ms)
     blockers = () if ends else _blockers(context, node.node)
     if blockers or request.dry_run:
-        return SetMaintenanceResponse(current_maintenance(pump), blockers=blockers)
+        return SetMaintenanceResponse(current_maintenance(context), blockers=blockers)
     until_ms = 0 if ends else now_ms + request.duration_ms
     change = {"maintenance": node.node, "maintenance_until_ms": until_ms}
     answer = await context.system_document.decide("placement", change)
-    return SetMaintenanceResponse(current_maintenance(pump), changed=answer["changed"])
+    return SetMaintenanceResponse(current_maintenance(context), changed=answer["changed"])
 
 
 def _blockers(context: AdminContext, node: NodeId) -> tuple[Blocker, ...]:

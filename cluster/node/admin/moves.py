@@ -7,7 +7,6 @@ alone (`cluster.placement.move`), so a move survives the death of the leader and
 from __future__ import annotations
 
 import asyncio
-import time
 
 import msgspec
 
@@ -24,7 +23,6 @@ from cluster.node.admin.leader_messages import (
     TransferLeaderResponse,
 )
 from cluster.node.leader_transfer import best_successor
-from cluster.node.loop import monotonic_ms
 from cluster.placement.move import Action, ConfigurationStatus, Stage, Step, check_move, stage_of
 from cluster.pump.pump import Pump
 from cluster.shardmap.nodes import Standing, not_to_lead
@@ -59,7 +57,7 @@ async def move_replica_as_leader(context: AdminContext, request: MoveReplicaRequ
         _check_active(context, joining)
         if not request.force:
             _check_alive(context, joining)
-    step = pump.changes.move_step(shard, leaving, joining, monotonic_ms(), _not_to_lead(context))
+    step = pump.changes.move_step(shard, leaving, joining, context.monotonic_ms(), _not_to_lead(context))
     context.loop.wake()
     return _progress(context, status, step, leaving, joining)
 
@@ -117,7 +115,7 @@ async def transfer_leader(context: AdminContext, request: Row) -> Row:
         response = await context.leaders.call(TRANSFER_LEADER, shard, msgspec.convert(request, TransferLeaderRequest))
     except (Unavailable, OutcomeUnknown):
         # A node that learns of the next leader gives up calls to the old one. The new leader is the answer all the same.
-        await _wait_for_transfer(pump, shard)
+        await _wait_for_transfer(context, shard)
         leader = pump.routes.leader(shard) or ""
         if not before or not leader or leader == before:
             raise
@@ -138,9 +136,9 @@ async def transfer_leader_as_leader(context: AdminContext, request: TransferLead
         raise InvalidMove(f"{successor} {what} shard {shard}: it cannot lead it")
     if successor != pump.node:
         _check_alive(context, successor)
-        pump.changes.transfer(shard, successor, monotonic_ms())
+        pump.changes.transfer(shard, successor, context.monotonic_ms())
         context.loop.wake()
-        await _wait_for_transfer(pump, shard)
+        await _wait_for_transfer(context, shard)
     return _transfer_result(pump, shard, pump.node, successor)
 
 
@@ -161,15 +159,15 @@ def _best_successor(context: AdminContext, status: ConfigurationStatus) -> NodeI
 
 def _not_to_lead(context: AdminContext) -> frozenset[NodeId]:
     decisions = context.pump.directory.decisions
-    return not_to_lead(decisions.nodes, decisions.placement.maintained(int(time.time() * 1000)))
+    return not_to_lead(decisions.nodes, decisions.placement.maintained(context.wall_ms()))
 
 
-async def _wait_for_transfer(pump: Pump, shard: ShardId) -> None:
+async def _wait_for_transfer(context: AdminContext, shard: ShardId) -> None:
     """Until a leader is known and no transfer is in progress, TRANSFER_WAIT_MS at most."""
-    deadline_ms = monotonic_ms() + TRANSFER_WAIT_MS
-    while monotonic_ms() < deadline_ms:
+    deadline_ms = context.monotonic_ms() + TRANSFER_WAIT_MS
+    while context.monotonic_ms() < deadline_ms:
         await asyncio.sleep(TRANSFER_POLL_MS / 1000)
-        status = pump.changes.status(shard)
+        status = context.pump.changes.status(shard)
         if status is None or (status.leader is not None and status.transferring_to is None):
             return
 

@@ -45,6 +45,7 @@ ADDED: Final = {
         "archive.lacks_files": 2,
         "archive.files_to_fetch": 2,
         "python_version": 3,
+        "voters_missing": 3,
     },
     "ListNodes": {"nodes.vitals.files_short": 2},
     "ListHalted": {"halted.kind": 3},

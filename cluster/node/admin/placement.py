@@ -18,7 +18,6 @@ from cluster.node.admin.leader_messages import (
     NodePlacement,
     ShardPlacement,
 )
-from cluster.node.loop import monotonic_ms
 from cluster.placement.plan import Explanation, Move, Plan, State
 from cluster.pump.placement.controller import ControllerRunner
 
@@ -52,16 +51,16 @@ async def explain_placement_as_leader(context: AdminContext, request: ExplainPla
         frozen=settings.frozen,
         frozen_shards=settings.frozen_shards,
     )
-    return response if plan is None else _with_plan(response, plan, controller, request.shard_id)
+    return response if plan is None else _with_plan(response, plan, controller, request.shard_id, context.monotonic_ms())
 
 
 def _with_plan(
-    response: ExplainPlacementResponse, plan: Plan, controller: ControllerRunner, only: int | None
+    response: ExplainPlacementResponse, plan: Plan, controller: ControllerRunner, only: int | None, now_ms: float
 ) -> ExplainPlacementResponse:
     """only: the one shard to explain, None for all."""
-    remaining_ms = controller.move_times.remaining_ms(sum(each.queued for each in plan.shards.values()), monotonic_ms())
+    remaining_ms = controller.move_times.remaining_ms(sum(each.queued for each in plan.shards.values()), now_ms)
     shards = [
-        _shard_placement(shard, each, controller)
+        _shard_placement(shard, each, controller, now_ms)
         for shard, each in sorted(plan.shards.items())
         if only is None or shard == only
     ]
@@ -76,7 +75,7 @@ def _with_plan(
     )
 
 
-def _shard_placement(shard: ShardId, explained: Explanation, controller: ControllerRunner) -> ShardPlacement:
+def _shard_placement(shard: ShardId, explained: Explanation, controller: ControllerRunner, now_ms: float) -> ShardPlacement:
     began_ms = controller.move_times.begun_ms.get(shard)
     report = controller.view.shards.get(shard) if controller.view is not None else None
     lags = [each.lag for each in report.status.members if each.replica in report.status.learners] if report is not None else []
@@ -84,7 +83,7 @@ def _shard_placement(shard: ShardId, explained: Explanation, controller: Control
         shard,
         explained.state.value,
         explained.why,
-        moving_ms=int(monotonic_ms() - began_ms) if began_ms is not None else UNSET,
+        moving_ms=int(now_ms - began_ms) if began_ms is not None else UNSET,
         lag_entries=max(lags, default=UNSET),
     )
 

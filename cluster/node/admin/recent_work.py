@@ -6,7 +6,6 @@ Invariant: names of documents, handlers and users are for operators. Whoever els
 from __future__ import annotations
 
 import math
-import time
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import asdict
@@ -17,7 +16,6 @@ from typing import Final
 from cluster.access import Role
 from cluster.ids import DocumentId, Principal
 from cluster.node.admin.context import AdminContext, Row
-from cluster.node.loop import monotonic_ms
 from cluster.pump.clients.streams import WATCHES_PER_STREAM_MAX
 from cluster.pump.pump import Pump
 from cluster.shard.model.recent_work import SLICE_S, SLICES, Part, Summary
@@ -35,7 +33,7 @@ HANGS_AFTER_MS: Final = SILENCE_MS_MAX + 2_000
 def recent_work(context: AdminContext, caller: str) -> Row:
     """The field `recent_work` of GetStatus."""
     found = context.pump.directory.work.summary()
-    now_ms, wall_ms = monotonic_ms(), time.time() * 1000
+    now_ms, wall_ms = context.monotonic_ms(), context.wall_ms()
     calls, p99_ms = context.times.percentile(SLOWEST, now_ms)
     syncs, sync_ms = context.loop.sync_times.percentile(MEDIAN, now_ms)
     told: Row = {

@@ -11,7 +11,6 @@ from cluster.errors import InvalidRequest, NodeAlive
 from cluster.gossip.messages import State
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.node.admin.context import AdminContext, Row, make_durable, wait_until
-from cluster.node.loop import monotonic_ms
 from cluster.placement.recovery import RecoveryPlan, ShardRecovery, ShardStart, SurvivingReplica
 from cluster.raft.messages import Run
 
@@ -67,7 +66,9 @@ async def append_archived(context: AdminContext, request: Row) -> Row:
     if not request["payloads"]:
         raise InvalidRequest("say which entries")
     run = Run(LogIndex(request["first_index"]), Term(request["term"]), list(request["payloads"]))
-    replica = context.pump.recovery.append(ShardId(request["shard_id"]), LogIndex(request["recovered"]), run, monotonic_ms())
+    replica = context.pump.recovery.append(
+        ShardId(request["shard_id"]), LogIndex(request["recovered"]), run, context.monotonic_ms()
+    )
     context.loop.wake()
     await wait_until(lambda: replica.applied >= run.last_index)
     return {}
@@ -84,7 +85,7 @@ async def recover_shard(context: AdminContext, request: Row) -> Row:
     recovery = _recovery_of(request["recovery"])
     if recovery.source != pump.node:
         raise InvalidRequest(f"this is {pump.node}, and shard {recovery.shard} is to go on from {recovery.source}")
-    pump.recovery.recover(recovery, monotonic_ms())
+    pump.recovery.recover(recovery, context.monotonic_ms())
     context.loop.wake()
 
     def leads() -> bool:

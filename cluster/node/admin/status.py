@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import math
 import platform
-import time
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from statistics import median
@@ -49,11 +48,12 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
             leaderless.append(shard.shard)
         if not alive.issuperset([place.node for place in shard.replicas]):
             under_replicated.append(shard.shard)
-    maintenance = current_maintenance(pump)
+    maintenance = current_maintenance(context)
     lagging = lagging_replicas(context)
     problems = peer_problems(context)
     voters = [each async for each in in_pieces(voters_by_shard(pump))]
     tolerance = Tolerance(voters, alive)
+    stopped = set(tolerance.stopped)
     no_help = {each.node for each in lagging} | set(context.peer_refusals())
     useful = Tolerance(voters, alive - no_help) if no_help else tolerance  # they are alive, but do not count for a majority
     ahead_ms, right_in_ms = await documents_ahead(pump)
@@ -69,6 +69,9 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
         "shards_leaderless": sorted(leaderless),
         "shards_under_replicated": sorted(under_replicated),
         "shards_without_quorum": tolerance.stopped,
+        "voters_missing": sorted(
+            {node for shard, halves in voters if shard in stopped for half in halves for node in half} - alive
+        ),
         "failures_tolerated": useful.failures,
         "copies": useful.copies,
         "copies_wanted": pump.directory.decisions.placement.replication_factor,
@@ -76,7 +79,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
         "shard_map_version": pump.router.map.version,
         "healthy": served and not lagging and not problems,
         "documents_in_memory": sum(len(replica.cache) for replica in pump.replicas.values()),
-        "uptime_ms": int(time.monotonic() * 1000 - context.started_ms),
+        "uptime_ms": int(context.monotonic_ms() - context.started_ms),
         "shards_changing": shards_changing(pump),
         "maintenance": to_row(maintenance) if maintenance is not None else None,
         "replicas_lagging": [
@@ -179,10 +182,10 @@ def _voters_of(configuration: Configuration) -> Voters:
     return tuple([frozenset(nodes[replica] for replica in each) for each in sets])
 
 
-def current_maintenance(pump: Pump) -> Maintenance | None:
+def current_maintenance(context: AdminContext) -> Maintenance | None:
     """The node that is under maintenance now, if there is one."""
-    settings = pump.directory.decisions.placement
-    node = settings.maintained(int(time.time() * 1000))
+    settings = context.pump.directory.decisions.placement
+    node = settings.maintained(context.wall_ms())
     return None if node is None else Maintenance(node, settings.maintenance_until_ms)
 
 

@@ -13,7 +13,6 @@ from cluster.ids import ShardId
 from cluster.node.admin import moves
 from cluster.node.admin.context import AdminContext
 from cluster.node.admin.leader_messages import MoveReplicaRequest, TransferLeaderRequest
-from cluster.pump.pump import Pump
 from cluster.shardmap.nodes import Standing
 from tests.pump.moving import SHARD, followers, leader_of, started
 from tests.pump.world import World
@@ -25,18 +24,18 @@ def context_of(world: World) -> AdminContext:
     """Of the node that leads. All nodes look alive."""
     nodes = [SimpleNamespace(node=name, state=State.ALIVE, registered=None) for name in world.nodes]
     loop = SimpleNamespace(wake=lambda: None)
-    return cast(AdminContext, SimpleNamespace(pump=leader_of(world).pump, loop=loop, nodes=lambda: nodes))
+    clocks = {"monotonic_ms": lambda: world.now_ms, "wall_ms": lambda: world.wall_ms}
+    return cast(AdminContext, SimpleNamespace(pump=leader_of(world).pump, loop=loop, nodes=lambda: nodes, **clocks))
 
 
 async def test_a_transfer_without_a_name_goes_to_no_node_that_should_not_lead(monkeypatch: pytest.MonkeyPatch) -> None:
     world = started(nodes=3, registry=True)
     leader, (drained, other) = leader_of(world), followers(world)
 
-    async def transferred(pump: Pump, shard: ShardId) -> None:
-        world.run_until(lambda: pump.routes.leader(shard) not in (None, leader.name))
+    async def transferred(context: AdminContext, shard: ShardId) -> None:
+        world.run_until(lambda: context.pump.routes.leader(shard) not in (None, leader.name))
 
     monkeypatch.setattr(moves, "_wait_for_transfer", transferred)
-    monkeypatch.setattr(moves, "monotonic_ms", lambda: world.now_ms)
     context = context_of(world)
     request = TransferLeaderRequest(SHARD, "")
 
@@ -51,11 +50,10 @@ async def test_a_transfer_without_a_name_goes_to_no_node_that_should_not_lead(mo
     assert (response.to_node, response.leader) == (other, other)
 
 
-async def test_a_leader_that_is_moved_hands_over_to_no_node_that_should_not_lead(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_leader_that_is_moved_hands_over_to_no_node_that_should_not_lead() -> None:
     world = started(nodes=4, registry=True)
     leader, (drained, other) = leader_of(world), followers(world)
     (joining,) = {*world.nodes} - {leader.name, drained, other}
-    monkeypatch.setattr(moves, "monotonic_ms", lambda: world.now_ms)
     world.tell_system("node", {"do": "standing", "node": drained, "standing": int(Standing.DRAINING)})
     world.run(1_000)
     request, stage = MoveReplicaRequest(SHARD, leader.name, joining), ""

@@ -47,6 +47,8 @@ def asked(access: Access, caller: str, deployed_ago_ms: int = 0, deployments: in
         liveness=SimpleNamespace(heard_ms=heard_ms.get),
     )
     context = SimpleNamespace(
+        monotonic_ms=monotonic_ms,
+        wall_ms=lambda: time.time() * 1000,
         pump=pump,
         times=times,
         loop=SimpleNamespace(sync_times=CallTimes()),

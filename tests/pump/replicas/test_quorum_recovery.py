@@ -11,7 +11,6 @@ from unittest import mock
 import msgspec
 import pytest
 
-from cluster.cli.shards_recover import _fields
 from cluster.errors import (
     LossIncomplete,
     NodeAlive,
@@ -23,6 +22,7 @@ from cluster.errors import (
 )
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.node.admin import recovery as admin_recovery
+from cluster.overview.recovery_messages import fields_of
 from cluster.placement.rules import PlacementRules
 from cluster.pump.config import PumpConfig
 from cluster.session.operations import Kind
@@ -295,13 +295,13 @@ async def test_a_recovery_is_answered_when_the_survivor_has_finished_its_split()
     world, _ = bereft_in_a_split("n1")
     node, lost = world.nodes[NodeId("n1")], ("n2", "n3", "n4")
     order = recover(world, *lost, steps=3).shards[1]
-    context: Any = SimpleNamespace(pump=node.pump, loop=SimpleNamespace(wake=lambda: None))
+    context: Any = SimpleNamespace(pump=node.pump, loop=SimpleNamespace(wake=lambda: None), monotonic_ms=lambda: world.now_ms)
 
     async def wait_until(holds: Callable[[], bool]) -> None:
         world.run_until(holds)
 
     with mock.patch.object(admin_recovery, "wait_until", wait_until):
-        await admin_recovery.recover_shard(context, {"recovery": _fields(order)})
+        await admin_recovery.recover_shard(context, {"recovery": fields_of(order)})
     assert [each.shard for each in planned(world, *lost).shards] == [2]
 
 

@@ -8,11 +8,12 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from cluster.cli.shards_recover import _Recovery, survey_of
 from cluster.errors import QuorumStands
 from cluster.gateway.admin import to_dict
 from cluster.ids import SYSTEM_SHARD
 from cluster.node.admin.recovery import record_recovery, survey_replicas
+from cluster.overview.recovery import Recovery
+from cluster.overview.recovery_messages import survey_of
 from cluster.placement.recovery import plan_recovery
 from cluster.session.operations import Kind
 from cluster.shard.messages.turn import DecisionsReply, InviteItem, RaftItem, SnapshotOpening
@@ -175,7 +176,7 @@ async def test_the_command_and_the_node_tell_each_other_of_a_skipped_split() -> 
     answer = admin_pb2.SurveyReplicasResponse(**await survey_replicas(context, {"lost": lost}))
     plan = plan_recovery([survey_of(answer)], names(*lost))
     recover(world, *lost, steps=2)  # the system shard goes on
-    command: Any = _Recovery([], names(*lost), frozenset(), "they burnt down")
+    command: Any = Recovery([], names(*lost), frozenset(), "they burnt down")
     command._survivors, command._step = {survivor.name: None}, step
     await command._carry_out(plan)
     assert not is_unconfirmed(survivor.pump.replicas[PARENT])
