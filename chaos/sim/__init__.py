@@ -75,6 +75,9 @@ The end of a cluster with an archive:
     restoring.py            a new cluster begins with the archive of a lost one
     lone_node.py            a node that runs alone, without faults
 
+Losses that only an operator can repair:
+    disasters/              runs with their own workload and checkers
+
 Many runs:
     batch.py                runs many seeds
     days_batch.py           runs each story of `days.py` with many seeds

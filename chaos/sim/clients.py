@@ -374,7 +374,8 @@ class UnaryCall:
     """One operation on its own stream, repeated under its idempotency key until it has a final answer.
 
     Its pauses grow as those of a real client do. It comes again earlier than the cluster asks it to, which must do no harm.
-    once: never repeat it if it may already have taken effect. It has no key then.
+    once: never repeat it if it may already have taken effect. It has no key then. gateways: the nodes that it tries;
+    by default all.
     """
 
     def __init__(
@@ -386,8 +387,10 @@ class UnaryCall:
         *,
         once: bool = False,
         patience_ms: float = float("inf"),
+        gateways: list[NodeId] | None = None,
     ) -> None:
         self._world = world
+        self._gateways = gateways or world.names
         self._on_reply = on_reply
         self._source = source
         self._operation = operation
@@ -397,7 +400,7 @@ class UnaryCall:
         self.attempts = 0
         self._sent_ms = 0.0
         self.done = False
-        self._next_node = source.randrange(len(world.names))
+        self._next_node = source.randrange(len(self._gateways))
         self._failures = 0
         self._pauses = Pauses[None](Settings().backoff_min_ms, Settings().backoff_max_ms, source.random)
 
@@ -409,8 +412,7 @@ class UnaryCall:
             self.done = True
             self._on_reply(Reply(0, failure=Failure("OUTCOME_UNKNOWN", "its time is up", False, "unknown")))
             return
-        names = self._world.names
-        node = self._world.nodes[names[self._next_node % len(names)]]
+        node = self._world.nodes[self._gateways[self._next_node % len(self._gateways)]]
         self._next_node += 1
         if not self._world.accepts_clients(node):
             self._again()

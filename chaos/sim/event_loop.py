@@ -12,6 +12,7 @@ import asyncio
 from collections import deque
 from collections.abc import Callable, Coroutine
 from contextvars import Context
+from functools import partial
 from typing import Any, Protocol, TypeVar, cast
 
 T = TypeVar("T")
@@ -36,21 +37,26 @@ class SimulatedLoop:
     def __init__(self, clock: Clock, runs: Runs = lambda action: action()) -> None:
         self._clock = clock
         self._runs = runs
+        self.handled: tuple[type[Exception], ...] = ()
+        """Errors of `create_task` that do not end the run."""
         self._tasks: dict[asyncio.Task[Any], None] = {}
         self._ending: deque[asyncio.Handle] | None = None
         self._loop = cast(asyncio.AbstractEventLoop, self)
 
     def begin(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Run a coroutine as a task. An exception from it ends the run."""
+        return self._begin(work, ())
+
+    def _begin(self, work: Coroutine[Any, Any, T], handled: tuple[type[Exception], ...]) -> asyncio.Task[T]:
         task = asyncio.Task(work, loop=self._loop)
         self._tasks[task] = None
-        task.add_done_callback(self._done)
+        task.add_done_callback(partial(self._done, handled))
         return task
 
-    def _done(self, task: asyncio.Task[Any]) -> None:
+    def _done(self, handled: tuple[type[Exception], ...], task: asyncio.Task[Any]) -> None:
         del self._tasks[task]
         error = None if task.cancelled() else task.exception()
-        if error is not None:
+        if error is not None and not isinstance(error, handled):
             raise error
 
     @property
@@ -92,7 +98,8 @@ class SimulatedLoop:
         return asyncio.Future(loop=self._loop)
 
     def create_task(self, coro: Coroutine[Any, Any, T], **_: object) -> asyncio.Task[T]:
-        return self.begin(coro)
+        """The creator awaits such a task, for example with `gather`, and handles the errors that it expects."""
+        return self._begin(coro, self.handled)
 
     def call_soon(self, callback: Callable[..., object], *args: Any, context: Context | None = None) -> asyncio.Handle:
         handle = asyncio.Handle(callback, args, self._loop, context)

@@ -21,7 +21,7 @@ from cluster.access import NodeAccess
 from cluster.config import InitialNode, NodeConfig
 from cluster.errors import ClusterError, Unavailable
 from cluster.gossip.messages import State
-from cluster.ids import NodeId
+from cluster.ids import NodeId, ShardId
 from cluster.node.admin.context import AdminContext
 from cluster.node.admin.drain import change_standing, remove_empty_nodes
 from cluster.node.admin.secrets import replace_secrets
@@ -88,7 +88,7 @@ class SimulatedMembership:
         self.gossip = SimulatedGossip(node, listed(node.name), zone, CLUSTER.hex(), known, secrets)
         pump.placement.controller.gossip_liveness = self.gossip.liveness
         keys = node.world.streams.named(f"node/{node.name}/keys")
-        self._system_document = system_document = SystemDocumentClient(pump, self._ask, keys.randbytes)
+        self.system_document = system_document = SystemDocumentClient(pump, self.ask, keys.randbytes)
         self.members = members = Membership(
             config=config_of(node.name, zone),
             pump=pump,
@@ -129,7 +129,7 @@ class SimulatedMembership:
         """Ask this node to decommission another one. Returns why that is not possible, or an empty string."""
         try:
             request = {"node_id": name, "standing": "NODE_STANDING_DECOMMISSIONING", "dry_run": False}
-            row = await change_standing(self.pump, self.members.node_statuses(), self._system_document, request)
+            row = await change_standing(self.pump, self.members.node_statuses(), self.system_document, request)
         except ClusterError as error:
             return error.message
         return "; ".join(blocker["why"] for blocker in row["blockers"])
@@ -137,7 +137,7 @@ class SimulatedMembership:
     async def replace_secrets(self, distrusted: str = "") -> str:
         """Ask this node to replace the secrets. distrusted: a node that was stolen. Returns why that is not possible."""
         context = SimpleNamespace(
-            pump=self.pump, system_document=self._system_document, security=SimpleNamespace(secrets=self.secrets)
+            pump=self.pump, system_document=self.system_document, security=SimpleNamespace(secrets=self.secrets)
         )
         request = {"stolen": bool(distrusted), "distrusted": distrusted, "reason": ""}
         try:
@@ -167,7 +167,9 @@ class SimulatedMembership:
 
     # -- requests ----------------------------------------------------------------------------------------------------
 
-    async def _ask(self, operation: Operation, timeout_ms: float) -> Reply:
+    async def ask(
+        self, operation: Operation, timeout_ms: float, shard: ShardId | None = None, node: NodeId | None = None
+    ) -> Reply:
         """Like `cluster.node.backend.run_operation`."""
         answer: asyncio.Future[Reply] = self.loop.create_future()
 
@@ -178,7 +180,13 @@ class SimulatedMembership:
 
         stream = self._node.open_stream(deliver)
         try:
-            self._node.submit(stream, [msgspec.structs.replace(operation)], [])
+            own = msgspec.structs.replace(operation)
+            if node is not None:
+                self._node.ask(lambda pump, now_ms: pump.streams.submit_to_node(stream, node, own, now_ms))
+            elif shard is not None:
+                self._node.submit_to(stream, shard, own)
+            else:
+                self._node.submit(stream, [own], [])
             return await asyncio.wait_for(answer, timeout_ms / 1000)
         finally:
             self._node.close_stream(stream)

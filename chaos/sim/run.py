@@ -16,6 +16,8 @@ counted work        in some seeds: what nodes do for strangers, windows and page
 quiescence          every replica must fall asleep
 audit               all checkers examine the final state
 restore             in some seeds: a new cluster begins with the archive, and has every document
+
+A run with disasters has its own phases after the warm-up (`chaos.sim.disasters.run`).
 """
 
 from __future__ import annotations
@@ -36,6 +38,9 @@ from chaos.sim import counted_work, overload, random_documents, remains, uploadi
 from chaos.sim.bounds import bounded
 from chaos.sim.buggify import end_late_alarms
 from chaos.sim.connection_flood import flood_connections
+from chaos.sim.disasters import traffic
+from chaos.sim.disasters.run import run_disasters
+from chaos.sim.disasters.world import DisasterWorld
 from chaos.sim.faults import SAFETY_MS, NoRoom
 from chaos.sim.faulty_leader import SICK_SHARD, LeaderFault, begin_leader_fault, end_leader_fault
 from chaos.sim.filled_disks import elect_on_full_disks
@@ -127,7 +132,7 @@ def _without_garbage_collection() -> Iterator[None]:
 
 def _outcome(scenario: Scenario, detailed: bool, on_violation: Callable[[Violation], None] | None) -> Outcome:
     with sealed(), bounded(scenario.bounds):
-        world = World(scenario)
+        world = World(scenario) if scenario.disasters is None else DisasterWorld(scenario)
         violation, checker, healed_ms = "", "", 0.0
         try:
             with observed(world.marks):
@@ -172,6 +177,9 @@ def _availability(world: World) -> Availability:
 def _run_phases(world: World) -> float:
     """Run all phases. Returns how long the cluster took to converge."""
     _warm_up(world)
+    if isinstance(world, DisasterWorld):
+        run_disasters(world)
+        return 0.0
     scenario = world.scenario
     for work in scenario.work:
         world.after(work.at_ms, "work", work)
@@ -280,6 +288,8 @@ def _spaces(world: World) -> dict[str, bytes]:
     """The code that is deployed during warm-up: space and bundle."""
     if world.scenario.authored is not None:
         return world.scenario.authored.spaces
+    if world.scenario.disasters is not None:
+        return {traffic.SPACE: traffic.BUNDLE.encode()}
     asked = {work.space for work in world.scenario.work}
     asked |= {ACCOUNTS} if world.payments.needed else set()
     asked |= {uploading.SPACE} if world.scenario.uploads else set()

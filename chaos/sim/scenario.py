@@ -3,8 +3,8 @@
 This is swarm testing (Groce et al., 2012): a seed switches each kind of fault on or off and draws each limit, mostly from tiny
 values. So rare paths are common, and a fault that would hide another is missing in many seeds.
 
-The faults leave every scenario recoverable. At most one node loses data that it had synced (wipe, rot). So a majority always
-holds what was acknowledged, and once all faults are over that majority must answer everything.
+Unless it has disasters, every scenario is recoverable. At most one node loses data that it had synced (wipe, rot). So a
+majority always holds what was acknowledged, and once all faults are over that majority must answer everything.
 """
 
 from __future__ import annotations
@@ -34,6 +34,7 @@ from chaos.sim.days import (
     shifted,
     steady_work,
 )
+from chaos.sim.disasters.plan import SPARES, DisasterPlan
 from chaos.sim.fault_plan import COSTLY, Theme, draw_faults, with_file_rot
 from chaos.sim.faults import SAFETY_MS, ClocksAhead, Divergence, Fault, LeaderCut, WrongClock
 from chaos.sim.faulty_leader import SEEN_BY_RAFT, LeaderFault
@@ -210,6 +211,7 @@ class Scenario:
     newest_code_ms: when a cluster with code of release 0.2 gets the first newer one (`chaos.sim.older_code`).
     bounds: constants of the product that are tiny.
     rollouts: new code that comes step by step, and is rolled back (`chaos.sim.rollouts`).
+    disasters: losses that only an operator can repair. Such a run has its own workload (`chaos.sim.disasters`).
     """
 
     seed: int
@@ -240,10 +242,13 @@ class Scenario:
     power_cut: bool = False
     bounds: tuple[Bound, ...] = ()
     rollouts: tuple[Rollout, ...] = ()
+    disasters: DisasterPlan | None = None
 
     @property
     def nodes(self) -> int:
         """How many nodes the run has, with those that join later."""
+        if self.disasters is not None:
+            return self.limits.nodes + SPARES
         return self.limits.nodes + (NODES_JOINING[self.story.story] if self.story is not None else 0)
 
     def principal(self, client: int) -> str:
@@ -255,7 +260,7 @@ class Scenario:
     @property
     def rules(self) -> PlacementRules | None:
         """The rules of the placement controller. None if it is off."""
-        source = self.story or self.placement
+        source = self.story or self.placement or self.disasters
         return source.rules if source is not None else None
 
     @property
@@ -271,8 +276,7 @@ def draw(seed: int, story: StoryPlan | None = None) -> Scenario:
     archive = draw_archive(streams) if story is None else None
     story = story or (draw_story(streams) if theme is Theme.MIXED else None)
     clients = streams.named("clients").randint(2, 4)
-    sources = [streams.named(name) for name in ("limits", "limits/clients", "limits/leases", "limits/shape")]
-    limits = _draw_limits(*sources, clients=clients, leased=LEASED.get(theme, LEASES))
+    limits = draw_limits(streams, clients=clients, leased=LEASED.get(theme, LEASES))
     if story is not None:
         limits = _resized(limits, NODES_AT_START[story.story])
     names = node_names(limits.nodes)
@@ -366,8 +370,7 @@ def draw_authored(seed: int, plan: AuthoredPlan) -> Scenario:
     """
     streams, actors = Streams(seed), len(plan.declaration.actors)
     theme = _theme(streams.named("theme").random())
-    sources = [streams.named(name) for name in ("limits", "limits/clients", "limits/leases", "limits/shape")]
-    limits = _draw_limits(*sources, clients=actors, leased=LEASED.get(theme, LEASES))
+    limits = draw_limits(streams, clients=actors, leased=LEASED.get(theme, LEASES))
     limits = replace(limits, sessions_max=Settings().sessions_max, leader_fault=None)
     drawn = draw_faults(streams, node_names(limits.nodes), actors, theme, steady=limits.lease_reads)
     faults = tuple(fault for fault in drawn if not isinstance(fault, Divergence | ClocksAhead | WrongClock))
@@ -502,15 +505,9 @@ def node_names(nodes: int) -> list[NodeId]:
     return [NodeId(f"n{number}") for number in range(1, nodes + 1)]
 
 
-def _draw_limits(
-    source: random.Random,
-    patience: random.Random,
-    leases: random.Random,
-    shape: random.Random,
-    *,
-    clients: int,
-    leased: float,
-) -> Limits:
+def draw_limits(streams: Streams, *, clients: int, leased: float) -> Limits:
+    """Draw the limits of a seed. leased: the probability of lease reads."""
+    source, patience, leases, shape = map(streams.named, ("limits", "limits/clients", "limits/leases", "limits/shape"))
     pick = source.choice
     nodes = pick((3, 3, 3, 4, 5))
     election = pick((300.0, 500.0))

@@ -92,7 +92,8 @@ class NameTaken(Refused):
 class Bucket:
     """The store itself, with those methods of the library's client that Moot uses.
 
-    objects: name and bytes of each object. keys: what nodes encrypt them with.
+    objects: name and bytes of each object. keys: what nodes encrypt them with. rejects_until_ms: by the prefix of
+    their names, until when it takes no uploads.
     """
 
     def __init__(self, world: World) -> None:
@@ -102,19 +103,21 @@ class Bucket:
         self._source = world.streams.named("archive/troubles")
         self.keys = ArchiveKeys([bytes(KEY_BYTES)], entropy=world.streams.named("archive/keys").randbytes)
         self.healed = False
+        self.rejects_until_ms: dict[str, float] = {}
 
     def put(self, path: str, body: bytes, mode: str) -> None:
         """Store an object. Raises NameTaken if there is one, and sometimes if there is none."""
         assert mode == "create", "nothing is ever replaced"
-        trouble = self._trouble()
+        name, now_ms = path.partition("/")[2], self._world.now_ms
+        rejects = any(name.startswith(prefix) and now_ms < until_ms for prefix, until_ms in self.rejects_until_ms.items())
+        trouble = "away" if rejects else self._trouble()
         if trouble in ("away", "busy"):
             raise Refused(trouble)
         if path in self.objects or trouble == "conflict":
             self._world.marks["archive_names_taken"] += 1
             raise NameTaken(path)
         self.objects[path] = body
-        name = path.removeprefix("/")
-        self._world.archive.stored(name, self.keys.decrypt(name, body))
+        self._world.archived(name, self.keys.decrypt(name, body))
         if trouble:
             self._world.marks["archive_answers_lost"] += 1
             raise Refused("the connection was reset")
@@ -160,27 +163,32 @@ class Archiving:
         self._world = world
         self._plan = world.scenario.archive
         self._source = world.streams.named("archive/requests")
-        self._bucket = Bucket(world)
-        self.store = SimulatedStore(self._bucket)
+        self.bucket = Bucket(world)
+        self.store = SimulatedStore(self.bucket)
 
     def heal(self) -> None:
         """From now on every request is answered at once, and does what it should."""
-        self._bucket.healed = True
+        self.bucket.healed = True
 
     def begin(self, node: SimulatedNode) -> None:
         """Store what the pump of a node has shipped in its last turn."""
         assert self._plan is not None
         assert node.pump.archiver is not None, "only nodes with an archive ship anything"
+        store = self.store_of(node)
         for upload in node.pump.archiver.take_uploads():
-            self._world.after(self._takes_ms(), "call", self._create, node, node.lives, upload.name, upload.encode())
+            self._world.after(self._takes_ms(), "call", self._create, node, node.lives, store, upload.name, upload.encode())
         for download in node.pump.archiver.take_downloads():
-            self._world.after(self._takes_ms(), "call", self._read, node, node.lives, download)
-        if self._bucket.healed:
+            self._world.after(self._takes_ms(), "call", self._read, node, node.lives, store, download)
+        if self.bucket.healed:
             _shelve_nothing(node.pump.archiver)
+
+    def store_of(self, node: SimulatedNode) -> ObjectStore:
+        """The folder to which the process of a node ships."""
+        return self.store
 
     def _takes_ms(self) -> float:
         assert self._plan is not None
-        return 1.0 if self._bucket.healed else self._source.expovariate(1.0 / self._plan.request_ms)
+        return 1.0 if self.bucket.healed else self._source.expovariate(1.0 / self._plan.request_ms)
 
     def shelved(self) -> list[str]:
         """The documents that are still shelved after everything was healed. Somebody uses them, so that they come back and the
@@ -202,31 +210,32 @@ class Archiving:
         for upload in archiver.take_uploads() if takes else ():
             _answer(archiver.uploads, upload.name, self.store.create(upload.name, upload.encode()), now_ms)
         for download in archiver.take_downloads():
-            archiver.downloads.answered(download, self._content(download, "" if takes else "new"), now_ms)
+            archiver.downloads.answered(download, _content(download, self.store.of("" if takes else "new")), now_ms)
         _shelve_nothing(archiver)
 
-    def _create(self, node: SimulatedNode, life: int, name: str, body: bytes) -> None:
+    def _create(self, node: SimulatedNode, life: int, store: ObjectStore, name: str, body: bytes) -> None:
         """A request reaches the store, whether or not the node still lives. An answer to a process that has died is lost."""
         outcome: Created | Unavailable
         try:
-            outcome = self.store.create(name, body)
+            outcome = store.create(name, body)
         except Unavailable as error:
             outcome = error
         if life == node.lives:
             node.ask(lambda pump, now_ms: _answer(pump.archiver.uploads, name, outcome, now_ms))  # type: ignore[union-attr]
 
-    def _read(self, node: SimulatedNode, life: int, download: Download) -> None:
+    def _read(self, node: SimulatedNode, life: int, store: ObjectStore, download: Download) -> None:
         """The same for an object that is wanted."""
-        content = self._content(download)
+        content = _content(download, store)
         if life == node.lives:
             node.ask(lambda pump, now_ms: pump.archiver.downloads.answered(download, content, now_ms))  # type: ignore[union-attr]
 
-    def _content(self, download: Download, cluster: str = "") -> object:
-        """What a node of this cluster gets."""
-        try:
-            return download.read(self.store.of(cluster if download.cluster is None else download.cluster))
-        except (Unavailable, ArchiveDamaged) as error:
-            return error
+
+def _content(download: Download, store: ObjectStore) -> object:
+    """What a node gets that ships to `store`."""
+    try:
+        return download.read(store if download.cluster is None else store.of(download.cluster))
+    except (Unavailable, ArchiveDamaged) as error:
+        return error
 
 
 def _is_shelved(replica: ShardReplica, name: tuple[str, str]) -> bool:

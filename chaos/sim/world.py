@@ -167,8 +167,10 @@ class World:
     ring, log: the last events, and notes about what happened.
     """
 
+    node_type = SimulatedNode
+
     def __init__(self, scenario: Scenario) -> None:
-        if scenario.authored is None:  # otherwise only the author's code is deployed
+        if scenario.authored is None and scenario.disasters is None:  # these deploy only their own code
             _compiled()
         self.scenario = scenario
         self.streams = Streams(scenario.seed)
@@ -241,7 +243,7 @@ class World:
         self.kiosks = Kiosks(self)
         self.fresh_instances = FreshInstances(self, remains.begin(scenario.work))
         self.nodes = {
-            name: SimulatedNode(
+            name: self.node_type(
                 self, name, place, self.divergences.loader(name, self.settings), self.streams.named(f"node/{name}")
             )
             for place, name in enumerate(self.names)
@@ -502,6 +504,10 @@ class World:
             self._documents[(command.space, command.key)] = None
         for observer in self.observers[Observer.entry_committed]:
             observer.entry_committed(commands)
+
+    def archived(self, name: str, body: bytes) -> None:
+        """The object store has taken an object."""
+        self.archive.stored(name, body)
 
     def elected(self, node: SimulatedNode, shard: ShardId, term: Term) -> None:
         self.note("leads", node.name, f"shard {shard} in term {term}")

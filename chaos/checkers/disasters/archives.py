@@ -1,0 +1,63 @@
+"""An archive that `moot status` calls complete can be restored."""
+
+from __future__ import annotations
+
+import math
+from typing import TYPE_CHECKING, Any
+
+from chaos.checkers.violation import Violation
+from cluster.errors import ArchiveDamaged
+from cluster.ids import NodeId
+from cluster.restore.restore import Restore, plan_restore
+from cluster.shardmap.nodes import RegisteredNode, Standing
+from cluster.storage.memory import MemoryEngine
+
+if TYPE_CHECKING:
+    from chaos.sim.disasters.world import DisasterWorld
+
+CHECK_EVERY_MS = 4_000.0
+NOTICE_MS = 5_000.0
+"""How long the nodes may take to notice that their archive was emptied."""
+_OWNER = RegisteredNode(NodeId("restored"), Standing.ACTIVE, b"", "0.0.0.0", 7401, 7402, 7400)
+
+
+class Archives:
+    """Restores the archive into memory when `moot status` begins to call it complete, and at intervals while it does.
+
+    complete_cluster: the newest cluster whose archive in the configured bucket was called complete; empty if there is none.
+    exchanging: whether the nodes are being given another archive.
+    """
+
+    def __init__(self, world: DisasterWorld) -> None:
+        self._world = world
+        self.complete_cluster = b""
+        self.exchanging = False
+        self._trusted_from_ms = 0.0
+        self._checked_ms = -math.inf
+
+    @property
+    def was_complete(self) -> bool:
+        """Whether the operator can count on a restore."""
+        return bool(self.complete_cluster) and not self.exchanging
+
+    def exchanged(self, *, emptied: bool) -> None:
+        """The configured bucket is another one, or was emptied."""
+        self.exchanging, self.complete_cluster, self._checked_ms = False, b"", -math.inf
+        self._trusted_from_ms = self._world.now_ms + (NOTICE_MS if emptied else 0.0)
+
+    def reported(self, status: dict[str, Any], began_ms: float) -> None:
+        """The operator has run `moot status`, which began at `began_ms`."""
+        world, cluster = self._world, bytes.fromhex(status["cluster_id"])
+        if status["archive"] is None or self.exchanging or began_ms < self._trusted_from_ms:
+            return
+        if any(each["about"] == "archive" for each in status["findings"]):
+            self._checked_ms = -math.inf
+        elif world.now_ms >= self._checked_ms + CHECK_EVERY_MS or cluster != self.complete_cluster:
+            self._checked_ms, self.complete_cluster = world.now_ms, cluster
+            archive = world.stores.archive_of(cluster)
+            try:
+                for _ in Restore(archive, plan_restore(archive), 1, MemoryEngine(), _OWNER).run(world.true_wall_ms):
+                    pass
+            except ArchiveDamaged as error:
+                raise Violation("archives", f"`moot status` calls the archive complete, but: {error.message}") from error
+            world.marks["archives_verified"] += 1

@@ -1,0 +1,153 @@
+"""Checks the journals: their states once existed, positions have one meaning, and only announced losses happen.
+
+Each line of a journal is unique to one run of one log entry, so it has one predecessor for ever. A state that joins two
+histories, or has a command twice, gives some line a second predecessor.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from chaos.checkers.checker import Checker
+from chaos.checkers.violation import Violation
+from chaos.sim.disasters.traffic import CLIENT, SPACE, number_of
+from cluster.ids import NodeId, Principal, ShardId
+from cluster.session.operations import Reply
+from cluster.shard.model.document import LiveDocument
+from cluster.shard.model.entries import Command
+from cluster.shard.model.epochs import EPOCHS_SKIPPED
+from cluster.shardmap.hashing import Interval, key_hash
+
+if TYPE_CHECKING:
+    from chaos.sim.disasters.world import DisasterWorld
+    from chaos.sim.node import SimulatedNode
+
+LogPlace = tuple[int, int]
+"""A line of a shard's history, and an index in its log."""
+_VIEWER = Principal.parse(CLIENT)
+
+
+@dataclass(frozen=True, slots=True)
+class Acknowledged:
+    """A command whose client got the line that it wrote. logged: where it is in the log."""
+
+    line: str
+    epoch: int
+    logged: LogPlace
+    at_ms: float
+
+
+@dataclass(frozen=True, slots=True)
+class Consent:
+    """The operator has agreed to lose the entries of a range after `kept`. They are those that existed at `at_ms`."""
+
+    interval: Interval
+    kept: LogPlace
+    at_ms: float
+
+
+class Journals(Checker):
+    """See the module."""
+
+    world: DisasterWorld
+
+    def __init__(self, world: DisasterWorld) -> None:
+        super().__init__(world)
+        self._looked_at: dict[tuple[NodeId, ShardId], tuple[int, int]] = {}
+        self._checked: set[tuple[str, int, int, bytes]] = set()
+        self._predecessors: dict[str, str] = {}
+        self._meanings: dict[tuple[str, int, int], str] = {}
+        self._indexes: dict[int, int] = {}
+        self._began_ms: dict[int, float] = {}
+        """When each command first ran, by its number."""
+        self._acknowledged: dict[str, list[Acknowledged]] = {}
+        self._consents: list[Consent] = []
+        self._excused_ms = -math.inf
+        self._last_read: dict[str, list[str]] = {}
+
+    # -- replicas ----------------------------------------------------------------------------------------------------
+
+    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: Command) -> None:
+        if number := number_of(command):
+            self._indexes[number] = index
+            self._began_ms.setdefault(number, self.world.now_ms)
+
+    def applied(self, node: SimulatedNode) -> None:
+        """Any replica answers reads that need not be linearizable, so every state counts as served."""
+        for shard, replica in node.pump.replicas.items():
+            progress = node.lives, replica.applied
+            if self._looked_at.get((node.name, shard)) != progress and replica.health.may_read:
+                self._looked_at[node.name, shard] = progress
+                for live in replica.cache.living():
+                    if live.id.space == SPACE:
+                        self._look_at(node, live)
+
+    def _look_at(self, node: SimulatedNode, live: LiveDocument) -> None:
+        key = live.id.key
+        if live.instance is None or (key, live.epoch, live.index, live.chain) in self._checked:
+            return
+        self._checked.add((key, live.epoch, live.index, live.chain))
+        lines = msgspec.json.decode(live.instance.view(_VIEWER))["lines"]
+        for before, line in zip(("nothing", *lines), lines, strict=False):
+            known = self._predecessors.setdefault(line, before)
+            if known != before:
+                raise Violation("states", f"{key} on {node.name} has '{line}' after '{before}', but it ran after '{known}'")
+        last = lines[-1] if lines else "nothing"
+        meaning = self._meanings.setdefault((key, live.epoch, live.index), last)
+        if meaning != last:
+            position = f"{live.epoch}.{live.index}"
+            raise Violation("meanings", f"{key} at {position} ended with '{meaning}', and on {node.name} ends with '{last}'")
+
+    # -- clients and the operator ------------------------------------------------------------------------------------
+
+    def acknowledged(self, key: str, number: int, reply: Reply) -> None:
+        """A client has got the answer to a command."""
+        logged = reply.epoch // EPOCHS_SKIPPED, self._indexes[number]
+        command = Acknowledged(msgspec.json.decode(reply.payload), reply.epoch, logged, self.world.now_ms)
+        self._acknowledged.setdefault(key, []).append(command)
+
+    def agreed(self, interval: Interval, kept: LogPlace) -> None:
+        """The operator was told that a range loses its entries after `kept`, and has agreed."""
+        self._consents.append(Consent(interval, kept, self.world.now_ms))
+
+    def excuse_payments(self) -> None:
+        """The operator was told that shards may not agree on the messages that documents have exchanged until now."""
+        self._excused_ms = self.world.now_ms
+
+    def read(self, key: str, reply: Reply, began_ms: float) -> None:
+        """A linearizable read must have every command that was acknowledged before it began."""
+        lines = self._last_read[key] = msgspec.json.decode(reply.payload)["lines"]
+        present = set(lines)
+        for command in self._acknowledged.get(key, ()):
+            if command.line in present or command.at_ms >= began_ms:
+                continue
+            what = f"{key} at {reply.epoch}.{reply.index} lacks '{command.line}', acknowledged in epoch {command.epoch}"
+            if reply.epoch <= command.epoch:
+                raise Violation("losses", what)
+            if not any(self._covers(consent, key, command) for consent in self._consents):
+                raise Violation("losses", f"{what}; the operator was not told that entry {command.logged} would be lost")
+
+    def _covers(self, consent: Consent, key: str, command: Acknowledged) -> bool:
+        start, end = consent.interval
+        existed = self._began_ms[int(command.line.split()[1])] <= consent.at_ms
+        return start <= key_hash(SPACE, key) < end and command.logged > consent.kept and existed
+
+    def unsettled(self) -> Violation | None:
+        """A payment that did not arrive exactly once, by the last read of each journal. It may be in flight still."""
+        lines = [line.split() for each in self._last_read.values() for line in each]
+        counts = Counter((kind, int(number)) for kind, number, _ in lines)
+        frozen = bool(self.world.halts)
+        for number in sorted({number for kind, number in counts if kind in ("paid", "received")}):
+            paid, received, settled, refunded = (counts[kind, number] for kind in ("paid", "received", "settled", "refunded"))
+            concluded = paid == 1 and received == settled and settled + refunded == 1
+            # A document that is frozen after an isolation neither takes nor concludes payments.
+            waits = frozen and paid == 1 and received <= 1 and not settled + refunded
+            if not (concluded or waits or self._began_ms[number] <= self._excused_ms):
+                counted = f"paid {paid}, received {received}, settled {settled}, refunded {refunded}"
+                return Violation("states", f"payment {number} is lost or doubled: {counted}")
+        return None

@@ -1,0 +1,50 @@
+"""Every hash has exactly one serving owner, and a shard id never stands for two ranges."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from chaos.checkers.checker import Checker
+from chaos.checkers.violation import Violation
+from cluster.ids import SYSTEM_SHARD, ShardId
+from cluster.shardmap.hashing import HASH_SPACE, Interval
+
+if TYPE_CHECKING:
+    from chaos.sim.disasters.world import DisasterWorld
+    from chaos.sim.node import SimulatedNode
+
+
+class Owners(Checker):
+    """A shard keeps its first hash for life, so that identifies its range."""
+
+    world: DisasterWorld
+
+    def __init__(self, world: DisasterWorld) -> None:
+        super().__init__(world)
+        self._starts: dict[tuple[bytes, ShardId], int] = {}
+
+    def applied(self, node: SimulatedNode) -> None:
+        cluster = node.pump.directory.cluster_id
+        for shard, replica in node.pump.replicas.items():
+            start = self._starts.setdefault((cluster, shard), replica.shard.start)
+            if start != replica.shard.start:
+                raise Violation("meanings", f"shard {shard} began at {start:08x}, and now begins at {replica.shard.start:08x}")
+
+    def unsettled(self) -> Violation | None:
+        """What is wrong with the ranges of the leaders, or with a node's shard map. A split excuses that briefly."""
+        nodes = [node for node in self.world.machines.existing if node.up]
+        served: list[tuple[Interval, ShardId]] = sorted(
+            (replica.cache.interval, shard)
+            for node in nodes
+            for shard, replica in node.pump.replicas.items()
+            if shard != SYSTEM_SHARD and replica.serves
+        )
+        shown = ", ".join(f"shard {shard} {start:08x}-{end:08x}" for (start, end), shard in served)
+        if [start for (start, _), _ in served] + [HASH_SPACE] != [0] + [end for (_, end), _ in served]:
+            return Violation("owners", f"the ranges of the leaders overlap or have a hole: {shown}")
+        for node in nodes:
+            if [((each.start, each.end), each.shard) for each in node.pump.router.map.shards[1:]] != served:
+                return Violation(
+                    "owners", f"the leaders serve {shown}, and {node.name} has the map {node.pump.router.map.shards}"
+                )
+        return None

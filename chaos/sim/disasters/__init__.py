@@ -1,0 +1,17 @@
+"""Disasters in the middle of a run, and an operator who repairs them with the code of the CLI.
+
+The other runs of the simulator never lose a majority, and their checkers rely on that. These runs use the same nodes, network
+and faults, with their own workload and checkers.
+
+plan.py        the disasters of a run, as data
+draw.py        draws the scenario of a seed
+run.py         the phases of a run
+world.py       the world, and nodes that a command can halt
+machines.py    machines that join, are destroyed, or are restored from the archive
+admin.py       AdminService of a node, and the operator's connection to it
+episodes.py    carries out the disasters
+traffic.py     clients, splits, moves and deployments
+operator.py    follows the recommendations of `moot status`
+
+The checkers are in `chaos.checkers.disasters`.
+"""

@@ -1,0 +1,128 @@
+"""The real AdminService on a simulated node, and the operator's connection to it."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, TypeVar, cast
+
+from google.protobuf.descriptor import MethodDescriptor
+from google.protobuf.message import Message
+from google.protobuf.message_factory import GetMessageClass
+
+from cluster.archive.objects import Objects
+from cluster.errors import Applied, ClusterError, OutcomeUnknown, Unavailable
+from cluster.gateway.admin import from_dict, to_dict
+from cluster.ids import NodeId
+from cluster.node.admin.context import AdminContext, Row
+from cluster.node.admin.leader_calls import LeaderCalls
+from cluster.node.admin.service import AdminService
+from cluster.node.call_times import CallTimes
+from cluster.node.code_analysis import CodeAnalysis
+from cluster.overview.calls import Place, Way
+from cluster.session.operations import Operation, Reply
+from cluster.shard.messages.turn import StreamKey
+from cluster.transport.peer_wire import PROTOCOL_VERSION_MAX
+
+if TYPE_CHECKING:
+    from chaos.sim.disasters.world import DisasterWorld
+    from chaos.sim.membership import SimulatedMembership
+    from chaos.sim.node import SimulatedNode
+
+OPERATOR = "operator@sim"
+LATENCY_S = 0.002
+Result = TypeVar("Result")
+
+
+class SimulatedAdmin:
+    """AdminService of one process. It is the service's `AdminLoop` too."""
+
+    def __init__(self, world: DisasterWorld, node: SimulatedNode, membership: SimulatedMembership) -> None:
+        self._world = world
+        self._node = node
+        self.pump = node.pump
+        self.turns = 0
+        self.sync_times = CallTimes()
+        self.on_control: Callable[[StreamKey, Operation], None]
+        self.loop = membership.loop
+        self.loop.handled = (ClusterError,)
+        self.service = AdminService(
+            AdminContext(
+                cluster_id=node.pump.directory.cluster_id.hex(),
+                loop=self,
+                code=cast(CodeAnalysis, None),  # only deployments use it, and they go to the system document directly
+                engine=node.disk,
+                nodes=membership.members.node_statuses,
+                explain_node=lambda other: {},
+                system_document=membership.system_document,
+                ask=membership.ask,
+                ask_node=lambda operation, timeout_ms, other: membership.ask(operation, timeout_ms, node=other),
+                leaders=LeaderCalls(self, membership.ask),
+                handler_failures=(),
+                versions=lambda: dict.fromkeys(sorted(node.pump.connected), PROTOCOL_VERSION_MAX),
+                read_archive=self._read_archive if node.pump.archiver is not None else None,
+                monotonic_ms=lambda: node.clock_ms,
+                wall_ms=lambda: node.wall_ms,
+                started_ms=node.clock_ms,
+            )
+        )
+
+    def turned(self) -> None:
+        """Called after each turn."""
+        self.turns += 1
+        for stream, operation in self.pump.control.take() if self.pump.control else ():
+            self.loop.call_soon(self.on_control, stream, operation)
+
+    def wake(self) -> None:
+        self._node.wake()
+
+    def answer_control(self, stream: StreamKey, reply: Reply) -> None:
+        self.pump.control.answer(stream, reply)
+        self.wake()
+
+    def run_long(self, work: Callable[[], Result]) -> Result:
+        return work()
+
+    async def _read_archive(self, question: Callable[[Objects], Any]) -> Any:
+        await asyncio.sleep(LATENCY_S)
+        return question(self._world.stores.store_of(self._node))
+
+
+@dataclass(frozen=True, slots=True)
+class SimulatedWay(Way):
+    """The operator's connection to the cluster. An address is `NODE:PORT`."""
+
+    world: DisasterWorld = field(kw_only=True)
+
+    def wall_ms(self) -> int:
+        return self.world.true_wall_ms
+
+    async def call(self, place: Place, method: MethodDescriptor, request: Message, timeout_s: float) -> Any:
+        await asyncio.sleep(LATENCY_S)
+        node = self.world.nodes[NodeId(place.address.partition(":")[0])]
+        if not node.up:
+            raise Unavailable(f"{place.address} does not answer")
+        admin = self.world.machines.admins[node.name]
+        answer: asyncio.Future[Row | ClusterError] = asyncio.get_running_loop().create_future()
+
+        async def serve() -> None:
+            outcome: Row | ClusterError = Unavailable(f"the connection to {place.address} broke", applied=Applied.UNKNOWN)
+            try:
+                outcome = await admin.service.call_at(place.node or node.name, method.name, to_dict(request), OPERATOR)
+            except ClusterError as error:
+                outcome = error
+            finally:
+                if not answer.done():
+                    answer.set_result(outcome)
+
+        serving = admin.loop.begin(serve())
+        try:
+            outcome = await asyncio.wait_for(answer, timeout_s)
+        except TimeoutError:
+            raise OutcomeUnknown(f"{place.address} did not answer in time") from None
+        finally:
+            serving.cancel()
+        if isinstance(outcome, ClusterError):
+            raise outcome
+        return from_dict(GetMessageClass(method.output_type), outcome)

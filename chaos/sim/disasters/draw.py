@@ -1,0 +1,98 @@
+"""Draws the scenario of a seed with disasters."""
+
+from __future__ import annotations
+
+import random
+from dataclasses import replace
+
+from chaos.sim import faults
+from chaos.sim.disasters.plan import (
+    ArchiveExchanged,
+    Change,
+    CommandHalts,
+    Disaster,
+    DisasterPlan,
+    EverythingLost,
+    MajorityLost,
+)
+from chaos.sim.fault_plan import Theme, draw_faults
+from chaos.sim.randomness import Streams
+from chaos.sim.scenario import Scenario, draw_limits, node_names
+from chaos.sim.store import ArchivePlan
+from cluster.documents.runtime import Settings
+from cluster.placement.rules import PlacementRules
+from cluster.pump.archiving.config import ArchiveConfig
+from cluster.pump.snapshot.sender import CHUNK_BYTES
+
+ARCHIVED = 0.8
+"""Share of the seeds with an archive."""
+FAULTY = 0.4
+"""Share of the seeds that also have ordinary faults."""
+ORDINARY = (faults.Crash, faults.LeaderCrash, faults.PowerLoss, faults.Pause, faults.Partition, faults.Slow, faults.Break)
+"""Faults that end by themselves and destroy no synced data."""
+
+
+def draw_disasters(seed: int) -> Scenario:
+    """The scenario of a seed."""
+    streams = Streams(seed)
+    source = streams.named("disasters")
+    limits = draw_limits(streams, clients=1, leased=0.0)
+    limits = replace(
+        limits,
+        skew_ms=tuple(skew_ms / 10 for skew_ms in limits.skew_ms),  # a node whose clock is off by seconds cannot join
+        shards=source.choice((1, 2, 2)),
+        replication_factor=3,
+        election_timeout_ms=500.0,
+        heartbeat_ms=125.0,
+        append_bytes_max=source.choice((4096, 1 << 20)),
+        snapshot_chunk_bytes=source.choice((1024, CHUNK_BYTES)),
+        sessions_max=Settings().sessions_max,
+        entry_cost_ms=0.0,
+        invariants_checked=False,
+        leader_fault=None,
+    )
+    archive = _draw_archive(source) if source.random() < ARCHIVED else None
+    disasters = [_draw_disaster(source, archived=archive is not None) for _ in range(source.choice((1, 2, 2, 3)))]
+    disasters[0] = replace(disasters[0], interrupts=False, after_ms=round(source.uniform(300, 2_000)))
+    rules = PlacementRules(dead_after_ms=1_500.0, warm_up_ms=1_000.0, balance_after_ms=60_000.0, away_share_max=0.4)
+    plan = DisasterPlan(tuple(disasters), rules, source.random() < 0.7, source.choice((0.0, 0.0, 0.15)))
+    drawn = draw_faults(streams, node_names(limits.nodes), 1, Theme.MIXED, steady=False) if source.random() < FAULTY else ()
+    ordinary = tuple(fault for fault in drawn if isinstance(fault, ORDINARY))
+    return Scenario(seed, limits, 0, ordinary, (), archive=archive, disasters=plan)
+
+
+def _draw_archive(source: random.Random) -> ArchivePlan:
+    config = ArchiveConfig(
+        every_ms=source.choice((100.0, 500.0, 1_500.0)),
+        backlog_bytes=source.choice((3_000, 1 << 30, 1 << 30)),
+        base_commands=source.choice((30, 1_000_000)),
+    )
+    return ArchivePlan(config, source.choice((1.0, 20.0, 200.0)), 0.0, (), restored=False, outlived=False)
+
+
+def _draw_disaster(source: random.Random, *, archived: bool) -> Disaster:
+    after_ms, interrupts = round(source.choice((30, 300, 1_500)) * source.random()), source.random() < 0.5
+    away_ms = source.choice((0.0, 0.0, 1_000.0, 5_000.0))
+    kind = source.choices(("majority", "halt", "exchange", "everything"), (4, 2, 1 * archived, 3 * archived))[0]
+    if kind == "majority":
+        behind_ms = source.choice((0.0, 700.0, 2_000.0))
+        return MajorityLost(
+            after_ms=after_ms,
+            interrupts=interrupts,
+            behind_ms=behind_ms,
+            missed=tuple(change for change in Change if behind_ms and source.random() < 0.45),
+            more=source.choice((0, 0, 1, 3)),
+            store_away_ms=away_ms,
+            bases_slow_ms=source.choice((0.0, 6_000.0)),
+            silences=source.random() < 0.1,
+            returns=source.random() < 0.2,
+        )
+    if kind == "halt":
+        replicas, crashes = source.choice((1, 2, None)), source.random() < 0.5
+        restarts, passes = source.random() < 0.5, source.random() < 0.3
+        return CommandHalts(
+            after_ms=after_ms, interrupts=interrupts, replicas=replicas, crashes=crashes, restarts=restarts, passes=passes
+        )
+    if kind == "exchange":
+        return ArchiveExchanged(after_ms=after_ms, interrupts=interrupts, emptied=source.random() < 0.5)
+    return EverythingLost(after_ms=after_ms, interrupts=interrupts, store_away_ms=away_ms)

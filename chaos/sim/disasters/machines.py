@@ -1,0 +1,148 @@
+"""The machines of a run, and their object stores."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from chaos.sim.disasters.admin import SimulatedAdmin, SimulatedWay
+from chaos.sim.membership import SimulatedMembership, join, listed
+from chaos.sim.observer import Observer
+from chaos.sim.store import Archiving, Bucket, SimulatedStore
+from cluster.config import InitialNode
+from cluster.ids import NodeId
+from cluster.node.membership.bootstrap import as_initial_nodes
+from cluster.node.object_store import ObjectStore
+from cluster.overview.calls import Place
+from cluster.pump import node_metadata
+from cluster.restore.catalog import Archive
+from cluster.restore.restore import Plan, Restore
+from cluster.shardmap.nodes import Nodes, RegisteredNode, Standing
+
+if TYPE_CHECKING:
+    from chaos.sim.disasters.world import DisasterWorld
+    from chaos.sim.node import SimulatedNode
+
+SPARE = "it has not joined yet"
+ZONE = "a"
+
+
+class Machines(Observer):
+    """Gives each process its membership and its AdminService, and knows which machines exist.
+
+    cluster: the id of the current cluster; a restore begins another one. destroyed: machines that are gone for good.
+    """
+
+    world: DisasterWorld
+
+    def __init__(self, world: DisasterWorld) -> None:
+        super().__init__(world)
+        self.cluster = bytes(16)
+        self.destroyed: set[NodeId] = set()
+        self.admins: dict[NodeId, SimulatedAdmin] = {}
+        self._way = SimulatedWay((), lambda principal: {}, world=world)
+        self._restores = 0
+        first = tuple(listed(name) for name in world.first_names)
+        self._known: dict[NodeId, tuple[InitialNode, ...]] = dict.fromkeys(world.first_names, first)
+        self._clusters = dict.fromkeys(world.first_names, self.cluster)
+        self._spares = world.names[len(world.first_names) :]
+        world.network.dials_on_request = True
+        for name in self._spares:
+            world.nodes[name].lost = SPARE
+
+    def booted(self, node: SimulatedNode) -> None:
+        def keep(nodes: Nodes) -> None:
+            self._known[node.name] = as_initial_nodes(nodes) or self._known[node.name]
+
+        node.membership = SimulatedMembership(node, ZONE, self._known[node.name], keep)
+        self.admins[node.name] = SimulatedAdmin(self.world, node, node.membership)
+        self.world.stores.configure(node)
+
+    def turned(self, node: SimulatedNode) -> None:
+        self.admins[node.name].turned()
+
+    def cluster_of(self, name: NodeId) -> bytes:
+        """The id of the cluster to which a machine belongs."""
+        return self._clusters[name]
+
+    @property
+    def existing(self) -> list[SimulatedNode]:
+        """The machines of the cluster, whether or not their processes run."""
+        return [node for node in self.world.nodes.values() if not node.lost and node.name not in self.destroyed]
+
+    @property
+    def places(self) -> list[Place]:
+        """The addresses that the operator uses."""
+        return [self._way.at(f"{node.name}:{listed(node.name).client_port}") for node in self.existing]
+
+    @property
+    def spares(self) -> int:
+        """How many machines the operator can still add."""
+        return len(self._spares)
+
+    def destroy(self, nodes: list[SimulatedNode]) -> None:
+        """These machines are gone for good."""
+        for node in nodes:
+            self.world.note("destroyed", node.name, "")
+            self.destroyed.add(node.name)
+            self.world.story.leaving.add(node.name)
+            node.kill(1.0, host_down=True)
+            node.lost = "its machine is gone"
+
+    def revive(self, node: SimulatedNode) -> None:
+        """A machine that was declared lost starts again with its old disk."""
+        node.lost = ""
+        node.restart()
+
+    async def add(self) -> None:
+        """Let a spare machine join. Raises the error with which the cluster rejects it."""
+        node = self.world.nodes[self._spares[0]]
+        store = node.name.encode().ljust(node_metadata.STORE_BYTES)  # the same at each attempt
+        self._known[node.name] = await join(node, ZONE, store, [each.name for each in self.existing])
+        self._start_spare(node)
+
+    def restore(self, archive: Archive, plan: Plan) -> None:
+        """Restore a cluster on a spare machine, as `cluster.node.membership.restored` does. Raises ArchiveDamaged."""
+        node = self.world.nodes[self._spares[0]]
+        entropy = self.world.streams.named(f"node/{node.name}/store").randbytes
+        own = listed(node.name)
+        store = node_metadata.own_store(node.disk, entropy)
+        owner = RegisteredNode(node.name, Standing.ACTIVE, store, own.host, own.peer_port, own.gossip_port, own.client_port)
+        self._restores += 1
+        for _ in Restore(archive, plan, self._restores, node.disk, owner).run(self.world.true_wall_ms):
+            pass
+        self.cluster, self._known[node.name] = entropy(16), ()
+        self._start_spare(node)
+
+    def _start_spare(self, node: SimulatedNode) -> None:
+        self._spares.remove(node.name)
+        self._clusters[node.name] = self.cluster
+        node.lost, node.first_nodes = "", []
+        node.restart()
+
+
+class Stores(Archiving):
+    """The object stores. A process uses the one that was configured when it started.
+
+    bucket: the one that is configured now.
+    """
+
+    def __init__(self, world: DisasterWorld) -> None:
+        super().__init__(world)
+        self._machines = world.machines
+        self._used: dict[NodeId, ObjectStore] = {}
+
+    def configure(self, node: SimulatedNode) -> None:
+        """A process has started, and read its configuration."""
+        self._used[node.name] = self.store.of(self._machines.cluster_of(node.name).hex())
+
+    def store_of(self, node: SimulatedNode) -> ObjectStore:
+        return self._used[node.name]
+
+    def replace(self) -> None:
+        """Configure another, empty bucket."""
+        self.bucket = Bucket(self._world)
+        self.store = SimulatedStore(self.bucket)
+
+    def archive_of(self, cluster: bytes) -> Archive:
+        """The archive of a cluster in the configured bucket."""
+        return Archive(self.store.of(cluster.hex()), cluster.hex())

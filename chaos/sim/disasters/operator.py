@@ -1,0 +1,181 @@
+"""An operator who runs `moot status` and does what it recommends, through the code of the CLI.
+
+She knows one thing that the cluster does not: which machines are destroyed. She agrees to every loss that a command announces,
+and the checkers hold each command to its announcement.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, Any
+
+from chaos.checkers.violation import Violation
+from cluster.errors import ArchiveDamaged, ClusterError, LossIncomplete, NothingSurvives
+from cluster.ids import SYSTEM_SHARD, NodeId
+from cluster.overview.calls import ask_one
+from cluster.overview.recovery import Recovery, RecoveryInterrupted
+from cluster.overview.status import overview_data
+from cluster.restore.restore import plan_restore
+from cluster.shardmap.hashing import HASH_SPACE
+
+if TYPE_CHECKING:
+    from chaos.sim.disasters.world import DisasterWorld
+
+LOOK_S = 0.4
+JOIN_S = 3.0
+REASON = "a simulated disaster"
+Remedy = Callable[..., Awaitable[bool]]
+"""Gets the groups of its pattern. Returns whether it applied."""
+
+
+class Interrupted(Exception):
+    """The operator has pressed Ctrl-C."""
+
+
+class DisasterOperator:
+    """repairs: how many repairs she has begun. healthy_ms: when the last look began that found the cluster healthy.
+    trouble: what the last look found, and the last error of a command.
+    """
+
+    def __init__(self, world: DisasterWorld) -> None:
+        self._world = world
+        self._machines = world.machines
+        self._source = world.streams.named("disasters/operator")
+        self.repairs = 0
+        self.healthy_ms = 0.0
+        self.trouble = self._error = ""
+        self._remedies: dict[str, Remedy] = {
+            r"moot shards recover --lost (\S+)": self._recover,
+            r"moot shards isolate (\d+) (\d+) (\d+)": self._isolate,
+            r"^restart (\w+)": self._restart,
+            r"moot backup release": self._release,
+            r"moot node invite": self._add_node,
+            r"moot node decommission (\w+)": self._decommission,
+        }
+
+    async def watch(self) -> None:
+        """Runs until it is cancelled."""
+        while True:
+            await asyncio.sleep(LOOK_S)
+            try:
+                await self._look()
+            except (ClusterError, RecoveryInterrupted, Interrupted, TimeoutError) as error:
+                self._error = f"{type(error).__name__}: {error}"
+                self._world.note("operator", "fails", self._error)
+
+    async def _look(self) -> None:
+        world, began_ms = self._world, self._world.now_ms
+        if not self._machines.existing:
+            await self._restore()
+            return
+        status = await overview_data(self._machines.places)
+        findings = status.get("findings", ())
+        self.trouble = "; ".join([*[each["text"] for each in findings if each["severity"] != "note"], self._error])
+        if not status["reachable"]:
+            return
+        world.archives.reported(status, began_ms)
+        advice = [each["next"] for each in findings] + [each["text"] for each in findings if each["about"] == "halted"]
+        for pattern, remedy in self._remedies.items():
+            for found in filter(None, (re.search(pattern, text) for text in advice)):
+                if await remedy(*found.groups()):
+                    return
+        if _is_healthy(status):
+            self.healthy_ms, self._error = began_ms, ""
+
+    def _types(self, command: str) -> None:
+        self.repairs += 1
+        self._world.note("operator", "types", command)
+
+    async def _recover(self, names: str) -> bool:
+        lost = frozenset(map(NodeId, names.split(",")))
+        if not lost <= self._machines.destroyed:
+            return False  # a node that is only down comes back
+        world, places = self._world, self._machines.places
+        work = Recovery(places, lost, frozenset(), REASON)
+        try:
+            plan = await work.plan()
+        except LossIncomplete as error:
+            return await self._recover(",".join([*sorted(lost), *error.details["missing"].split(", ")]))
+        except NothingSurvives:
+            if not world.archives.was_complete:
+                raise
+            self._machines.destroy(self._machines.existing)
+            return True
+        if work.archives and world.plan.uses_archive:
+            work.read_archive(world.stores.archive_of(self._machines.cluster))
+        newer = work.newer(plan)
+        self._types(f"moot shards recover --lost {names}: {plan}")
+        for each in plan.shards:
+            if each.shard != SYSTEM_SHARD:
+                replica = world.nodes[each.source].pump.replicas[each.shard]
+                last = newer[each.shard][-1].last if each.shard in newer else each.last_index
+                world.journals.agreed(replica.cache.interval, (0, last))
+        if plan.dead:
+            world.journals.agreed((0, HASH_SPACE), (0, 0))
+        world.journals.excuse_payments()
+        await work.carry_out(plan, self._step_done)
+        world.journals.excuse_payments()
+        world.marks["recoveries"] += 1
+        return True
+
+    def _step_done(self, step: str) -> None:
+        self._world.note("operator", "done", step)
+        if self._source.random() < self._world.plan.impatience:
+            raise Interrupted
+
+    async def _restore(self) -> None:
+        world = self._world
+        archive = world.stores.archive_of(world.archives.complete_cluster)
+        self._types("moot backup restore")
+        try:
+            plan = plan_restore(archive)
+            self._machines.restore(archive, plan)
+        except ArchiveDamaged as error:
+            raise Violation("archives", f"the archive was complete, and cannot be restored: {error.message}") from error
+        for shard in plan.others:
+            world.journals.agreed((shard.start, shard.end), (0, plan.pasts[shard.shard].last))
+        world.marks["restores"] += 1
+
+    async def _isolate(self, shard: str, index: str, offset: str) -> bool:
+        self._types(f"moot shards isolate {shard} {index} {offset}")
+        for place in self._machines.places:
+            try:
+                await ask_one(place, "PoisonCommand", shard_id=int(shard), raft_index=int(index), offset=int(offset), cause="x")
+                break
+            except ClusterError:
+                pass
+        self._world.marks["isolations"] += 1
+        return True
+
+    async def _restart(self, name: str) -> bool:
+        node = self._world.nodes[NodeId(name)]
+        self._types(f"moot restart {name}")
+        node.kill(1.0)
+        node.restart()
+        return True
+
+    async def _release(self) -> bool:
+        await ask_one(self._source.choice(self._machines.places), "ReleaseAlarms", per_second=1_000)
+        return True
+
+    async def _add_node(self) -> bool:
+        if len(self._machines.existing) >= self._world.scenario.limits.replication_factor or not self._machines.spares:
+            return False
+        self._types("moot node invite")
+        await asyncio.wait_for(self._machines.add(), JOIN_S)
+        return True
+
+    async def _decommission(self, name: str) -> bool:
+        if name not in self._machines.destroyed:
+            return False
+        if await self._add_node():
+            return True
+        place = self._source.choice(self._machines.places)
+        await ask_one(place, "ChangeStanding", node_id=name, standing="NODE_STANDING_DECOMMISSIONING")
+        return False
+
+
+def _is_healthy(status: dict[str, Any]) -> bool:
+    return bool(status["healthy"]) and status["copies"] >= status["copies_wanted"]

@@ -1,0 +1,99 @@
+"""The phases of a run with disasters, after the warm-up."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+from chaos.checkers.violation import Violation
+from chaos.sim.disasters.episodes import LOOK_S, Episodes
+from chaos.sim.disasters.operator import DisasterOperator
+from chaos.sim.disasters.traffic import KEYS, Traffic
+from chaos.sim.disasters.world import DisasterWorld
+from cluster.errors import DocumentFrozen
+
+REPAIR_MS = 60_000.0
+"""A cluster that is not healthy after this time never will be."""
+NOTICE_MS = 4_000.0
+"""If the operator has begun no repair after this time, a disaster that is to interrupt one strikes anyway."""
+
+
+def run_disasters(world: DisasterWorld) -> None:
+    """Run all phases. Raises Violation."""
+    for fault in world.scenario.faults:
+        world.after(fault.start_ms, "begin", fault)
+        if fault.end_ms > fault.start_ms:
+            world.after(fault.end_ms, "end", fault)
+    phases = world.loop.begin(_Phases(world).run())
+    try:
+        world.run_until(float("inf"), phases.done)
+    finally:
+        world.loop.end_now()
+
+
+class _Phases:
+    def __init__(self, world: DisasterWorld) -> None:
+        self._world = world
+        self._traffic = Traffic(world)
+        self._operator = DisasterOperator(world)
+
+    async def run(self) -> None:
+        world, operator = self._world, self._operator
+        episodes = Episodes(world, self._traffic)
+        self._traffic.start()
+        world.loop.begin(operator.watch())
+        repairs = 0
+        for place, disaster in enumerate(world.plan.disasters):
+            if disaster.interrupts:
+                await self._within(NOTICE_MS, lambda begun=repairs: operator.repairs > begun)  # type: ignore[misc]
+            elif place:
+                await self._repaired()
+            await asyncio.sleep(disaster.after_ms / 1000)
+            await episodes.cause(disaster)
+            repairs = operator.repairs
+        await self._repaired()
+        self._traffic.stop()
+        await self._audit()
+
+    async def _repaired(self) -> None:
+        """Wait until `moot status` calls the cluster healthy, and it takes commands for every document."""
+        world, operator = self._world, self._operator
+        ends_ms, refused = world.now_ms + REPAIR_MS, ""
+        while True:
+            since_ms = world.now_ms
+            if not await self._within(ends_ms - since_ms, lambda since_ms=since_ms: operator.healthy_ms >= since_ms):  # type: ignore[misc]
+                trouble = refused or operator.trouble
+                raise Violation("repairs", f"the operator has followed `moot status` for {REPAIR_MS:.0f} ms: {trouble}")
+            refused = "; ".join(filter(None, await asyncio.gather(*map(self._probe, KEYS))))
+            if not refused:
+                world.note("repaired", "cluster", "")
+                return
+
+    async def _probe(self, key: str) -> str:
+        """Why a document takes no command; empty if it does, or if it is frozen because a command of it was isolated."""
+        failure = (await self._traffic.send(key, "note", self._traffic.next_number())).failure
+        if failure is None or (failure.reason == DocumentFrozen.reason and self._world.halts):
+            return ""
+        return f"{key} takes no command: {failure.message}"
+
+    async def _audit(self) -> None:
+        """Wait for the messages and splits in flight, then check the final state."""
+        world = self._world
+        ends_ms = world.now_ms + REPAIR_MS
+        while True:
+            replies = await asyncio.gather(*map(self._traffic.read, KEYS))
+            unread = [f"{key} cannot be read" for key, reply in zip(KEYS, replies, strict=True) if reply.failure is not None]
+            violation = Violation("repairs", unread[0]) if unread else world.owners.unsettled() or world.journals.unsettled()
+            if violation is None:
+                return
+            if world.now_ms > ends_ms:
+                raise violation
+            await asyncio.sleep(5 * LOOK_S)
+
+    async def _within(self, limit_ms: float, holds: Callable[[], bool]) -> bool:
+        ends_ms = self._world.now_ms + limit_ms
+        while not holds():
+            if self._world.now_ms > ends_ms:
+                return False
+            await asyncio.sleep(LOOK_S)
+        return True

@@ -1,0 +1,167 @@
+"""The load of a run: clients that write, pay and read, and an administrator who splits shards, moves replicas and deploys."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from chaos.sim.clients import UnaryCall
+from chaos.sim.documents import journal
+from cluster.documents.deploy.bundle import from_path
+from cluster.errors import ClusterError
+from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
+from cluster.overview.calls import Place, ask_one
+from cluster.session.operations import Consistency, Kind, Operation, Reply
+from cluster.shard.model.entries import Command
+from cluster.shard.system.program import OPERATOR
+from cluster.shardmap.hashing import Interval
+from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
+
+if TYPE_CHECKING:
+    from chaos.sim.disasters.world import DisasterWorld
+
+SPACE = "journal"
+BUNDLE = from_path(Path(journal.__file__))
+KEYS = tuple("abcdefgh")
+CLIENT = "client@sim"
+PATIENCE_MS = 1_500.0
+WRITE_EVERY_S = 0.15
+READ_EVERY_S = 0.4
+CHANGE_EVERY_S = 0.9
+SHARDS_MAX = 4
+MOVE_STEPS_MAX = 40
+
+
+def number_of(command: Command) -> int:
+    """The number that a client gave a command; 0 for other commands."""
+    return int(msgspec.json.decode(command.payload)["number"]) if command.channel in ("note", "pay", "halt") else 0
+
+
+def halting_number(command: Command) -> int:
+    """The same for a command that may halt replicas; 0 for all others."""
+    return number_of(command) if command.channel == "halt" else 0
+
+
+class Traffic:
+    """Runs until `stop`. Every call is repeated under one idempotency key for a limited time.
+
+    changes: whether the administrator splits, moves and deploys at random.
+    """
+
+    def __init__(self, world: DisasterWorld) -> None:
+        self._world = world
+        self._source = world.streams.named("disasters/traffic")
+        self.changes = True
+        self._number = 0
+        self._deployments = 0
+        self._tasks: list[asyncio.Task[None]] = []
+
+    def start(self) -> None:
+        """Begin all activities."""
+        paces = ((self._write, WRITE_EVERY_S), (self._write, WRITE_EVERY_S), (self._read, READ_EVERY_S))
+        for action, pause_s in (*paces, (self._change, CHANGE_EVERY_S)):
+            self._tasks.append(self._world.loop.begin(self._repeat(action, pause_s)))
+
+    def stop(self) -> None:
+        """End all activities."""
+        for task in self._tasks:
+            task.cancel()
+
+    def next_number(self) -> int:
+        """A number that no other command has."""
+        self._number += 1
+        return self._number
+
+    async def send(self, key: str, channel: str, number: int, **more: object) -> Reply:
+        """Send a command, and report its acknowledgement to the checker."""
+        payload = msgspec.json.encode({"number": number, **more})
+        reply = await self._call(Operation(0, Kind.SEND, SPACE, key, CLIENT, channel, payload, self._source.randbytes(16)))
+        if reply.failure is None:
+            self._world.journals.acknowledged(key, number, reply)
+        return reply
+
+    async def read(self, key: str, consistency: Consistency = Consistency.LINEARIZABLE) -> Reply:
+        """Read a document, and report the result to the checker."""
+        began_ms = self._world.now_ms
+        reply = await self._call(Operation(0, Kind.READ, SPACE, key, CLIENT, consistency=consistency))
+        if reply.failure is None and consistency is Consistency.LINEARIZABLE:
+            self._world.journals.read(key, reply, began_ms)
+        return reply
+
+    async def deploy(self) -> Reply:
+        """Deploy the journal with a changed file, so that it is another bundle."""
+        self._deployments += 1
+        files = tuple((name, text + b"# deployment %d\n" % self._deployments) for name, text in BUNDLE.files)
+        bundle = replace(BUNDLE, files=files).encode()
+        payload = msgspec.json.encode({"space": SPACE, "bundle": base64.b64encode(bundle).decode()})
+        return await self._call(Operation(0, Kind.SEND, SYSTEM_SPACE, SYSTEM_KEY, str(OPERATOR), "deploy", payload))
+
+    async def move(self, place: Place, shard: ShardId, leaving: NodeId, joining: NodeId) -> None:
+        """Move a replica, or give up after some steps. Raises ClusterError."""
+        for _ in range(MOVE_STEPS_MAX):
+            step = await ask_one(place, "MoveReplica", shard_id=shard, from_node=leaving, to_node=joining)
+            if step.done:
+                self._world.marks["disaster_moves"] += 1
+                return
+            await asyncio.sleep(step.retry_after_ms / 1000)
+
+    async def split(self, place: Place, shard: ShardId, interval: Interval) -> ShardId:
+        """Plan a split near the middle of a shard, and return the id of the new one. Raises ClusterError."""
+        start, end = interval
+        planned = await ask_one(
+            place, "SplitShard", shard_id=shard, at=round(start + (end - start) * self._source.uniform(0.3, 0.7))
+        )
+        self._world.marks["disaster_splits"] += 1
+        return ShardId(planned.child_shard_id)
+
+    async def _call(self, operation: Operation) -> Reply:
+        answer: asyncio.Future[Reply] = asyncio.get_running_loop().create_future()
+
+        def answered(reply: Reply) -> None:
+            if not answer.done():
+                answer.set_result(reply)
+
+        nodes = [node.name for node in self._world.machines.existing] or self._world.names
+        UnaryCall(self._world, self._source, operation, answered, patience_ms=PATIENCE_MS, gateways=nodes).start()
+        return await answer
+
+    async def _repeat(self, action: Callable[[], Coroutine[Any, Any, object]], pause_s: float) -> None:
+        """A slow action does not delay the next one for long, so that a shard that is down does not stop the others' load."""
+        while True:
+            await asyncio.sleep(self._source.expovariate(1 / pause_s))
+            await asyncio.wait([self._world.loop.begin(action())], timeout=3 * pause_s)
+
+    async def _write(self) -> None:
+        key, payee = self._source.sample(KEYS, 2)
+        if self._source.random() < 0.4:
+            await self.send(key, "pay", self.next_number(), payee=payee)
+        else:
+            await self.send(key, "note", self.next_number())
+
+    async def _read(self) -> None:
+        await self.read(self._source.choice(KEYS))
+
+    async def _change(self) -> None:
+        source, places = self._source, self._world.machines.places
+        if not places or not self.changes:
+            return
+        if source.random() < 0.15:
+            await self.deploy()
+            return
+        place = source.choice(places)
+        with suppress(ClusterError):
+            shards = [each for each in (await ask_one(place, "ListShards")).shards if each.shard_id != SYSTEM_SHARD]
+            shard = source.choice(shards)
+            holders = [each.node_id for each in shard.replicas]
+            others = [node.name for node in self._world.machines.existing if node.name not in holders]
+            if others and source.random() < 0.5:
+                await self.move(place, shard.shard_id, source.choice(holders), source.choice(others))
+            elif len(shards) < SHARDS_MAX:
+                await self.split(place, shard.shard_id, (shard.hash_begin, shard.hash_end))

@@ -1,0 +1,103 @@
+"""The world of a run with disasters, and its nodes."""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import replace
+
+from chaos.checkers.disasters.archives import Archives
+from chaos.checkers.disasters.journals import Journals
+from chaos.checkers.disasters.owners import Owners
+from chaos.sim.disasters.machines import Machines, Stores
+from chaos.sim.disasters.operator import Interrupted
+from chaos.sim.disasters.traffic import halting_number
+from chaos.sim.event_loop import SimulatedLoop
+from chaos.sim.faults import Crash
+from chaos.sim.node import Killed, SimulatedNode
+from chaos.sim.observer import Observer
+from chaos.sim.scenario import Scenario
+from chaos.sim.world import World
+from cluster.errors import ApplyHalted, ClusterError
+from cluster.ids import NodeId
+from cluster.node.poison import ENDINGS_TO_SUSPECT
+from cluster.pump.assembly import PumpSurroundings
+from cluster.pump.lanes import Lane
+from cluster.shard.apply.applier import HandlerFailure
+from cluster.shard.model.entries import Command
+
+RESTART_MS = 100.0
+"""How long a service manager takes to restart a process that a command ended."""
+
+
+class HaltingNode(SimulatedNode):
+    """A node on which certain commands crash the process or halt the replica."""
+
+    world: DisasterWorld
+
+    def surroundings(self) -> PumpSurroundings:
+        return replace(super().surroundings(), cluster_id=self.world.machines.cluster_of(self.name))
+
+    def note(self, shard: int, index: int, offset: int, command: Command) -> None:
+        world = self.world
+        world.ran(self, shard, index, offset, command)
+        halt = world.halts.get(halting_number(command))
+        if halt is None or (halt.nodes is not None and self.name not in halt.nodes):
+            return
+        if not halt.crashes:
+            raise ApplyHalted("the node is out of memory (asked for by the simulation)")
+        world.endings[self.name][shard, index, offset] += 1
+        self.armed = Crash(0.0, 0.0, self.name, "a command", keep=1.0, host_down=False)
+        world.after(RESTART_MS, "restart", self)
+        raise Killed
+
+    def _handler_failed(self, failure: HandlerFailure) -> None:
+        if not failure.traceback.startswith("NotDelivered: "):  # after a loss, the fate of a message may be unknown
+            super()._handler_failed(failure)
+
+    def suspected(self, shard: int, index: int) -> int | None:
+        endings = self.world.endings[self.name]
+        return next((at[2] for at, count in endings.items() if at[:2] == (shard, index) and count >= ENDINGS_TO_SUSPECT), None)
+
+
+class Halt:
+    """The effect of one command. nodes: where it has that effect; None for everywhere."""
+
+    def __init__(self, nodes: frozenset[NodeId] | None, *, crashes: bool) -> None:
+        self.nodes = nodes
+        self.crashes = crashes
+
+
+class DisasterWorld(World):
+    """A world without the checkers that assume that a majority always survives.
+
+    halts: by the number of the command. endings: how often each command has ended the process of each node.
+    loop: runs the clients, the operator and the disasters.
+    """
+
+    node_type = HaltingNode
+
+    def __init__(self, scenario: Scenario) -> None:
+        assert scenario.disasters is not None, "the scenario has disasters"
+        self.plan = scenario.disasters
+        self.halts: dict[int, Halt] = {}
+        self.loop = SimulatedLoop(self)
+        self.loop.handled = (ClusterError, Interrupted)
+        super().__init__(scenario)
+        self.endings: dict[NodeId, Counter[tuple[int, int, int]]] = {name: Counter() for name in self.names}
+        self.archiving = self.stores = Stores(self)
+
+    def _observers(self) -> tuple[Observer, ...]:
+        self.machines = Machines(self)
+        self.journals = Journals(self)
+        self.owners = Owners(self)
+        self.archives = Archives(self)
+        return self.machines, self.journals, self.owners, self.traces
+
+    def send(self, node: SimulatedNode, receiver: NodeId, lane: Lane, frame: bytes) -> bool:
+        return self.network.send(node.name, receiver, lane, frame, orderly=True)
+
+    def stepped(self, node: SimulatedNode) -> None:
+        """The consensus checker does not apply: a recovery discards committed entries."""
+
+    def archived(self, name: str, body: bytes) -> None:
+        """The archive checker does not apply either."""
