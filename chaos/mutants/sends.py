@@ -48,13 +48,12 @@ def fences_ignored(patch: Patch) -> None:
 
 @mutant("senders are forgotten while their items wait", SENDS)
 def forgotten_unasked(patch: Patch) -> None:
-    def take(forgetting: Forgetting, now_ms: float) -> list[Command]:
+    def take(forgetting: Forgetting, now_ms: float) -> Any:
         for name, crowded in forgetting._crowded.items():
             live = forgetting._cache.peek(*name)
             if live is not None and live.heard is not None:
                 crowded.concluded = [(heard.sender, heard.item) for heard in live.heard.quietest(0, 64)]
-        commands: list[Command] = original(forgetting, now_ms)
-        return commands
+        return original(forgetting, now_ms)
 
     original = patch.set(Forgetting, "take", take)
 

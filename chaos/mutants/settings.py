@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import msgspec
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import SETTINGS
-from cluster.shard.apply.answers import Origin
 from cluster.shard.apply.applier import Applier, _Task
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import Command
@@ -26,11 +27,11 @@ def own_limits(patch: Patch) -> None:
 
 @mutant("leaders do not log the limits of a space", SETTINGS)
 def limits_not_logged(patch: Patch) -> None:
-    def encode(batcher: Batcher, commands: list[Command], origins: list[Origin], now_ms: int) -> bytes:
+    def encode(batcher: Batcher, commands: list[Command], *arguments: Any) -> bytes:
         known = batcher.directory.settings
         limits, known.limits = known.limits, {}
         try:
-            entry: bytes = original(batcher, commands, origins, now_ms)
+            entry: bytes = original(batcher, commands, *arguments)
         finally:
             known.limits = limits
         return entry

@@ -69,6 +69,18 @@ class Consistency(enum.IntEnum):
     ANY = 2
 
 
+class Cause(Struct, frozen=True, array_like=True, order=True, gc=False):
+    """A log entry on which something that documents exchange depends (`cluster.shard.model.causes`).
+
+    start: the first key hash of the entry's shard. Unlike the id of the shard, it has an owner even if the split that created
+    the shard is lost. line: see `cluster.archive.logs`.
+    """
+
+    start: int
+    line: int
+    index: int
+
+
 class _Alias(str):
     """Another name for a field of the same struct. It is replaced with the field's own descriptor, so it costs nothing."""
 
@@ -97,6 +109,7 @@ class Operation(Struct, array_like=True, gc=False):
         is an idempotency key, without an order.
     epoch, index: READ with AT_LEAST: the position to reach. WATCH: resume after this position; index -1 asks for a full view.
     credit: how many bytes may be in flight to the viewer of a WATCH.
+    cause: set only by leaders, on operations of their documents. The public protocol has no such field.
     """
 
     id: int
@@ -113,6 +126,7 @@ class Operation(Struct, array_like=True, gc=False):
     epoch: int = 0
     index: int = -1
     credit: int = 0
+    cause: Cause | None = None
 
     # READ, WATCH, ARGUMENTS: of views and windows, empty for none. WATCH, ARGUMENTS: the client's number for them.
     arguments = cast(bytes, _Alias("payload"))
@@ -185,6 +199,7 @@ class Reply(Struct, array_like=True, gc=False):
     epoch, index: the document's position after the command, or that of the read. QUERY: the epoch is the term of the leader.
     payload: result JSON (SEND, CREATE), view or blob JSON (READ), page JSON (LIST), a Counted, a Found or the changes of a
         feed as JSON (QUERY), empty otherwise.
+    cause: set only in replies to documents.
     """
 
     id: int
@@ -192,6 +207,7 @@ class Reply(Struct, array_like=True, gc=False):
     index: int = 0
     payload: bytes = b""
     failure: Failure | None = None
+    cause: Cause | None = None
 
 
 class Counted(Struct, frozen=True):
@@ -251,6 +267,7 @@ class Delta(Struct, array_like=True, gc=False):
     failure: ends the watch. emitted: the events after the earlier position. No other delta repeats them.
     crowd: the number of the crowd that the watch is in from this delta on, 0 for none. It gets what its leader sends the crowd.
     code: which code the document runs, if that is news for the viewer. See `code_name`.
+    cause: set only in updates for documents that link to this one.
     """
 
     watch: int
@@ -266,6 +283,7 @@ class Delta(Struct, array_like=True, gc=False):
     emitted: list[Emitted] | None = None
     crowd: int = 0
     code: str = ""
+    cause: Cause | None = None
 
     @property
     def credit_bytes(self) -> int:

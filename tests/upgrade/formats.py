@@ -73,6 +73,8 @@ _SINCE_4 = {
     "BaseEnd.lines": "0.4.0: likewise",
     **dict.fromkeys(("HaltQuery", "HaltReply"), "0.4.0: sent only to nodes that speak version 4 of the peer protocol"),
     **dict.fromkeys(("isolat* *", "SHARD_ISOLATIONS"), "0.4.0: only with log semantics 4, which older releases refuse"),
+    "Entry.causes": "0.4.0: only a restore reads it, and reports that it cannot verify the entries of an older leader",
+    **dict.fromkeys(("Operation.cause", "Reply.cause", "Delta.cause"), "0.4.0: the cause from an older node is unknown"),
     "command require": "0.4.0: sent only while all nodes know it; after that, older releases are refused",
 }
 ADDED: Mapping[str, Mapping[str, str]] = {
@@ -203,6 +205,7 @@ INTERNAL: Mapping[str, str] = {
     "cluster.session.operations:Found": "likewise",
     "cluster.shard.apply.applier": "work inside one process",
     "cluster.shard.messages.turn": "what one turn does, inside one process",
+    "cluster.shard.model.causes:_EntryCauses": "the end of an entry",
     "cluster.shard.model.document:Ran": "work inside one process",
     "cluster.shard.model.document:RecordHead": "the beginning of a record",
     "cluster.shard.model.entries:_EntryTime": "the beginning of an entry",

@@ -1,6 +1,7 @@
 """The data that a shard works on.
 
 entries          what the log holds: commands, batched into entries
+causes           the entries of other shards on which an entry depends
 decoders         turn bytes that do not decode into errors of Moot
 document         a document in memory, and its durable record
 epochs           how documents continue after a shard lost its majority

@@ -17,6 +17,7 @@ from cluster.documents.runtime import Limits
 from cluster.errors import StorageDamaged
 from cluster.ids import LogIndex
 from cluster.raft.messages import Configuration
+from cluster.session.operations import Cause
 from cluster.shard.model.decoders import of_msgpack
 from cluster.shardmap.map import Split
 
@@ -163,6 +164,8 @@ class Entry(Struct, array_like=True, frozen=True):
     """One log entry. Within a shard `now_ms` never decreases. `seed` is 32 bytes from the leader's operating system. limits: of
     those spaces whose owners have set some. They are here so that all replicas run a command under the same ones.
     traces: of commands that belong to some, by their places (`cluster.shard.model.traces`). Apply does not look at them.
+    causes: the entries of other shards on which the commands depend (`cluster.shard.model.causes`). None unless a command comes
+    from another document. They do not affect the state of any document.
     """
 
     semantics: int
@@ -171,6 +174,7 @@ class Entry(Struct, array_like=True, frozen=True):
     commands: list[Command]
     limits: dict[str, Limits] | None = None
     traces: list[tuple[int, bytes]] | None = None
+    causes: list[Cause] | None = None
 
 
 class Isolation(Struct, array_like=True, frozen=True):

@@ -44,7 +44,7 @@ from cluster.errors import (
 from cluster.ids import MOOT_AUTHORITY, DocumentId, Principal, check_key, check_space
 from cluster.session.failures import failure_of
 from cluster.session.identity import IDENTITY_BYTES
-from cluster.session.operations import Failure, Kind, Operation, Reply
+from cluster.session.operations import Cause, Failure, Kind, Operation, Reply
 from cluster.session.table import Answer, Verdict
 from cluster.shard.apply import forks
 from cluster.shard.apply.answers import DENIED_BY, Origin, of_stranger, reply_to_verdict
@@ -53,6 +53,7 @@ from cluster.shard.apply.drafts import NO_PARAMETERS, check_handler
 from cluster.shard.apply.kinds import ASKED, KINDS, Trait, kinds_with
 from cluster.shard.apply.upgrades import Upgrades
 from cluster.shard.messages.turn import NOBODY, StreamKey, Turn
+from cluster.shard.model.causes import UNKNOWN, newest
 from cluster.shard.model.directory import Directory
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import (
@@ -63,6 +64,7 @@ from cluster.shard.model.entries import (
     CommandKind,
     Entry,
     encode_entry,
+    is_document,
 )
 from cluster.shard.persistence.cache import TOUCHED_AT_ONCE, DocumentCache, Shelved
 from cluster.shard.proposals.uploaded_files import UploadedFiles, Voters
@@ -280,11 +282,13 @@ class Batcher:
         now_ms: int,
         turn: Turn,
         own: list[tuple[Command, int]] = NO_ITEMS,
+        own_causes: list[Cause] = NO_ITEMS,
     ) -> Made:
         """Put commands into entries. An upgrade comes before the command that needs it. Operations that should be sent again
         are answered in `turn`. Not all are handled if they are very many, or if their documents must be loaded.
 
         own: commands of the leader itself, which come first. Each has a number, with which its reply goes to NOBODY.
+        own_causes: what these commands depend on.
         """
         if self.cache.touched:
             self._queue_upgrades()
@@ -296,6 +300,7 @@ class Batcher:
         for command, number in own:
             commands.append(command)
             origins.append((NOBODY, number))
+        causes = [*own_causes]
         like: _Checked | None = None
         enough = self.cache.loads_enough()
         full = False
@@ -317,6 +322,8 @@ class Batcher:
                         like = None
                         command = self._command(operation)
                         like = self._checked(operation, command)
+                        if like is None and is_document(operation.principal):
+                            causes.append(operation.cause or UNKNOWN)
                         full = full or enough()
                 except StorageDamaged as error:
                     self.cache.unreadable = error.message
@@ -353,8 +360,8 @@ class Batcher:
                 origins.append((stream, operation.id))
                 size += len(command.payload) + 128
                 if len(commands) >= self._commands_max or size >= ENTRY_BYTES_MAX:
-                    entries.append((self._encode(commands, origins, now_ms), origins, commands))
-                    commands, origins, size = [], [], 0
+                    entries.append((self._encode(commands, origins, now_ms, causes), origins, commands))
+                    commands, origins, causes, size = [], [], [], 0
                     full = full or len(entries) == ENTRIES_AT_ONCE
                 full = full or self._decoded >= DECODED_AT_ONCE
             if before != (len(entries), len(commands)):
@@ -363,7 +370,7 @@ class Batcher:
             commands.append(upgrade)
             origins.append((NOBODY, 0))
         if commands:
-            entries.append((self._encode(commands, origins, now_ms), origins, commands))
+            entries.append((self._encode(commands, origins, now_ms, causes), origins, commands))
         return made
 
     def _failed(self, operation: Operation, error: Exception, now_ms: int) -> Reply:
@@ -441,14 +448,15 @@ class Batcher:
         origins: list[Origin] = [(NOBODY, 0)] * len(commands)
         return self._encode(commands, origins, now_ms), origins, commands
 
-    def _encode(self, commands: list[Command], origins: list[Origin], now_ms: int) -> bytes:
+    def _encode(self, commands: list[Command], origins: list[Origin], now_ms: int, causes: list[Cause] = NO_ITEMS) -> bytes:
         limits, known = None, self.directory.settings.limits
         if known:
             limits = {space: known[space] for space in sorted({command.space for command in commands}) if space in known}
         traces = self.directory.traces
         traced = traces.encode(origins, commands) if traces.busy else None
+        foreign = [cause for cause in newest(causes) if cause.start != self.cache.interval[0]] if causes else None
         return encode_entry(
-            Entry(self.directory.semantics, now_ms, self._entropy(SEED_BYTES), commands, limits or None, traced)
+            Entry(self.directory.semantics, now_ms, self._entropy(SEED_BYTES), commands, limits or None, traced, foreign)
         )
 
     def _command(self, operation: Operation) -> Command:

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from typing import Final, TypeVar
 
 from cluster.ids import Term
+from cluster.session.operations import Cause
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import Command
 from cluster.shard.persistence.cache import DocumentCache
@@ -89,3 +90,8 @@ class Duties:
     def take(self, now_ms: float, time_ms: int) -> list[Command]:
         """See `Duty.take`."""
         return [command for duty in self._held for command in duty.take(now_ms, time_ms)]
+
+    @property
+    def causes(self) -> list[Cause]:
+        """What the commands of the last `take` depend on."""
+        return [cause for duty in self._held for cause in duty.causes]

@@ -70,7 +70,7 @@ class Creations:
         self._last += 1
         self._waiting[self._last] = [(stream, operation)]
         self._by_name[name] = self._last
-        return Operation(self._last, Kind.CREATE.value, *name, MISSING_CHANNEL, NO_PARAMETERS)
+        return Operation(self._last, Kind.CREATE.value, *name, MISSING_CHANNEL, NO_PARAMETERS, cause=operation.cause)
 
     def concluded(self, replies: list[Reply]) -> list[tuple[Waiting, Failure | None]]:
         """Creations were answered. Takes the reads that waited for them, each with the failure, or None if it can run now."""

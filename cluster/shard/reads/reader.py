@@ -37,6 +37,7 @@ from cluster.shard.apply.answers import of_stranger
 from cluster.shard.apply.upgrades import Upgrades
 from cluster.shard.messages.items import ITEM_CHANNELS
 from cluster.shard.messages.turn import StreamKey, Turn
+from cluster.shard.model.causes import cause_of
 from cluster.shard.model.document import LiveDocument, decode_record
 from cluster.shard.model.entries import DOCUMENTS, FILES, SUBSCRIBER
 from cluster.shard.model.epochs import epoch_after
@@ -342,7 +343,10 @@ class Reader:
         """Another document asks about what documents send each other."""
         if (operation.space, operation.key) in self._cache.held:
             raise compared()
-        return items.answer(self._cache.find(operation.space, operation.key), operation)
+        live = self._cache.find(operation.space, operation.key)
+        reply = items.answer(live, operation)
+        reply.cause = cause_of(self._cache, live)
+        return reply
 
     def _count(self, stream: StreamKey, operation: Operation, unanswered: Unanswered) -> Reply | None:
         """Answer with this shard's part of an aggregate. None if it must wait until documents are counted, or until there is

@@ -236,7 +236,7 @@ def test_a_full_document_forgets_under_a_leader_that_did_not_see_it_fill(monkeyp
     purses = Purses("bank", *"abcde", settings=Settings(senders_max=4))
     shard = purses.shard_of("bank")
     with monkeypatch.context() as patch:
-        patch.setattr(Forgetting, "take", lambda forgetting, now_ms: [])
+        patch.setattr(Forgetting, "take", lambda forgetting, now_ms: ([], []))
         for key in "abcd":
             purses.pay(key, "bank", coins=2)
         purses.coins(*"abcd")

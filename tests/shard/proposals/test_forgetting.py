@@ -52,11 +52,11 @@ def small_numbers(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_quiet_senders_that_cannot_be_forgotten_do_not_keep_others_in_memory() -> None:
     bank = Bank("a")
-    assert bank.forgetting.take(0.0) == []
+    assert bank.forgetting.take(0.0) == ([], [])
     bank.answer("purse/a0", "purse/a1", waits=True)
-    assert bank.forgetting.take(0.0) == []
+    assert bank.forgetting.take(0.0) == ([], [])
     bank.answer("purse/a2", "purse/a3", waits=False)
-    [command] = bank.forgetting.take(0.0)
+    [command], _ = bank.forgetting.take(0.0)
     assert msgspec.json.decode(command.payload) == {"concluded": [["purse/a2", [1, 2, 1]], ["purse/a3", [1, 2, 1]]]}
 
 
@@ -77,5 +77,5 @@ def test_documents_take_turns_with_the_answers_that_they_wait_for() -> None:
     assert list(bank.asked) == ["purse/a0", "purse/a1"]
     assert not bank.forgetting.urgent
     bank.answer("purse/a0", "purse/a1", waits=False)
-    assert len(bank.forgetting.take(0.0)) == 1
+    assert len(bank.forgetting.take(0.0)[0]) == 1
     assert list(bank.asked) == ["purse/b0", "purse/b1"]

@@ -11,6 +11,7 @@ import pytest
 from cluster.documents.runtime import Item
 from cluster.errors import CodeMissing, Unavailable
 from cluster.ids import DocumentId, Term
+from cluster.raft.lineage import UNFORKED
 from cluster.session.failures import failure_of
 from cluster.session.operations import Reply
 from cluster.shard.messages.items import Memory, Standing, encode
@@ -28,6 +29,7 @@ class Purses:
     def __init__(self, *keys: str, frozen: str = "") -> None:
         self.unsaved: dict[tuple[str, str], Any] = {}
         self.held: dict[tuple[str, str], None] = {}
+        self.interval, self.lineage = (0, 1), UNFORKED
         self.without_code: set[str] = set()
         self.stored = {key: self.purse(key, frozen) for key in keys}
         self.memory: dict[str, Any] = {}
@@ -37,7 +39,7 @@ class Purses:
 
     def purse(self, key: str, frozen: str) -> Any:
         first = {f"bank/{key}": Item((1, 2, 1), f"bank/{key}", "take", b"{}")}
-        named = {"id": DocumentId("purse", key), "code_hash": b"", "frozen": frozen}
+        named = {"id": DocumentId("purse", key), "code_hash": b"", "frozen": frozen, "applied_through": 2}
         return SimpleNamespace(**named, heard=None, sends=True, first_items=lambda: first, items_news=lambda: None)
 
     def peek(self, space: str, key: str) -> Any:

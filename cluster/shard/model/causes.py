@@ -1,0 +1,77 @@
+"""Causal dependencies between the logs of shards, from which a restore finds a consistent cut (`cluster.restore.cut`).
+
+Whatever one document learns from another arrives with a `Cause`: the log entry that last changed the other document. The leader
+records it in the entry that it proposes as a result. The cause travels with the request or the response, so a new leader, which
+repeats the request, obtains it again.
+
+| command | cause |
+|---|---|
+| DELIVER, and a CREATE by a document | the sender, when the item became its first one for the target |
+| SENT | the target, when it ran the item or reported on it |
+| FORGET | each sender, when it reported that its item is concluded |
+| LINK | the source, when it exported the value |
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Final
+
+from msgspec import UNSET, Raw, Struct, UnsetType
+
+from cluster.errors import StorageDamaged
+from cluster.session.operations import Cause
+from cluster.shard.model.decoders import of_msgpack
+from cluster.shard.model.entries import SPLIT_MARK, CommandKind, decode_entry
+
+if TYPE_CHECKING:
+    from cluster.shard.model.document import LiveDocument
+    from cluster.shard.persistence.cache import DocumentCache
+
+UNKNOWN: Final = Cause(-1, 0, 0)
+"""Stands for a cause that a node of release 0.3 or earlier did not report."""
+
+NO_CAUSE: Final = Cause(0, 0, 0)
+"""The cause of an answer that depends on no log entry. Every cut includes it."""
+
+_EXCHANGES: Final = frozenset((CommandKind.DELIVER, CommandKind.SENT, CommandKind.FORGET, CommandKind.LINK))
+
+
+class _EntryCauses(Struct, array_like=True, frozen=True):
+    """An Entry of which only the causes are decoded. They are unset if a leader of release 0.3 or earlier wrote it."""
+
+    semantics: int
+    now_ms: int
+    seed: Raw
+    commands: Raw
+    limits: Raw = Raw()
+    traces: Raw = Raw()
+    causes: list[Cause] | UnsetType | None = UNSET
+
+
+_decode_causes = of_msgpack(_EntryCauses, StorageDamaged, "a committed entry does not decode")
+
+
+def cause_at(cache: DocumentCache, index: int) -> Cause:
+    """The applied entry `index` of the cache's shard, as a cause."""
+    return Cause(cache.interval[0], cache.lineage.line, index)
+
+
+def cause_of(cache: DocumentCache, live: LiveDocument | None) -> Cause:
+    """The entry since which a document has had its current state. live: None if the document never existed."""
+    return cause_at(cache, max(0 if live is None else live.applied_through, cache.lineage.fork))
+
+
+def newest(causes: Iterable[Cause]) -> list[Cause]:
+    """The newest of these causes in each shard, which implies the others."""
+    return list({cause.start: cause for cause in sorted(causes)}.values())
+
+
+def causes_in(payload: bytes) -> list[Cause]:
+    """The causes of a committed entry of any kind and release. Raises StorageDamaged."""
+    if not payload or payload[0] == SPLIT_MARK:
+        return []
+    causes = _decode_causes(payload).causes
+    if causes is UNSET:
+        return [UNKNOWN] if any(command.kind in _EXCHANGES for command in decode_entry(payload).commands) else []
+    return causes or []
