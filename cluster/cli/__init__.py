@@ -51,6 +51,7 @@ in GROUP_TOPIC.py. Modules are imported when one of their commands is used.
     node_drain.py          `moot node drain`, `decommission`
     node_maintenance.py    `moot node maintenance`
     backup.py              `moot backup`
+    backup_plan.py         how it shows the plan of a restore
     archive_place.py       the archive that a command reads, and the options that say how
     config.py              `moot config show`, and the settings of a node as flags
 

@@ -7,15 +7,16 @@ import os
 import shlex
 import shutil
 import time
-from contextlib import closing, suppress
+from contextlib import closing
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 from rich.text import Text
 
 from cluster.cli.archive_place import ArchivePlace, KeyFile, MachineCredentials
+from cluster.cli.backup_plan import cut_fields, say_cut, say_shards, shard_rows
 from cluster.cli.output import (
     Exit,
     Refused,
@@ -39,6 +40,9 @@ from cluster.own_folders import ONLY_OWNER
 from cluster.python_support import require_supported_python
 from cluster.restore.catalog import Archive, Catalog, read_catalog
 
+if TYPE_CHECKING:
+    from cluster.restore.restore import Plan
+
 Store = Annotated[
     str,
     typer.Argument(
@@ -59,20 +63,21 @@ def list_(store: Store, key_file: KeyFile = "", machine: MachineCredentials = Fa
     """
     place = ArchivePlace(store, machine, key_file)
     with progress("reading", None) as advance:
-        rows = [_row(cluster, _catalog(place.archive(cluster, advance))) for cluster in place.clusters]
+        rows = [_row(cluster, *_planned(place.archive(cluster, advance))) for cluster in place.clusters]
     if_json({"clusters": rows})
     if not rows:
         say(f"no cluster has an archive in {store}")
     else:
         shown = table("=cluster", "=from (UTC)", "=to (UTC)", ">shards", "can be restored")
         for row in rows:
-            can = _yes(not row["missing"])
+            can = _yes(row["restorable"])
             oldest, newest = [moment(row[name], seconds=True) for name in ("oldest_ms", "newest_ms")]
             shown.add(row["cluster"], oldest, newest, row["shards"], can)
         out.print(shown)
         for row in rows:
             _say_wrong(row)
-    return Exit.DONE if rows and not any(row["missing"] for row in rows) else Exit.NO
+            say_cut(row, f"{row['cluster']}: ")
+    return Exit.DONE if rows and all(row["restorable"] for row in rows) else Exit.NO
 
 
 @command
@@ -83,13 +88,13 @@ def verify(store: Store, cluster: ClusterId = "", key_file: KeyFile = "", machin
 
     Example: moot backup verify s3://backups/moot
     """
-    from cluster.restore.verify import verify
+    from cluster.restore.verify import verify_with_plan
 
     place = ArchivePlace(store, machine, key_file)
     cluster = place.chosen(cluster)
     with progress("reading", None) as advance:
-        catalog = verify(place.archive(cluster, advance))
-    row = _row(cluster, catalog) | {"files": catalog.files, "file_bytes": catalog.file_bytes}
+        catalog, plan = verify_with_plan(place.archive(cluster, advance))
+    row = _row(cluster, catalog, plan) | {"files": catalog.files, "file_bytes": catalog.file_bytes}
     sound = not row["problems"] and not row["missing"]
     if_json(row)
     _say_wrong(row)
@@ -97,6 +102,7 @@ def verify(store: Store, cluster: ClusterId = "", key_file: KeyFile = "", machin
         say(f"{cluster} is sound: {counted(row['shards'], 'shard')} up to {moment(row['newest_ms'], seconds=True)} UTC")
         if catalog.files:
             say(f"and {counted(catalog.files, 'file')} of more than 256 KiB, together {size(catalog.file_bytes)}")
+    say_cut(row)
     return Exit.DONE if sound else Exit.NO
 
 
@@ -112,6 +118,11 @@ def restore(
             "--at", help="Restore an earlier moment: '2026-12-24 18:30', in UTC unless it says otherwise.", metavar="TIME"
         ),
     ] = "",
+    latest: Annotated[
+        bool,
+        typer.Option("--latest", help="Restore all that each shard has. Messages between documents may be lost or repeated."),
+    ] = False,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Print the plan, and write nothing.")] = False,
     node_id: Annotated[str, typer.Option("--node-id", help="The name of the node that will have it.")] = "n1",
     cluster: ClusterId = "",
     key_file: KeyFile = "",
@@ -119,17 +130,19 @@ def restore(
 ) -> None:
     """Restore a lost cluster, as the data directory of one new node that holds everything.
 
-    Start that node, and others join it. It has all documents and sessions, spaces with their code, and who may do what, up to
-    the newest command in the archive. Nodes may have the names of old ones. The restored cluster has a new id, and never writes
-    into the archive of the old one.
+    Start that node, and others join it. It has all documents and sessions, spaces with their code, and who may do what. Nodes
+    may have the names of old ones. The restored cluster has a new id, and never writes into the archive of the old one.
+
+    The shards end at the newest consistent cut: no document has received a message that its sender has not sent, or an answer
+    that its target has not given. The command reports what that leaves out.
 
     With --at it has everything as it was at that moment, for example before a bad deployment.
 
     Make sure that no node of the old cluster runs: clients could use both. No alarm rings, and no ask is handed out, until you
     type `moot backup release`.
 
-    Exit codes: 0 the directory is complete. 2 the command line, the store or its keys are wrong. 3 the store does not answer. 4
-    the directory is not empty. 6 something is missing in the archive, or the disk is full.
+    Exit codes: 0 the directory is complete, or the plan is printed. 2 the command line, the store or its keys are wrong. 3 the
+    store does not answer. 4 the directory is not empty. 6 something is missing in the archive, or the disk is full.
 
     Example: moot backup restore s3://backups/moot /var/lib/moot/n1
     """
@@ -144,11 +157,18 @@ def restore(
     cluster = place.chosen(cluster)
     with progress("reading", None) as advance:
         try:
-            plan = plan_restore(place.archive(cluster, advance), at_ms)
+            plan = plan_restore(place.archive(cluster, advance), at_ms, latest=latest)
         except InvalidRequest as error:
             raise WrongUsage(error.message, next_step="name a later moment with --at") from None
-    row = _row(cluster, plan.catalog)
+    row = _row(cluster, plan.catalog, plan) | {"directory": str(directory), "plan": shard_rows(plan), "dry_run": dry_run}
+    extent = f"{counted(row['shards'], 'shard')} up to {moment(row['newest_ms'], seconds=True)} UTC"
     _say_wrong(row)
+    if dry_run:
+        if_json(row)
+        say_shards(row["plan"])
+        say(f"{directory} would have {extent}; nothing was written")
+        say_cut(row)
+        return
     number = place.numbered(cluster)
     existed = directory.exists()
     os.umask(ONLY_OWNER)  # for the files of RocksDB
@@ -161,8 +181,9 @@ def restore(
         _clear(directory, existed)
         raise
     start = f"moot node start --node-id {node_id} --data-dir {shlex.quote(str(directory))} --host ADDRESS"
-    if_json({**row, "directory": str(directory), "next": start})
-    say(f"{directory} has {counted(row['shards'], 'shard')} up to {moment(row['newest_ms'], seconds=True)} UTC")
+    if_json({**row, "next": start})
+    say(f"{directory} has {extent}")
+    say_cut(row)
     if plan.decisions.access.secure:
         say("the cluster is secure, and has new secrets: its users need new tokens")
     say(f"next: {start}")
@@ -195,15 +216,17 @@ def release(
     say(f"asks are handed out, and alarms ring: those that were missed first, {per_second} a second")
 
 
-def _catalog(archive: Archive) -> Catalog:
-    """What the newest moment needs. If a shard seems to be missing, only the cluster's decisions say whether it has one."""
-    from cluster.restore.restore import planned
+def _planned(archive: Archive) -> tuple[Catalog, Plan | None]:
+    """The catalog of the newest moment, and its plan if there is one. Otherwise the catalog says why not."""
+    from cluster.restore.restore import plan_restore
 
-    catalog = read_catalog(archive)
-    if catalog.pasts()[1]:
-        with suppress(ArchiveDamaged):
-            planned(archive, catalog)
-    return catalog
+    try:
+        plan = plan_restore(archive)
+    except ArchiveDamaged as error:
+        catalog = read_catalog(archive)
+        catalog.problems.setdefault(error.details["object"], error.message)
+        return catalog, None
+    return plan.catalog, plan
 
 
 def _moment_ms(text: str) -> float:
@@ -244,7 +267,7 @@ def _clear(directory: Path, existed: bool) -> None:
 # -- output ------------------------------------------------------------------------------------------------------------------
 
 
-def _row(cluster: str, catalog: Catalog) -> dict[str, Any]:
+def _row(cluster: str, catalog: Catalog, plan: Plan | None) -> dict[str, Any]:
     """oldest_ms: the first moment that --at takes. missing: why shards cannot be restored. gaps: entries that only earlier
     moments need. problems: by object.
     """
@@ -252,11 +275,13 @@ def _row(cluster: str, catalog: Catalog) -> dict[str, Any]:
     return {
         "cluster": cluster,
         "oldest_ms": -(-catalog.begins_ms // 1000) * 1000,
-        "newest_ms": catalog.newest_ms,
+        "newest_ms": catalog.newest_ms if plan is None else plan.newest_ms,
         "shards": len(found) + len(missing),
+        "restorable": plan is not None,
         "missing": list(missing.values()),
         "gaps": [gap for gap in catalog.gaps if gap not in missing.values()],
         "problems": catalog.problems,
+        **cut_fields(plan),
     }
 
 

@@ -32,6 +32,7 @@ from cluster.ids import LogIndex, ShardId
 from cluster.raft.lineage import Lineage
 from cluster.raft.messages import Run
 from cluster.restore.past import Base, Division, Line, Past, Stretch, has_happened, past_of
+from cluster.shard.model.causes import causes_in, newest
 from cluster.shard.model.entries import SEMANTICS, SPLIT_MARK, decode_split, entry_time_ms
 from cluster.storage.bundles import bundle_hash
 
@@ -391,7 +392,8 @@ def _note_log(catalog: Catalog, name: str, pieces: list[Piece]) -> None:
     for part, runs in pieces:
         line = catalog.line(part.shard, part.lineage)
         time_ms = _time_ms(runs)
-        line.stretches.append(Stretch(part.first, part.last, name, part.shard, part.line, time_ms))
+        causes = newest([cause for run in runs for payload in run.payloads for cause in causes_in(payload)])
+        line.stretches.append(Stretch(part.first, part.last, name, part.shard, part.line, time_ms, tuple(causes)))
         line.newest_ms = max(line.newest_ms, time_ms)
         for run in runs:
             _note_divisions(catalog, part, run)

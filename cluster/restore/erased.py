@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 from msgspec.structs import replace
 
 from cluster.archive.erased import ErasedName, decode_erased, hash_of, parse_erased_name
 from cluster.archive.names import ERASED
-from cluster.ids import DocumentId, ShardId
+from cluster.ids import DocumentId, LogIndex, ShardId
 from cluster.raft.messages import Run
 from cluster.restore.catalog import Archive, sound
-from cluster.restore.past import Past
+from cluster.restore.past import Past, Stretch
+from cluster.shard.apply.erasures import order_of
 from cluster.shard.apply.shelving import SHELVES
 from cluster.shard.model.entries import SPLIT_MARK, TIME_PRINCIPAL, Command, CommandKind, decode_entry, encode_entry
 
@@ -29,6 +30,9 @@ class Erased:
 
     def __contains__(self, document: DocumentId) -> bool:
         return bool(self._hashes) and hash_of(self._cluster, document) in self._hashes
+
+    def __len__(self) -> int:
+        return len(self._hashes)
 
     def without(self, run: Run) -> Run:
         """These entries without the commands of the documents."""
@@ -61,6 +65,21 @@ def erased_later(archive: Archive, pasts: Mapping[ShardId, Past]) -> Erased:
     replayed = {(places[name], hashed) for name, hashed in notes.items() if name in restored}
     left_out = [hashed for name, hashed in notes.items() if (places[name], hashed) not in replayed]
     return Erased(archive.cluster, frozenset(left_out))
+
+
+def last_history_erasure(archive: Archive, entries: Iterable[Stretch]) -> LogIndex | None:
+    """The last of these entries that erased only the history of a document. A restore that ends before it must omit the whole
+    document, although the document still exists. Raises ArchiveDamaged.
+    """
+    notes = [note for name in archive.names(ERASED) if (note := parse_erased_name(name)) is not None]
+    found = []
+    for stretch in entries:
+        for shard, line, index, offset in notes:
+            if (shard, line) == (stretch.shard, stretch.line) and stretch.first <= index <= stretch.last:
+                (run,) = archive.entries(stretch._replace(first=index, last=index))
+                if order_of(decode_entry(run.payloads[0]).commands[offset].payload).history:
+                    found.append(index)
+    return max(found, default=None)
 
 
 def _is_restored(erased: ErasedName, past: Past | None) -> bool:

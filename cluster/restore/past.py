@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from types import MappingProxyType
 from typing import NamedTuple
@@ -26,6 +27,7 @@ from cluster.errors import ArchiveDamaged
 from cluster.ids import LogIndex, ShardId
 from cluster.raft.lineage import Lineage
 from cluster.raft.messages import Run
+from cluster.session.operations import Cause
 from cluster.shardmap.hashing import Interval
 from cluster.shardmap.map import Split
 from cluster.storage.keys import INDEX_MAX
@@ -47,7 +49,10 @@ class Base(NamedTuple):
 
 
 class Stretch(NamedTuple):
-    """Consecutive entries of a line of a shard, which are in the object `name`. time_ms: of the last one that has a time."""
+    """Consecutive entries of a line of a shard, which are in the object `name`. time_ms: of the last one that has a time.
+
+    causes: the newest in each shard of all these entries, also after the stretch is shortened (`cluster.shard.model.causes`).
+    """
 
     first: LogIndex
     last: LogIndex
@@ -55,6 +60,7 @@ class Stretch(NamedTuple):
     shard: ShardId
     line: int
     time_ms: int = 0
+    causes: tuple[Cause, ...] = ()
 
     def cut(self, pieces: list[Piece]) -> list[Run]:
         """These entries, out of everything that the object has."""
@@ -136,12 +142,14 @@ class Line:
                 return [each._replace(last=min(each.last, until)) for each in chain if each.first <= until]
         return []
 
-    def base(self, begins: LogIndex | None, until: LogIndex | None, interval: Interval | None, at_ms: float) -> Base | None:
-        """The newest base behind which no entry is missing, if there are entries from `begins` on.
+    def usable_bases(
+        self, begins: LogIndex | None, until: LogIndex | None, interval: Interval | None, at_ms: float
+    ) -> list[Base]:
+        """The bases after which no entry is missing, if there are entries from `begins` on.
 
-        until: it must not contain later ones. at_ms: nor later commands; what is left of the entries may not show these.
+        until: they must not contain later ones. at_ms: nor later commands; what is left of the entries may not show these.
         """
-        fitting = [
+        return [
             each
             for each in self.bases
             if (begins is None or each.name.point >= begins - 1)
@@ -149,7 +157,6 @@ class Line:
             and each.end.now_ms <= at_ms
             and each.covers(interval)
         ]
-        return max(fitting, key=lambda each: each.name.point, default=None)
 
 
 Lines = Mapping[tuple[ShardId, int], Line]
@@ -190,24 +197,82 @@ def past_of(
 
     Raises ArchiveDamaged if entries of the shard are missing, or if there was no such shard yet.
     """
+    lineage, until = _end_of(lines, divisions, shard, cuts)
+    history = lineage if until is None else lineage.until(until)
+    entries: list[Stretch] = []
+    for chain, bases in _walk_back(lines, divisions, shard, lineage, until, at_ms, interval):
+        entries = chain + entries
+        base = max(bases, key=lambda each: each.name.point, default=None)
+        if base is not None:
+            break
+    point = LogIndex(0) if base is None else base.name.point
+    behind = [each._replace(first=max(each.first, LogIndex(point + 1))) for each in entries if each.last > point]
+    newest = [each.last for each in behind[-1:]] + [point if base is None else base.end.through, history.fork]
+    return Past(base, behind, history, max(newest))
+
+
+class Trail(NamedTuple):
+    """The last entries of a shard, as far back as the archive has them without a gap, and also if a base contains them.
+
+    last: where they end. floor: the shard can be restored to any entry from here on. It is 0 if they begin with the first
+    entry. floor_ms: the time of the base that decides the floor.
+    """
+
+    entries: list[Stretch]
+    last: LogIndex
+    floor: LogIndex
+    floor_ms: int
+
+
+def trail_of(lines: Lines, divisions: Divisions, shard: ShardId, cuts: Cuts, at_ms: float, interval: Interval) -> Trail:
+    """The trail of a shard that `past_of` can restore with the same arguments."""
+    lineage, until = _end_of(lines, divisions, shard, cuts)
+    if until is None and not lines[shard, lineage.line].stretches:
+        until = next((each.at for each in origins(divisions, shard, lineage) if each.born == lineage), None)
+    entries: list[Stretch] = []
+    floors: list[tuple[LogIndex, int]] = []
+    with suppress(ArchiveDamaged):
+        for chain, bases in _walk_back(lines, divisions, shard, lineage, until, at_ms, interval):
+            entries = chain + entries
+            floors += [(each.end.through, each.end.now_ms) for each in bases]
+        floors.append((LogIndex(0), 0))
+    last = until if until is not None else entries[-1].last if entries else LogIndex(0)
+    floor, floor_ms = min(floors, default=(LogIndex(INDEX_MAX), 0))
+    return Trail(entries, last, floor, floor_ms)
+
+
+def _end_of(lines: Lines, divisions: Divisions, shard: ShardId, cuts: Cuts) -> tuple[Lineage, LogIndex | None]:
+    """The line in which a shard ends, and the entry; None for the newest state. Raises ArchiveDamaged."""
     lineage = lineage_at(lines, divisions, shard, cuts)
     if lineage is None:
         known = any(each.born is not None for each in divisions.get(shard, ()))
         why = f"shard {shard} was not split off yet" if known else f"nothing of shard {shard} is in the archive"
         raise ArchiveDamaged(why, object=f"shard {shard}")
-    owner, until = shard, cuts.get((shard, lineage.line))
     if (shard, lineage.line) not in lines:
-        until = origins(divisions, shard, lineage)[0].at
-    history = lineage if until is None else lineage.until(until)
-    entries: list[Stretch] = []
+        return lineage, origins(divisions, shard, lineage)[0].at
+    return lineage, cuts.get((shard, lineage.line))
+
+
+def _walk_back(
+    lines: Lines,
+    divisions: Divisions,
+    shard: ShardId,
+    lineage: Lineage,
+    until: LogIndex | None,
+    at_ms: float,
+    interval: Interval | None,
+) -> Iterator[tuple[list[Stretch], list[Base]]]:
+    """Follow a history backwards to its first entry. Yields the entries and the usable bases of each line on the way, and
+    raises ArchiveDamaged at a gap.
+    """
+    owner = shard
     while True:
         line = lines.get((owner, lineage.line)) or Line(lineage)
         chain = line.chain(until)
-        entries = chain + entries
         begins = chain[0].first if chain else None if until is None else LogIndex(until + 1)
-        base = line.base(begins, until, interval, at_ms)
-        if base is not None or begins == 1:
-            break
+        yield chain, line.usable_bases(begins, until, interval, at_ms)
+        if begins == 1:
+            return
         if begins is None:
             raise ArchiveDamaged(f"nothing of shard {shard} can be used", object=f"shard {shard}")
         until = LogIndex(begins - 1)
@@ -218,10 +283,6 @@ def past_of(
             lineage = lineage.parent
         else:
             raise ArchiveDamaged(f"shard {shard} lacks {_missing(line, until)}", object=f"shard {shard}")
-    point = LogIndex(0) if base is None else base.name.point
-    behind = [each._replace(first=max(each.first, LogIndex(point + 1))) for each in entries if each.last > point]
-    newest = [each.last for each in behind[-1:]] + [point if base is None else base.end.through, history.fork]
-    return Past(base, behind, history, max(newest))
 
 
 def is_inherited(lineage: Lineage, index: LogIndex) -> bool:

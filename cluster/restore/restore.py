@@ -13,11 +13,12 @@ Invariant: the log of a shard ends behind everything that its records contain. S
 
 from __future__ import annotations
 
+import dataclasses
 import math
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from itertools import chain
 
 import msgspec
@@ -33,6 +34,7 @@ from cluster.raft.lineage import restored_line
 from cluster.raft.messages import Configuration, HardState, Run, SnapshotMeta
 from cluster.restore.catalog import Archive, Catalog, read_catalog, sound
 from cluster.restore.code import CodeCheck
+from cluster.restore.consistency import Layout, LeftOut, end_at_cut, end_at_latest, newest_restored_ms
 from cluster.restore.decisions import REPLICA, SystemDocument, replay_decisions, restored_decisions, restored_map
 from cluster.restore.erased import Erased, erased_later
 from cluster.restore.past import Past, Stretch, past_of
@@ -58,10 +60,13 @@ BATCH_BYTES = 16 * 1024 * 1024
 """One object may have the stubs of very many documents."""
 
 
-@dataclass(frozen=True)
+@dataclasses.dataclass(frozen=True)
 class Plan:
     """What is restored. decisions: of the lost cluster, with its own map. pasts: by shard, also of those that `shard_map`
     leaves out. erased: documents that are left out. files: whether the archive has large files.
+
+    newest_ms: the time of the newest restored command. left_out: what is omitted to end at a consistent cut. unverified: the
+    reasons why the cut may be inconsistent; empty if it is not.
     """
 
     catalog: Catalog
@@ -71,6 +76,9 @@ class Plan:
     pasts: dict[ShardId, Past]
     erased: Erased
     files: bool
+    newest_ms: int
+    left_out: list[LeftOut]
+    unverified: list[str]
 
     @property
     def objects(self) -> list[str]:
@@ -90,18 +98,21 @@ class Plan:
         return [shard for shard in self.shard_map.shards if shard.shard != SYSTEM_SHARD]
 
 
-def plan_restore(archive: Archive, at_ms: float = math.inf) -> Plan:
-    """Find out how the newest moment is restored, or the one at `at_ms`, Unix milliseconds.
+def plan_restore(archive: Archive, at_ms: float = math.inf, *, latest: bool = False) -> Plan:
+    """Find out how the newest moment is restored, or the one at `at_ms`, Unix milliseconds. latest: each shard ends with
+    all that it has until then, not at a consistent cut.
 
     Raises InvalidRequest if the archive does not reach back so far, and ArchiveDamaged if something else is missing.
     """
     catalog = read_catalog(archive, at_ms=at_ms)
     if not catalog.whole:
         with suppress(ArchiveDamaged):
-            return planned(archive, catalog)
+            plan = planned(archive, catalog, latest=latest)
+            if latest or not plan.unverified:  # otherwise older days may lead back to an older base
+                return plan
         catalog = read_catalog(archive, whole=True, at_ms=at_ms)  # a shard may have been idle since older days
     try:
-        return planned(archive, catalog)
+        return planned(archive, catalog, latest=latest)
     except ArchiveDamaged as error:
         if at_ms >= catalog.begins_ms:
             raise
@@ -109,8 +120,8 @@ def plan_restore(archive: Archive, at_ms: float = math.inf) -> Plan:
         raise InvalidRequest(f"the archive reaches back to {begins:%Y-%m-%d %H:%M} UTC: {error.message}") from error
 
 
-def planned(archive: Archive, catalog: Catalog) -> Plan:
-    """The plan that follows from a catalog, which learns which shards there are. Raises ArchiveDamaged."""
+def planned(archive: Archive, catalog: Catalog, *, latest: bool = False) -> Plan:
+    """The plan that follows from a catalog, which learns which shards there are and where they end. Raises ArchiveDamaged."""
     newest = _newest_decisions(archive, catalog)
     for recovery in () if newest is None else newest.recoveries:
         for row in recovery.shards if recovery.at_ms > catalog.at_ms else ():
@@ -122,7 +133,26 @@ def planned(archive: Archive, catalog: Catalog) -> Plan:
     known = () if system.decisions.shard_map is None else system.decisions.shard_map.shards
     for shard in {each.shard for each in known} & catalog.divisions.keys():
         system.parents.setdefault(shard, catalog.divisions[shard][0].shard)  # a base may have known of it already
-    shard_map = restored_map(system, catalog.splits, pasts)
+    arrange = partial(_arranged, catalog, system)
+    ending = end_at_latest(arrange) if latest else end_at_cut(archive, catalog, system.parents, arrange)
+    shard_map, pasts = ending.layout
+    codes = system.bundles.keys() | archive.codes
+    for code_hash in {deployed.code_hash for space in system.decisions.spaces for deployed in space.walked} - codes:
+        raise ArchiveDamaged(f"{code_name(code_hash)} is missing", object=code_name(code_hash))
+    decisions = replace(system.decisions, isolated=(newest or system.decisions).isolated)
+    catalog.mapped = sorted([each.shard for each in shard_map.shards])
+    erased, files = erased_later(archive, pasts), any(True for _ in archive.names(FILES))
+    newest_ms = catalog.newest_ms
+    if ending.left_out:
+        newest_ms = max([newest_restored_ms(archive, pasts[shard]) for shard in catalog.mapped])
+    return Plan(catalog, system, decisions, shard_map, pasts, erased, files, newest_ms, ending.left_out, ending.unverified)
+
+
+def _arranged(catalog: Catalog, system: SystemDocument, undone: Mapping[ShardId, ShardId]) -> Layout:
+    """See `Arrange`."""
+    found, missing = catalog.pasts()
+    pasts = {shard: past for shard, past in found.items() if shard not in undone}
+    shard_map = restored_map(dataclasses.replace(system, parents={**system.parents, **undone}), catalog.splits, pasts)
     lacking = [each.shard for each in shard_map.shards if each.shard not in pasts]
     if lacking:
         why = [missing.get(shard, f"nothing of shard {shard} is in the archive") for shard in lacking]
@@ -131,14 +161,7 @@ def planned(archive: Archive, catalog: Catalog) -> Plan:
         base, owned = pasts[each.shard].base, (each.start, each.end)
         if each.shard != SYSTEM_SHARD and base is not None and not base.covers(owned):  # it arrived sooner than a split
             pasts[each.shard] = past_of(catalog.lines, catalog.divisions, each.shard, catalog.cuts, catalog.at_ms, owned)
-    codes = system.bundles.keys() | archive.codes
-    for code_hash in {deployed.code_hash for space in system.decisions.spaces for deployed in space.walked} - codes:
-        raise ArchiveDamaged(f"{code_name(code_hash)} is missing", object=code_name(code_hash))
-    decisions = replace(system.decisions, isolated=(newest or system.decisions).isolated)
-    catalog.mapped = sorted([each.shard for each in shard_map.shards])
-    return Plan(
-        catalog, system, decisions, shard_map, pasts, erased_later(archive, pasts), any(True for _ in archive.names(FILES))
-    )
+    return Layout(shard_map, pasts)
 
 
 def _newest_decisions(archive: Archive, catalog: Catalog) -> Decisions | None:

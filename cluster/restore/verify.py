@@ -19,6 +19,11 @@ from cluster.storage.keys import document_of
 
 def verify(archive: Archive) -> Catalog:
     """The catalog of the whole archive. Raises Unavailable."""
+    return verify_with_plan(archive)[0]
+
+
+def verify_with_plan(archive: Archive) -> tuple[Catalog, Plan | None]:
+    """The same with the plan for the newest moment, if there is one."""
     catalog = read_catalog(archive, whole=True)
     used: set[str] = set()
     for line in catalog.lines.values():
@@ -34,15 +39,17 @@ def verify(archive: Archive) -> Catalog:
     _note_wrong(catalog, archive.each(old, lambda name, body: decode_history(name, body, archive.cluster)))
     _note_wrong(catalog, archive.each(archive.names(ERASED), lambda name, body: decode_erased(name, body, archive.cluster)))
     _verify_files(archive, catalog)
+    plan = None
     try:
-        _verify_code(archive, planned(archive, catalog))
+        plan = planned(archive, catalog)
+        _verify_code(archive, plan)
     except ArchiveDamaged as error:
         catalog.problems.setdefault(error.details["object"], error.message)
     for name in archive.names(""):
         known = name == KEY or name.startswith((LOGS, BASES, CODE, FILES, NODES, RESTORES, ERASED))
         if not known and not is_pack_name(name) and parse_history_name(name) is None:
             catalog.problems[name] = f"{name} is no name that a node gives"
-    return catalog
+    return catalog, plan
 
 
 def _verify_code(archive: Archive, plan: Plan) -> None:

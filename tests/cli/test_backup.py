@@ -7,6 +7,7 @@ import shutil
 from base64 import b64encode
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 from typer.testing import CliRunner, Result
@@ -23,7 +24,8 @@ from cluster.restore.catalog import Archive, Catalog, read_catalog
 from cluster.restore.restore import Restore
 from cluster.security.archive_keys import ArchiveKeys
 from tests.cli.scripted import ScriptedNode, typed
-from tests.pump.archiving.store import add, started
+from tests.pump.archiving.store import Store, add, started
+from tests.restore.test_consistency import Bank
 
 CLUSTER = "0123456789abcdef" * 2
 runner = CliRunner()
@@ -35,7 +37,11 @@ def written(tmp_path_factory: pytest.TempPathFactory) -> Path:
     _, store, client = started(cluster_id=bytes.fromhex(CLUSTER))
     add(client, store, 5)
     store.run(500)
-    folder = tmp_path_factory.mktemp("archive")
+    return saved(store, tmp_path_factory.mktemp("archive"))
+
+
+def saved(store: Store, folder: Path) -> Path:
+    """Write the objects of a store to a folder."""
     for name, body in store.objects.items():
         path = folder / CLUSTER / name
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -66,12 +72,12 @@ def test_list_says_from_when_to_when_a_cluster_can_be_restored(archive: Path) ->
 def test_list_misses_no_shard_that_the_cluster_does_not_have(archive: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A restored cluster may have a gap in the ids of its shards. Here the catalog guesses one more."""
 
-    def guessed(archive: Archive) -> Catalog:
-        catalog = read_catalog(archive)
+    def guessed(archive: Archive, **options: Any) -> Catalog:
+        catalog = read_catalog(archive, **options)
         catalog.line(ShardId(3), Lineage())
         return catalog
 
-    monkeypatch.setattr("cluster.cli.backup.read_catalog", guessed)
+    monkeypatch.setattr("cluster.restore.restore.read_catalog", guessed)
     (row,) = json.loads(moot("list", archive, "--json").output)["clusters"]
     assert (row["shards"], row["missing"]) == (3, [])
 
@@ -99,6 +105,37 @@ def test_restore_makes_a_directory_with_an_identity_of_its_own(archive: Path, tm
     assert (again.exit_code, sorted(target.rglob("*"))) == (4, before)
     assert "is not empty" in again.output
     assert len(list((archive / CLUSTER / "restores").iterdir())) == 1
+
+
+def test_a_dry_run_prints_the_plan_and_writes_nothing(archive: Path, tmp_path: Path) -> None:
+    before = sorted(tmp_path.rglob("*"))
+    shown = moot("restore", archive, tmp_path / "n1", "--dry-run")
+    assert (shown.exit_code, "80000000-ffffffff" in shown.output, "would have 3 shards" in shown.output) == (0, True, True)
+    row = json.loads(moot("restore", archive, tmp_path / "n1", "--dry-run", "--json").output)
+    assert [(each["shard"], each["end"]) for each in row["plan"]] == [(0, 0), (1, 1 << 31), (2, 1 << 32)]
+    assert all((archive / CLUSTER / each["base"] / "end").exists() and each["last_entry"] for each in row["plan"])
+    assert (row["left_out"], row["unverified"], sorted(tmp_path.rglob("*"))) == ([], [], before)
+
+
+def test_all_commands_report_what_the_consistent_cut_leaves_out(tmp_path: Path) -> None:
+    bank = Bank(cluster_id=bytes.fromhex(CLUSTER))
+    bank.open(bank.a, bank.b)
+    sender = bank.leader(bank.a)
+    if sender is bank.leader(bank.b):
+        sender = bank.world.others(sender)[0]
+        bank.leader(bank.a).pump.changes.transfer(bank.shard_of(bank.a), sender.name, bank.world.now_ms)
+        bank.store.run(1_000)
+    bank.store.refuses = lambda name: f"/{sender.name}-" in name
+    bank.pay(bank.a, bank.b)
+    bank.store.run(500)
+    folder = saved(bank.store, tmp_path / "archive")
+    for command in (("list", folder), ("verify", folder), ("restore", folder, tmp_path / "n1")):
+        shown = moot(*command)
+        assert (shown.exit_code, f"shard {bank.shard_of(bank.b)}: 1 entry with 1 command since" in shown.output) == (0, True)
+    (left_out,) = json.loads(moot("restore", folder, tmp_path / "n2", "--json").output)["left_out"]
+    assert (left_out["shard"], left_out["entries"], left_out["commands"]) == (bank.shard_of(bank.b), 1, 1)
+    latest = moot("restore", folder, tmp_path / "n3", "--latest")
+    assert ("leaves out" in latest.output, "may be lost or repeated" in latest.output) == (False, True)
 
 
 @pytest.mark.parametrize(

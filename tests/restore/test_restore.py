@@ -360,7 +360,7 @@ def test_a_base_that_is_newer_than_all_entries_is_enough() -> None:
     records = store.bases(PARENT)[-1][2]
     assert len(records) > 1
     lose(store, PARENT, 1)
-    after = restored(store)
+    after = restored(store, latest=True)
     for name, body in records:
         key = document_of(name).key
         assert record(after, key) == comparable(body)

@@ -1,0 +1,62 @@
+"""How `moot backup` shows the plan of a restore: the source and end of each shard, and what the consistent cut leaves out."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from cluster.cli.output import out, say, table, wants_json
+from cluster.ids import SYSTEM_SHARD
+from cluster.overview.words import counted, moment
+
+if TYPE_CHECKING:
+    from cluster.restore.restore import Plan
+
+
+def shard_rows(plan: Plan) -> list[dict[str, Any]]:
+    """One row for each restored shard. start, end: its key hashes. base: its folder in the archive; empty if the log is
+    replayed from the first entry.
+    """
+    return [
+        {
+            "shard": each.shard,
+            "start": each.start,
+            "end": each.end,
+            "base": "" if past.base is None else past.base.name.folder,
+            "last_entry": past.last,
+        }
+        for each in plan.shard_map.shards
+        for past in [plan.pasts[each.shard]]
+    ]
+
+
+def cut_fields(plan: Plan | None) -> dict[str, Any]:
+    """left_out, unverified: see `Plan`. erased: how many documents are omitted because they were erased after the end."""
+    if plan is None:
+        return {"left_out": [], "unverified": [], "erased": 0}
+    return {"left_out": [row._asdict() for row in plan.left_out], "unverified": plan.unverified, "erased": len(plan.erased)}
+
+
+def say_shards(rows: list[dict[str, Any]]) -> None:
+    """Print `shard_rows` as a table."""
+    if wants_json():
+        return
+    shown = table(">shard", "=hashes", "base", ">last entry")
+    for row in rows:
+        hashes = "system" if row["shard"] == SYSTEM_SHARD else f"{row['start']:08x}-{row['end'] - 1:08x}"
+        shown.add(row["shard"], hashes, row["base"] or "none: the whole log", row["last_entry"])
+    out.print(shown)
+
+
+def say_cut(row: dict[str, Any], prefix: str = "") -> None:
+    """Print `cut_fields`."""
+    if row["left_out"]:
+        say(f"{prefix}a consistent restore leaves out what `restore --latest` would include:")
+    for each in row["left_out"]:
+        entries = counted(each["entries"], "entry", "entries")
+        commands = f" with {counted(each['commands'], 'command')}" if each["commands"] else ""
+        since = f" since {moment(each['since_ms'], seconds=True)} UTC" if each["since_ms"] else ""
+        say(f"  shard {each['shard']}: {entries}{commands}{since}")
+    if row["erased"]:
+        say(f"{prefix}left out because of a later erasure: {counted(row['erased'], 'document')}")
+    for reason in row["unverified"]:
+        say(f"{prefix}messages between documents may be lost or repeated: {reason}", "yellow")

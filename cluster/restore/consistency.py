@@ -1,0 +1,261 @@
+"""Ends a restore at the newest consistent cut (`cluster.restore.cut`), and reports what that omits and what it cannot verify.
+
+Two kinds of archived state have no log to show their causes, and are omitted if the shard can do without them: a base that
+arrived before its entries, and a shard whose split did not arrive. The cut never omits an erasure of a document's history,
+because that would cost the whole document (`cluster.restore.erased`).
+
+The causes of other entries may be unknown too: those in a gap or before the oldest archived one, and those of release 0.3 or
+earlier. A cause is older than its effect. So such entries are harmless if all other shards are restored to a clearly later
+time. Only this test uses clocks, and it decides on nothing but a warning.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from datetime import UTC, datetime
+from functools import partial
+from itertools import pairwise
+from typing import Final, NamedTuple
+
+from cluster.archive.names import DAY_MS, parse_log_name
+from cluster.errors import ArchiveDamaged
+from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId
+from cluster.restore.catalog import Archive, Catalog
+from cluster.restore.cut import Cut, Log, newest_cut
+from cluster.restore.erased import last_history_erasure
+from cluster.restore.past import Past, Stretch, Trail, trail_of
+from cluster.session.operations import Cause
+from cluster.shard.model.causes import UNKNOWN, causes_in
+from cluster.shard.model.entries import SPLIT_MARK, decode_entry, entry_time_ms
+from cluster.shardmap.map import MapState, Shard
+
+CLOCK_SKEW_MS: Final = 60_000
+"""The clocks of two shards are assumed to differ by less."""
+
+
+class Layout(NamedTuple):
+    """The shards of a restored cluster, and what each is restored from."""
+
+    shard_map: MapState
+    pasts: dict[ShardId, Past]
+
+    @property
+    def shards(self) -> list[Shard]:
+        """All shards but the system shard, in the order of their hashes."""
+        return sorted([each for each in self.shard_map.shards if each.shard != SYSTEM_SHARD], key=lambda each: each.start)
+
+
+Arrange = Callable[[Mapping[ShardId, ShardId]], Layout]
+"""Computes the layout at the catalog's present cuts. It takes the shards whose splits are to be undone, each with its parent,
+and raises ArchiveDamaged."""
+
+
+class LeftOut(NamedTuple):
+    """What the archive has of a shard after the cut.
+
+    commands: does not count those that only a base contains. since_ms: the time of the first entry, or else of that base.
+    """
+
+    shard: ShardId
+    entries: int
+    commands: int
+    since_ms: int
+
+
+class Ending(NamedTuple):
+    """Where a restore ends. unverified: why it may be inconsistent; empty if it is not."""
+
+    layout: Layout
+    left_out: list[LeftOut]
+    unverified: list[str]
+
+
+def end_at_latest(arrange: Arrange) -> Ending:
+    """End every shard with the newest state in the archive. Raises ArchiveDamaged."""
+    layout = arrange({})
+    return Ending(layout, [], ["each shard ends with its own newest state"] if len(layout.shards) > 1 else [])
+
+
+def end_at_cut(archive: Archive, catalog: Catalog, parents: Mapping[ShardId, ShardId], arrange: Arrange) -> Ending:
+    """Lower the cuts of the catalog until they are consistent. parents: see `SystemDocument`. Raises ArchiveDamaged."""
+    latest, cuts = arrange({}), dict(catalog.cuts)
+    trails = _trails(catalog, latest)
+    try:
+        layout, forced = _narrowed(archive, catalog, parents, arrange, latest)
+    except ArchiveDamaged as error:
+        catalog.cuts = cuts
+        return Ending(arrange({}), [], [f"the newest consistent cut cannot be restored: {error.message}"])
+    ends = {each.shard: layout.pasts[each.shard].last for each in layout.shards}
+    rows = [_left_out(archive, shard, latest.pasts[shard], trail, ends.get(shard)) for shard, trail in sorted(trails.items())]
+    left_out = [row for row in rows if row.entries]
+    reasons = [
+        f"entry {index} of shard {shard} depends on a missing entry of another shard, but a base or an erasure needs it"
+        for shard, index in sorted(forced.items())
+    ]
+    return Ending(layout, left_out, [*reasons, *_unknown_causes(catalog, layout, left_out)])
+
+
+def newest_restored_ms(archive: Archive, past: Past) -> int:
+    """The time of the newest entry or base from which a shard is restored; 0 if none has one. Raises ArchiveDamaged."""
+    for stretch in reversed(past.entries):
+        if times := [entry_time_ms(payload) for _, payload in _commands_of(archive, stretch)]:
+            return times[-1]
+    return 0 if past.base is None else past.base.end.now_ms
+
+
+# -- the cut -----------------------------------------------------------------------------------------------------------------
+
+
+def _narrowed(
+    archive: Archive, catalog: Catalog, parents: Mapping[ShardId, ShardId], arrange: Arrange, layout: Layout
+) -> tuple[Layout, dict[ShardId, LogIndex]]:
+    """The layout at the cut, and `Cut.forced`. A cut can undo a split or a recovery, so each new layout is checked again."""
+    undone: dict[ShardId, ShardId] = {}
+    while True:
+        if orphans := _orphans(catalog, parents, layout):
+            undone |= orphans
+            catalog.cuts |= {key: LogIndex(0) for key in catalog.lines if key[0] in orphans}  # undoes their own splits too
+        else:
+            trails = _trails(catalog, layout)
+            logs = [_log_of(each, layout.pasts[each.shard], trails[each.shard]) for each in layout.shards]
+            cut = _cut_after_erasures(archive, logs)
+            lowered = {shard: end for shard, end in cut.ends.items() if end < layout.pasts[shard].last}
+            if not lowered:
+                return layout, cut.forced
+            before = dict(catalog.cuts)
+            for shard, end in lowered.items():
+                _lower(catalog, shard, layout.pasts[shard], end)
+            if catalog.cuts == before:
+                raise ArchiveDamaged(f"shard {min(lowered)} cannot end earlier", object=f"shard {min(lowered)}")
+        layout = arrange(undone)
+
+
+def _cut_after_erasures(archive: Archive, logs: list[Log]) -> Cut:
+    """The newest cut that includes all erasures of histories, and the splits that lead to them."""
+    cut = newest_cut(logs, partial(_causes_of, archive))
+    floors: dict[ShardId, LogIndex] = {}
+    for log in logs:
+        end = cut.ends[log.shard]
+        if end < log.last and (index := last_history_erasure(archive, _after(log.entries, end))) is not None:
+            for stretch in log.entries:
+                floors[stretch.shard] = max(floors.get(stretch.shard, end), min(stretch.last, index))
+    if not floors:
+        return cut
+    raised = [log._replace(floor=min(log.last, max(log.floor, floors.get(log.shard, log.floor)))) for log in logs]
+    return newest_cut(raised, partial(_causes_of, archive))
+
+
+def _after(entries: Iterable[Stretch], end: int) -> list[Stretch]:
+    return [each._replace(first=max(each.first, LogIndex(end + 1))) for each in entries if each.last > end]
+
+
+def _trails(catalog: Catalog, layout: Layout) -> dict[ShardId, Trail]:
+    return {
+        each.shard: trail_of(catalog.lines, catalog.divisions, each.shard, catalog.cuts, catalog.at_ms, (each.start, each.end))
+        for each in layout.shards
+    }
+
+
+def _log_of(shard: Shard, past: Past, trail: Trail) -> Log:
+    """A shard ends with its log, unless every usable base contains later entries."""
+    if trail.floor > trail.last:
+        return Log(shard.shard, shard.start, past.lineage, trail.entries, past.last, past.last)
+    return Log(shard.shard, shard.start, past.lineage, trail.entries, trail.floor, trail.last)
+
+
+def _orphans(catalog: Catalog, parents: Mapping[ShardId, ShardId], layout: Layout) -> dict[ShardId, ShardId]:
+    """The shards whose parents end before the split, each with its parent. They contain entries that the parent lacks."""
+    found = {}
+    for parent, child in pairwise(layout.shards):
+        base = layout.pasts[parent.shard].base
+        owned = parents.get(child.shard) == parent.shard if base is None else base.covers((parent.start, child.end))
+        if owned and child.shard not in catalog.divisions and parent.shard not in found:
+            found[child.shard] = parent.shard
+    return found
+
+
+def _lower(catalog: Catalog, shard: ShardId, past: Past, end: LogIndex) -> None:
+    """Make a shard end with an earlier entry of the same history."""
+    first = past.lineage.until(end).line
+    for (owner, number), line in catalog.lines.items():
+        if owner == shard and number >= first:
+            abandoned = number not in (0, *past.lineage.numbers)
+            archived = max([each.last for each in line.stretches], default=end)
+            cut = LogIndex(0) if abandoned else min(end, archived)
+            catalog.cuts[owner, number] = min(cut, catalog.cuts.get((owner, number), cut))
+
+
+def _commands_of(archive: Archive, stretch: Stretch) -> Iterator[tuple[LogIndex, bytes]]:
+    """The index and payload of each entry with commands."""
+    for run in archive.entries(stretch):
+        for index, payload in enumerate(run.payloads, run.first_index):
+            if payload and payload[0] != SPLIT_MARK:
+                yield LogIndex(index), payload
+
+
+def _causes_of(archive: Archive, stretch: Stretch) -> Iterator[tuple[LogIndex, list[Cause]]]:
+    return ((index, causes_in(payload)) for index, payload in _commands_of(archive, stretch))
+
+
+# -- the report --------------------------------------------------------------------------------------------------------------
+
+
+def _left_out(archive: Archive, shard: ShardId, latest: Past, trail: Trail, last: LogIndex | None) -> LeftOut:
+    """What the cut omits of a shard. last: None if its split is undone. Entries from before a split count for the parent."""
+    inherited = max([each.last for each in trail.entries if each.shard != shard], default=0)
+    if last is not None:
+        end = max(inherited, last)
+    else:
+        end = inherited or (trail.entries[0].first - 1 if trail.entries else latest.point - 1)
+    commands, since_ms = 0, 0
+    for stretch in _after(trail.entries, end):
+        for _, payload in _commands_of(archive, stretch):
+            entry = decode_entry(payload)
+            commands, since_ms = commands + len(entry.commands), since_ms or entry.now_ms
+    if not since_ms and latest.base is not None and latest.base.end.through > end:
+        since_ms = latest.base.end.now_ms
+    return LeftOut(shard, max(latest.last - end, 0), commands, since_ms)
+
+
+def _unknown_causes(catalog: Catalog, layout: Layout, left_out: Collection[LeftOut]) -> Iterator[str]:
+    """Names the restored entries with unknown causes that are too recent to be harmless."""
+    complete = _complete_ms(catalog, layout, left_out)
+    oldest = sorted(complete, key=complete.__getitem__)[:2]
+    for shard, trail in sorted(_trails(catalog, layout).items()):
+        others_ms = next((complete[each] for each in oldest if each != shard), None)
+        if others_ms is None:
+            continue
+        if any(UNKNOWN in each.causes and each.time_ms + CLOCK_SKEW_MS > others_ms for each in trail.entries):
+            yield f"shard {shard} has recent messages or link updates that a node of release 0.3 or earlier handled"
+        if _unlogged_ms(layout.pasts[shard], trail) > others_ms:
+            yield f"the base of shard {shard} contains recent entries that the archived log lacks"
+
+
+def _unlogged_ms(past: Past, trail: Trail) -> float:
+    """A time after all restored entries that only a base contains, by any clock; 0 if there are none."""
+    if past.base is None or not trail.floor:
+        return 0
+    if past.base.end.through > trail.last or not trail.entries:
+        return past.base.end.now_ms + CLOCK_SKEW_MS
+    first_ms = min([trail.floor_ms, *[each.time_ms for each in trail.entries if each.time_ms]])
+    return min(first_ms + CLOCK_SKEW_MS, _day_ms(trail.entries[0]) + DAY_MS)
+
+
+def _complete_ms(catalog: Catalog, layout: Layout, left_out: Collection[LeftOut]) -> dict[ShardId, float]:
+    """By shard, a time before which all its entries are restored. Leaders report on idle shards several times a day."""
+    known: dict[ShardId, float] = {each.shard: 0 for each in layout.shards}
+    for (shard, _), line in catalog.lines.items():
+        if shard in known:
+            reported = max(line.stretches, key=lambda each: each.name, default=None)
+            known[shard] = min(catalog.at_ms, max(known[shard], line.newest_ms, 0 if reported is None else _day_ms(reported)))
+    for row in left_out:
+        if row.shard in known:
+            known[row.shard] = min(known[row.shard], row.since_ms) if row.commands else 0
+    return known
+
+
+def _day_ms(stretch: Stretch) -> float:
+    """The start of the day on which these entries were shipped."""
+    name = parse_log_name(stretch.name)
+    assert name is not None, "the catalog uses no other objects"
+    return datetime.fromisoformat(name.day).replace(tzinfo=UTC).timestamp() * 1000

@@ -1,0 +1,99 @@
+"""Finds the newest consistent cut through the logs of all shards.
+
+A cut keeps a prefix of each log. It is consistent if it includes every cause (`cluster.shard.model.causes`) of every entry that
+it includes. Each shard reaches the archive at its own pace, so the ends of the archived logs rarely form such a cut:
+
+                                          cut
+    shard 1    10  11 send                 |                          12 send is not archived
+    shard 2    40  41 deliver (11)  42     |  43 deliver (12)  44
+    shard 3    70  71 link (41)            |  72 link (44)
+
+The algorithm ends each log before its first entry with a missing cause, and repeats that until no log changes. It removes only
+entries that causally follow a missing one, so every other consistent cut is contained in the result. It uses no clocks.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Callable, Iterable, Sequence
+from typing import NamedTuple
+
+from cluster.ids import LogIndex, ShardId
+from cluster.raft.lineage import Lineage
+from cluster.restore.past import Stretch
+from cluster.session.operations import Cause
+from cluster.shard.model.causes import UNKNOWN
+
+ReadCauses = Callable[[Stretch], Iterable[tuple[LogIndex, Sequence[Cause]]]]
+"""Returns the index and the causes of each entry of a stretch, in order."""
+
+
+class Log(NamedTuple):
+    """The history of one shard, including what it inherited in a split.
+
+    start: the shard's first key hash. entries: those that the archive has, in order. floor: the shard cannot end earlier,
+    for example because its oldest usable base contains this entry. last: it cannot end later.
+    """
+
+    shard: ShardId
+    start: int
+    lineage: Lineage
+    entries: Sequence[Stretch]
+    floor: LogIndex
+    last: LogIndex
+
+
+class Cut(NamedTuple):
+    """ends: the last entry of each shard. forced: by shard, the first entry that is included although a cause of it is not,
+    because it is not above the shard's floor. The cut is consistent if there is none.
+    """
+
+    ends: dict[ShardId, LogIndex]
+    forced: dict[ShardId, LogIndex]
+
+
+def newest_cut(logs: Iterable[Log], read: ReadCauses) -> Cut:
+    """The newest consistent cut through logs that together cover all key hashes. Reads only stretches whose summary has a
+    missing cause, and ignores causes that are unknown.
+    """
+    frontier = _Frontier(logs)
+    moved = True
+    while moved:
+        moved = False
+        for log in frontier.logs:
+            index = _first_orphan(log.entries, log.floor, frontier.ends[log.shard], frontier, read)
+            if index is not None:
+                frontier.ends[log.shard], moved = LogIndex(index - 1), True
+    forced = {log.shard: _first_orphan(log.entries, 0, log.floor, frontier, read) for log in frontier.logs}
+    return Cut(frontier.ends, {shard: index for shard, index in forced.items() if index is not None})
+
+
+class _Frontier:
+    """Where the logs end so far."""
+
+    def __init__(self, logs: Iterable[Log]) -> None:
+        self.logs = sorted(logs, key=lambda log: log.start)
+        self.ends = {log.shard: log.last for log in self.logs}
+        self._starts = [log.start for log in self.logs]
+
+    def includes(self, causes: Iterable[Cause]) -> bool:
+        """Whether the cut includes all of these causes that are known."""
+        return all(cause == UNKNOWN or self._includes(cause) for cause in causes)
+
+    def _includes(self, cause: Cause) -> bool:
+        """A split continues the indexes of its parent, so the present owner of the hash decides. A later line includes all
+        causes in earlier ones: the running cluster had lost those that it lacks, and had gone on without them.
+        """
+        owner = self.logs[bisect_right(self._starts, cause.start) - 1]
+        end = self.ends[owner.shard]
+        return (owner.lineage.until(end).line, end) >= (cause.line, cause.index)
+
+
+def _first_orphan(entries: Sequence[Stretch], after: int, last: int, frontier: _Frontier, read: ReadCauses) -> LogIndex | None:
+    """The first entry in the range after < index <= last that has a cause outside the cut."""
+    for stretch in entries:
+        if stretch.causes and stretch.last > after and stretch.first <= last and not frontier.includes(stretch.causes):
+            for index, causes in read(stretch):
+                if after < index <= last and not frontier.includes(causes):
+                    return index
+    return None
