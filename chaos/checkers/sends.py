@@ -3,10 +3,13 @@
 An item runs at most once, whatever happens to leaders, answers and documents. What its sender is told of it is true, and
 final: an item that did not run never will. None brings back a purse that was deleted. Once everything is healed, nothing is on
 its way, and there are as many coins as purses were created with. So no item is lost, and none comes back although it arrived.
+
+A restore has the send of every delivery that it has, and the delivery of every conclusion. So it has as many coins, too.
 """
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -22,7 +25,7 @@ from cluster.shard.model.entries import Command, CommandKind, is_document, sende
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode
     from chaos.sim.world import World
-    from cluster.shard.model.document import LiveDocument
+    from cluster.shard.model.document import LiveDocument, Record
 
 SPACE = "purse"
 COINS = 1_000
@@ -41,6 +44,8 @@ class Sends(WorkloadChecker):
         """By sender and target: what the last item ran with."""
         self._undone: set[tuple[str, ItemId]] = set()
         """Items of which their senders were told that they did not run."""
+        self._told: dict[tuple[str, ItemId], tuple[int, int, int]] = {}
+        """By sender and item: where its sender was told what came of it."""
         self._made: dict[tuple[int, int, int], int] = {}
         """The coins of each creation, by its place in the log."""
         self._first: dict[str, tuple[int, int, int]] = {}
@@ -65,6 +70,7 @@ class Sends(WorkloadChecker):
             self._check_run((sender, delivery.item), place)
         elif command.kind == CommandKind.SENT:
             self._check_told(f"{SPACE}/{command.key}", command.payload)
+            self._told.setdefault((f"{SPACE}/{command.key}", decode_conclusion(command.payload).item), place)
         elif command.kind == CommandKind.FORGET:
             self.world.marks["senders_forgotten"] += 1
 
@@ -82,6 +88,19 @@ class Sends(WorkloadChecker):
             raise Violation("sends", f"the sender of {item} is told {conclusion.code}; it ran at {self._ran.get(item)}")
         if conclusion.code < 0:
             self._undone.add(item)
+
+    def restored(self, ends: Mapping[int, int], records: Mapping[Name, Record]) -> None:
+        """A restore claims to be consistent. ends: the last entry of each shard. records: with epochs as before the restore."""
+
+        def has(place: tuple[int, int, int] | None) -> bool:
+            return place is not None and place[1] <= ends.get(place[0], 0)
+
+        for (sender, item), place in self._ran.items():
+            record = records.get((SPACE, sender.removeprefix(f"{SPACE}/")))
+            if has(place) and record is not None and record.epoch and (record.epoch, record.index) < item[:2]:
+                raise Violation("sends", f"the restore has the delivery of {sender, item} at {place}, and lacks its send")
+            if has(self._told.get((sender, item))) and not has(place):
+                raise Violation("sends", f"the restore has the conclusion of {sender, item}, and lacks its delivery at {place}")
 
     def behind(self) -> list[str]:
         """Documents with something on its way."""

@@ -102,13 +102,16 @@ def _restored(world: World, at_ms: float) -> dict[Name, Record]:
     """The documents of a new cluster that begins with the archive as it was at this moment."""
     archive, engine = Archive(world.archiving.store, ""), MemoryEngine()
     try:
-        for _ in Restore(archive, plan_restore(archive, at_ms), 1, engine, _OWNER).run(world.true_wall_ms):
+        plan = plan_restore(archive, at_ms)
+        for _ in Restore(archive, plan, 1, engine, _OWNER).run(world.true_wall_ms):
             pass
     except ArchiveDamaged as error:
         raise Violation("restore", f"the archive cannot be restored: {error.message}") from error
     node = LoneNode(world, _OWNER.node, engine, 1, lost=[])
     found = _replayed(world, node)
     world.erased.restored(found, engine)
+    if not plan.unverified and not world.archive.recovered:
+        world.sends.restored({each.shard: plan.pasts[each.shard].last for each in plan.others}, found)
     if world.scenario.uploads:
         _fetch_files(world, node, all_there=at_ms == math.inf)
     _release_alarms(world, node)
