@@ -161,7 +161,8 @@ async def exported_from(
         except HistoryTrimmed:
             commands, whole, record = [], False, b""
             continue
-        if commands and not _follows(commands[-1].position.epoch, epoch):
+        isolated = bool(found) and found[0].code == "POISONED"  # an unsafe isolation skips epochs too
+        if commands and not isolated and not _follows(commands[-1].position.epoch, epoch):
             commands, whole, record = [], False, b""
         commands += found
     commands = [each for each in commands if _reached(each.position, inspected.position) and not _ended(each)]

@@ -15,12 +15,19 @@ import pytest
 from chaos.live.processes import LiveCluster, until
 from cluster.cli.local_commands import example
 from cluster.errors import ClusterError, DocumentFrozen, OutcomeUnknown, Unavailable
+from cluster.ids import DocumentId
 from cluster.node.poison import ENDINGS_TO_SUSPECT
+from cluster.overview.calls import Way
+from cluster.overview.history import exported_history
+from cluster.replay.verify import replay
 from cluster.session.client_events import Settings
+from cluster.shard.halted import EPOCHS_SKIPPED
 from tests.cli.terminal import called
 
 MARKER = "the-poison"
 SHARDS = 4
+EPOCH = 2 + EPOCHS_SKIPPED
+"""Of the document after its command was isolated while a node was down."""
 ENDED_BY_THE_HOOK = 86
 SEND_TIMEOUT_MS = 3_000
 
@@ -42,7 +49,11 @@ async def test_poison_halts_its_shard_until_an_operator_isolates_the_command(fol
             await _send_briefly(live, neighbour)
 
         assert place is not None
+        away = live.nodes[-1]
+        live.local.kill(away)
         await _isolate(live, *place)
+        live.local.start(away)
+        await until(lambda: _nothing_halted(live), "no shard is halted any more")
         async with live.client() as client:
             assert (await client.send("counter", neighbour, "add", b'{"amount":3}')).value >= 3, (
                 "other documents of the shard continue"
@@ -52,13 +63,19 @@ async def test_poison_halts_its_shard_until_an_operator_isolates_the_command(fol
             assert (await client.read("counter", victim)).value["value"] == "", "the poisoned command wrote nothing"
             await live.converged("counter", victim, 2)  # any replica may answer
             log: Any = await client.admin("ReadHistory", document={"space": "counter", "key": victim})
-            assert [command.code for command in log.commands] == ["OK", "POISONED"]
+            assert ([command.code for command in log.commands], list(log.epochs)) == (["POISONED"], [1, EPOCH])
         inspected = await live.converged("counter", victim, 2)
         assert len({each.record_hash for each in inspected.values()}) == 1
         assert all(each.frozen for each in inspected.values())
         await _repair(live, victim)
         async with live.client() as client:
             assert (await client.send("counter", victim, "add", b'{"amount":1}')).value == 8, "repaired and thawed"
+        verdict = replay(
+            await exported_history(
+                Way(live.addresses, lambda who: {"principal": "ops@local"}).places, DocumentId("counter", victim)
+            )
+        )
+        assert (verdict.commands, verdict.differences, verdict.chain) == (4, [], "verified")
 
 
 async def _three_documents(live: LiveCluster) -> tuple[str, str, str]:
@@ -129,21 +146,37 @@ async def _send_briefly(live: LiveCluster, key: str) -> None:
 
 async def _isolate(live: LiveCluster, shard: int, index: int, offset: int) -> None:
     command = ["shards", "isolate", str(shard), str(index), str(offset), "--reason", "test"]
-    done = await asyncio.to_thread(called, *command, "--address", live.addresses[0], cwd=live.local.folder)
+    command += ["--address", live.addresses[0]]
+    refused = await asyncio.to_thread(called, *command, cwd=live.local.folder)
+    assert (refused.code, "--unsafe" in refused.err) == (4, True), refused.err
+    done = await asyncio.to_thread(called, *command, "--unsafe", cwd=live.local.folder)
     assert done.code == 0, done.err
-    await until(lambda: _nothing_halted(live), "no shard is halted any more")
 
 
 async def _repair(live: LiveCluster, key: str) -> None:
     patch = '[{"op": "replace", "path": "/total", "value": 7}]'
-    command = ["doc", "repair", f"counter/{key}", "--patch", patch, "--reason", "test", "--thaw", "--expect-position", "1.2"]
+    command = [
+        "doc",
+        "repair",
+        f"counter/{key}",
+        "--patch",
+        patch,
+        "--reason",
+        "test",
+        "--thaw",
+        "--expect-position",
+        f"{EPOCH}.2",
+    ]
     done = await asyncio.to_thread(called, *command, "--address", live.addresses[0], cwd=live.local.folder)
     assert done.code == 0, done.err
 
 
 async def _nothing_halted(live: LiveCluster) -> bool:
     for node in live.nodes:
-        listed = await live.ask(node, "ListHalted")
+        try:
+            listed = await live.ask(node, "ListHalted")
+        except ClusterError:
+            return False
         if listed.halted:
             return False
     return True

@@ -11,14 +11,20 @@ from cluster.errors import ClusterError, CommandApplied, InvalidRequest, Isolati
 from cluster.ids import DocumentId, ShardId
 from cluster.node.admin import faults
 from cluster.overview.halts import REMEDIES, remedy_of
+from cluster.pump.archiving.config import ArchiveConfig
+from cluster.pump.config import PumpConfig
 from cluster.pump.replicas.halts import Remedy
-from cluster.raft.messages import AppendEntries, Run
+from cluster.raft.config import RaftConfig
 from cluster.session.operations import Kind
 from cluster.shard.health import HealthEvent
 from cluster.shard.model.entries import isolations_in
+from cluster.shardmap.hashing import key_hash
+from tests.pump.archiving.store import Store
+from tests.pump.moving import move
 from tests.pump.world import SHORT_LOGS, failure_of, tallies
+from tests.restore.restored import restored
 
-SHARD = ShardId(1)
+SHARD, CHILD = ShardId(1), ShardId(2)
 
 
 def replica_of(node):
@@ -38,7 +44,7 @@ def rows_of(node):
 
 def await_kind(node, kind):
     replica = replica_of(node)
-    node.world.run_until(lambda: replica.health.halted and node.pump.halts.remedy(replica, node.world.now_ms) == kind)
+    node.world.run_until(lambda: replica.health.halted and node.pump.halts.remedy(replica, node.pump.now_ms) == kind)
 
 
 def halt(world, nodes, key="a"):
@@ -155,27 +161,31 @@ def test_the_others_commit_an_isolation_whose_proposer_has_crashed():
     assert_isolated(world)
 
 
-def test_followers_get_no_commit_index_beyond_a_command_before_its_isolation():
-    world, index = all_halted()
+def test_a_restore_does_not_run_an_isolated_command():
+    world, _ = tallies("a", "b", shards=1, pump=PumpConfig(archive=ArchiveConfig(every_ms=100)))
+    store = Store(world)
+    store.run(500)
+    index = halt(world, world.others())
+    await_kind(world.others()[0], "command")
     order(world.others()[0], index)
     assert_isolated(world)
-    isolations = replica_of(world.leader("a")).isolations
-    (logged,) = isolations.logged
-    early = AppendEntries(9, index - 1, 1, logged.index + 5, [Run(index, 1, [b"x"])])
-    whole = AppendEntries(9, logged.index, 1, logged.index + 5, [])
-    assert isolations.limit_commit(early).commit == index - 1
-    assert isolations.limit_commit(whole) == whole
+    store.run(500)
+    again = restored(store)
+    (run,) = replica_of(again.others()[0]).raft.entries(index, index, 0)
+    assert [(each.index, each.offset) for each in isolations_in(run.payloads[0])] == [(index, 1)], "the entry alone tells"
+    assert_isolated(again)
 
 
-def test_the_archive_gets_the_isolation_with_the_command():
-    world, index = all_halted()
+def test_a_new_learner_does_not_run_an_isolated_command():
+    """It replays the whole log, one entry to a message, and could run the command."""
+    world, index = all_halted(registry=True, raft=RaftConfig(invariants_checked=True, append_bytes_max=1))
     order(world.others()[0], index)
     assert_isolated(world)
-    replica = replica_of(world.leader("a"))
-    (run,) = replica.raft.entries(index, index, 0)
-    assert not isolations_in(run.payloads[0])
-    (isolation,) = isolations_in(replica.isolations.for_archive(run).payloads[0])
-    assert (isolation.index, isolation.offset) == (index, 1)
+    joined = world.join("n4", world.client())
+    move(world, None, joined.name)
+    assert_isolated(world)
+    assert (SHARD, index, 0) in joined.marker.ran
+    assert (SHARD, index, 1) not in joined.marker.ran
 
 
 def test_bad_orders_change_nothing():
@@ -246,6 +256,46 @@ def test_without_a_replica_isolation_needs_agreement_and_raises_the_epoch(restar
         for node in world.others()
     ]
     assert histories[0] == histories[1] == histories[2]
+
+
+def cut_off_after(world, act, key="a"):
+    """Only the leader applies a command, and acts behind it. Then the others isolate the command without the leader."""
+    strong = world.leader("a")
+    asked, _ = weak = world.others(strong)
+    world.tell_system("require", {"protocol": 4})
+    for node in weak:
+        node.pump._transfers._receiving.look_after = lambda replica, turn: None
+    index = halt(world, weak, key)
+    act(strong)
+    world.cut_off(strong.name)
+    await_kind(asked, "command")
+    order(asked, index, unsafe=True)
+    world.run_until(lambda: any(replica_of(node).serves for node in weak))
+    return strong
+
+
+def test_a_replica_that_passed_the_document_on_in_a_split_is_rebuilt():
+    world, _ = tallies("a", "b", "c", "d", shards=1)
+    key = max("acd", key=lambda each: key_hash("tally", each))
+
+    def split(strong):
+        world.tell_system("split", {"shard": SHARD, "at": key_hash("tally", key)})
+        world.run_until(lambda: CHILD in strong.pump.replicas)
+
+    strong = cut_off_after(world, split, key)
+    world.reconnect()
+    world.run_until(lambda: strong.pump.replicas[CHILD].health.damaged)
+    world.run_until(lambda: len(set(world.records(key))) == 1)
+    assert strong.pump.replicas[CHILD].cache.get("tally", key).epoch > 1
+
+
+def test_a_restore_obeys_an_isolation_although_the_command_was_archived_before():
+    world, _ = tallies("a", "b", shards=1, pump=PumpConfig(archive=ArchiveConfig(every_ms=100)))
+    store = Store(world)
+    store.run(500)
+    cut_off_after(world, lambda strong: store.run(500)).crash()
+    store.run(2_000)
+    assert_isolated(restored(store))
 
 
 def test_a_command_that_was_acknowledged_before_it_halted_all_replicas_needs_agreement():
