@@ -57,6 +57,7 @@ in GROUP_TOPIC.py. Modules are imported when one of their commands is used.
 
     secrets.py             `moot secrets`
     node_invite.py         `moot node invite`
+    node_upgrade.py        `moot node finish-upgrade`
     node_distrust.py       `moot node distrust`
     authority.py           `moot authority`
     token.py access.py     `moot token`, `moot access`

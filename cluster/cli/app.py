@@ -106,6 +106,7 @@ COMMANDS: Final[dict[str, Listed | Group]] = {
             "node_maintenance": "maintenance",
             "node_drain": "drain decommission",
             "node_distrust": "distrust",
+            "node_upgrade": "finish-upgrade",
         },
     ),
     "backup": Group(

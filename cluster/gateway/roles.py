@@ -51,6 +51,7 @@ NEEDS: Final = {
     "ListRecoveries": Needs.OBSERVER,
     "ExplainPlacement": Needs.OBSERVER,
     "FreezePlacement": Needs.OPERATOR,
+    "FinishUpgrade": Needs.OPERATOR,
     "ReleaseAlarms": Needs.OPERATOR,
     "SetDocumentSpeed": Needs.OPERATOR,
     "Where": Needs.OBSERVER_OR_OWNER,

@@ -140,6 +140,11 @@ class AdminServiceStub:
                 request_serializer=cluster_dot_v1_dot_admin__pb2.ReleaseAlarmsRequest.SerializeToString,
                 response_deserializer=cluster_dot_v1_dot_admin__pb2.ReleaseAlarmsResponse.FromString,
                 _registered_method=True)
+        self.FinishUpgrade = channel.unary_unary(
+                '/cluster.v1.AdminService/FinishUpgrade',
+                request_serializer=cluster_dot_v1_dot_admin__pb2.FinishUpgradeRequest.SerializeToString,
+                response_deserializer=cluster_dot_v1_dot_admin__pb2.FinishUpgradeResponse.FromString,
+                _registered_method=True)
         self.SetDocumentSpeed = channel.unary_unary(
                 '/cluster.v1.AdminService/SetDocumentSpeed',
                 request_serializer=cluster_dot_v1_dot_admin__pb2.SetDocumentSpeedRequest.SerializeToString,
@@ -479,6 +484,14 @@ class AdminServiceServicer:
     def ReleaseAlarms(self, request, context):
         """Lets alarms ring and asks be handed out in a cluster that was restored from an archive: until then both are held back. Another
         call changes the rate. INVALID_ARGUMENT (reason INVALID_REQUEST) in a cluster that was not restored.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def FinishUpgrade(self, request, context):
+        """Switches the cluster to the rules of the answering node's release; nodes of older releases are refused from then on.
+        INVALID_ARGUMENT (reason INVALID_REQUEST) while such a node is connected.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -848,6 +861,11 @@ def add_AdminServiceServicer_to_server(servicer, server):
                     servicer.ReleaseAlarms,
                     request_deserializer=cluster_dot_v1_dot_admin__pb2.ReleaseAlarmsRequest.FromString,
                     response_serializer=cluster_dot_v1_dot_admin__pb2.ReleaseAlarmsResponse.SerializeToString,
+            ),
+            'FinishUpgrade': grpc.unary_unary_rpc_method_handler(
+                    servicer.FinishUpgrade,
+                    request_deserializer=cluster_dot_v1_dot_admin__pb2.FinishUpgradeRequest.FromString,
+                    response_serializer=cluster_dot_v1_dot_admin__pb2.FinishUpgradeResponse.SerializeToString,
             ),
             'SetDocumentSpeed': grpc.unary_unary_rpc_method_handler(
                     servicer.SetDocumentSpeed,
@@ -1588,6 +1606,33 @@ class AdminService:
             '/cluster.v1.AdminService/ReleaseAlarms',
             cluster_dot_v1_dot_admin__pb2.ReleaseAlarmsRequest.SerializeToString,
             cluster_dot_v1_dot_admin__pb2.ReleaseAlarmsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def FinishUpgrade(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/cluster.v1.AdminService/FinishUpgrade',
+            cluster_dot_v1_dot_admin__pb2.FinishUpgradeRequest.SerializeToString,
+            cluster_dot_v1_dot_admin__pb2.FinishUpgradeResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -12,6 +12,7 @@
 | `placement.py` | explains what places replicas, freezes shards |
 | `drain.py` | drains, decommissions and removes nodes |
 | `maintenance.py` | maintenance of one node at a time |
+| `upgrade.py` | ends an upgrade to this release |
 | `recovery.py` | recovers shards that lost their majority for good |
 | `held_alarms.py` | releases the alarms and asks of a restored cluster |
 | `document_time.py` | how far documents are ahead of the clocks, and for how long |

@@ -34,6 +34,7 @@ from cluster.node.admin import (
     spaces,
     splits,
     status,
+    upgrade,
 )
 from cluster.node.admin.context import AdminContext, Row
 from cluster.node.admin.node_calls import call_node, serve_node_calls
@@ -58,6 +59,7 @@ METHODS: Final[dict[str, Callable[[AdminContext, Row], Awaitable[Row]]]] = {
     "SplitShard": splits.split_shard,
     "ExplainPlacement": placement.explain_placement,
     "FreezePlacement": placement.freeze_placement,
+    "FinishUpgrade": upgrade.finish_upgrade,
     "ReleaseAlarms": held_alarms.release_alarms,
     "SetDocumentSpeed": document_time.set_document_speed,
     "SurveyReplicas": recovery.survey_replicas,
