@@ -7,7 +7,7 @@ from typing import Any
 from cluster.cli.output import Exit, Unreachable, command, if_json, out, say, styled, table
 from cluster.cli.reach import Cluster, run
 from cluster.errors import ClusterError
-from cluster.overview.rows import row_of
+from cluster.overview.divergences import consequence, merged_reports
 
 _COLORS = {"healed": "green", "healing": "yellow", "waiting": "yellow", "frozen": "red"}
 
@@ -16,8 +16,8 @@ _COLORS = {"healed": "green", "healing": "yellow", "waiting": "yellow", "frozen"
 def divergences(cluster: Cluster) -> Exit:
     """List documents whose replicas were found to differ.
 
-    For each it shows the first command and field that differ, the nodes on each side, and the state of the repair. Nodes forget
-    the list when they restart. A document that is frozen, or that waits for voters, takes no commands.
+    For each it shows the first command and field that differ, the nodes on each side, and the state of the repair. Each node
+    keeps its 100 newest reports. A document that is frozen, or that waits for voters, takes no commands.
 
     Exit codes: 0 there are none, or all are healed. 1 some are not healed. 3 no node answers.
 
@@ -38,18 +38,14 @@ def divergences(cluster: Cluster) -> Exit:
         for row in rows:
             if row["misled"]:
                 say(f"{row['document']}: {row['leader']} led and was in the minority: its answers since may be contradicted")
+            if row["next_epoch"] or row["remedy"] == "healed":
+                say(f"{row['document']}: {consequence(row)}")
     return Exit.DONE if all(row["remedy"] == "healed" for row in rows) else Exit.NO
 
 
 async def _rows(cluster: Cluster) -> list[dict[str, Any]]:
-    """Each report once, from the node that knows most about the repair."""
     answers = await cluster.ask_all("ListDivergences")
     heard = [answer for answer in answers.values() if not isinstance(answer, ClusterError)]
     if not heard:
         raise Unreachable()
-    best: dict[tuple[str, str, int, int], Any] = {}
-    for each in (report for answer in heard for report in answer.divergences):
-        place = (each.document.space, each.document.key, each.position.epoch, each.position.index)
-        if place not in best or each.remedy > best[place].remedy:
-            best[place] = each
-    return [row_of(best[place]) for place in sorted(best, key=lambda place: (-best[place].found_at_ms, place))]
+    return merged_reports(report for answer in heard for report in answer.divergences)

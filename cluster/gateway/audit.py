@@ -28,7 +28,9 @@ FAILED_PROOFS_PER_SECOND: Final = 20
 REFUSALS_PER_SECOND: Final = 5
 """Of users who are known. Each can cause as many as they like."""
 TARGET_CHARACTERS_MAX: Final = 600
-REPEATED: Final = frozenset(("GetStatus", "ListNodes", "ListShards", "ListHalted", "ExplainPlacement", "GetCounters"))
+REPEATED: Final = frozenset(
+    ("GetStatus", "ListNodes", "ListShards", "ListHalted", "ListDivergences", "ExplainPlacement", "GetCounters")
+)
 """Calls that ask how the cluster is, and show no contents."""
 REPEATED_EVERY_S: Final = 600.0
 CALLERS_KEPT_MAX: Final = 10_000

@@ -6,6 +6,7 @@ halts.py        the remedy for each kind of halted replica
 isolation.py    isolates a command that has halted a shard: `moot shards isolate`
 slowness.py     whose work lets clients wait
 hindrances.py   what else does: disks, the network, failing code, workers, other clients
+divergences.py  documents whose replicas differ, from the reports of all nodes
 busy.py         what the nodes work on now: `moot top`
 support.py      what a bug report needs
 releases.py     which releases and Python versions the nodes have

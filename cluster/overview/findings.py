@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, Final
 
+from cluster.overview import divergences
 from cluster.overview.halts import remedy_of
 from cluster.overview.hindrances import failing_code, hoarding_clients, lost_packets, slow_disks, slow_workers
 from cluster.overview.releases import mixture, python_mixture
@@ -46,6 +47,7 @@ def findings(data: dict[str, Any], now_ms: int) -> list[Finding]:
     found = [*_nodes(data), *_shards(data), *_peers(data), *_secrets(data), *_time(data), *_archive(data["archive"])]
     found += [
         *_expiries(data["expiries"], now_ms),
+        *[_finding("warning", "divergence", *each) for each in divergences.warnings(data.get("divergences", ()), now_ms)],
         *_slowness(data),
         *_held_alarms(data),
         *_maintenance(data, now_ms),

@@ -161,8 +161,7 @@ async def exported_from(
         except HistoryTrimmed:
             commands, whole, record = [], False, b""
             continue
-        isolated = bool(found) and found[0].code == "POISONED"  # an unsafe isolation skips epochs too
-        if commands and not isolated and not _follows(commands[-1].position.epoch, epoch):
+        if commands and not _follows(commands[-1].position.epoch, epoch) and not (found and _skips_epochs(found[0])):
             commands, whole, record = [], False, b""
         commands += found
     commands = [each for each in commands if _reached(each.position, inspected.position) and not _ended(each)]
@@ -198,6 +197,11 @@ async def _beginning(
 def _follows(before: int, epoch: int) -> bool:
     """Whether no epoch is missing between these two. A recovery of the shard skips many numbers."""
     return epoch == before + 1 or epoch // EPOCHS_SKIPPED > before // EPOCHS_SKIPPED
+
+
+def _skips_epochs(command: Any) -> bool:
+    """Whether a command may skip epochs that only other replicas had: a heal, or one that was isolated unsafely."""
+    return bool(command.kind == admin_pb2.COMMAND_KIND_HEAL or command.code == "POISONED")
 
 
 def begins(command: Any) -> bool:

@@ -9,6 +9,7 @@ from typing import Any, Final, Protocol
 from cluster.client import HandshakeFailed
 from cluster.errors import ClusterError, OutcomeUnknown
 from cluster.overview.calls import REFUSALS, Place, ask_one
+from cluster.overview.divergences import STATUS_KEYS, merged_reports
 from cluster.overview.findings import SLEWED, SLOW, findings, lacks_copies
 from cluster.overview.next_steps import next_step
 from cluster.overview.releases import release_heard, release_of
@@ -36,11 +37,17 @@ async def overview_data(
 
     copies_wanted: how many copies are enough; None for as many as the cluster was made for.
     """
+    reports: list[Any] = []
+
+    async def collect_reports(address: Place, timeout_s: float) -> None:
+        """Its failure is ignored, because every replica of a shard has the same reports."""
+        reports.extend((await ask_one(address, "ListDivergences", timeout_s=timeout_s)).divergences)
 
     async def one(address: Place, timeout_s: float = QUICK_S) -> Any:
         try:
             calls = [ask_one(address, method, timeout_s=timeout_s) for method in ("GetStatus", "ListHalted")]
-            answers: list[Any] = await asyncio.gather(*calls, return_exceptions=True)
+            answers: list[Any]
+            *answers, _ = await asyncio.gather(*calls, collect_reports(address, timeout_s), return_exceptions=True)
             for failed in [each for each in answers if isinstance(each, BaseException)]:
                 raise failed  # the first one, so that a refusal names the same call each time
             status, halted = answers
@@ -115,6 +122,7 @@ async def overview_data(
         "shards_changing": sorted({shard for answer, _ in heard for shard in answer.shards_changing}),
         "shard_map_version": status.shard_map_version,
         "halted": _halted_rows([(answer.node_id, each) for answer, halted in heard for each in halted.halted]),
+        "divergences": [{key: row[key] for key in STATUS_KEYS} for row in merged_reports(reports)],
         "replicas_lagging": [
             row_of(each) | {"leader": answer.node_id} for answer, _ in heard for each in answer.replicas_lagging
         ],

@@ -173,6 +173,7 @@ def open_pump(around: PumpSurroundings) -> Pump:
         config=around.pump,
         clock=around.clock,
         cluster_ahead_ms=node_metadata.cluster_ahead(around.engine),
+        divergence_reports=node_metadata.divergence_reports(around.engine),
         now_ms=now_ms,
     )
     return system.pump

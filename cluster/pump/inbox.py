@@ -472,6 +472,8 @@ def check_comparison(item: DivergenceItem | HealedItem, router: Router) -> None:
         documents = [(*report.name, report.epoch)]
         numbers = [item.term, report.index, report.log_index, report.found_ms]
         numbers += [number for first, count, _ in item.history for number in (first, count - 1)]
+        documents += [(*report.name, epoch) for epoch in {report.next_epoch or 0, *(row[0] for row in item.later_history)}]
+        numbers += [number for _, first, count, _ in item.later_history for number in (first, count - 1)]
         if report.shard != item.shard:
             raise InvalidRequest("a report is on a document of its shard")
     elif isinstance(item, HealedItem):

@@ -15,6 +15,7 @@ from msgspec import Struct
 from cluster.errors import StorageDamaged
 from cluster.ids import NodeId, ReplicaId, ShardId, Term
 from cluster.raft.messages import Configuration
+from cluster.shard.messages.divergence import Divergence
 from cluster.shardmap.map import PLACES_SHARED_MAX, Placement, Shard, ShardMap
 from cluster.storage import keys
 from cluster.storage.engine import Batch, Engine, Family
@@ -29,6 +30,7 @@ _BEGUN = b"\x00begun"
 _BLANK = b"\x00blank"
 _BARRED = b"\x00barred/"
 _CLUSTER_AHEAD = b"\x00cluster-ahead"
+_DIVERGENCES = b"\x00divergences"
 
 
 class Held(Struct, frozen=True, array_like=True):
@@ -124,6 +126,19 @@ def cluster_ahead(engine: Engine) -> int:
 
 def remember_cluster_ahead(batch: Batch, ahead_ms: int) -> None:
     _put(batch, _CLUSTER_AHEAD, ahead_ms.to_bytes(8, "big"))
+
+
+def divergence_reports(engine: Engine) -> list[Divergence]:
+    """The stored reports on documents whose replicas differ, the oldest first. Raises StorageDamaged."""
+    stored = _get(engine, _DIVERGENCES)
+    try:
+        return [] if stored is None else msgspec.msgpack.decode(stored, type=list[Divergence])
+    except msgspec.DecodeError as error:
+        raise StorageDamaged(f"the reports on diverged documents cannot be read: {error}") from error
+
+
+def remember_divergence_reports(batch: Batch, reports: list[Divergence]) -> None:
+    _put(batch, _DIVERGENCES, msgspec.msgpack.encode(reports))
 
 
 class HeldShards(MutableMapping[ShardId, Held]):

@@ -200,7 +200,7 @@ class _Run:
         kind, old_instance = past.number, None if self._deleted else self._old.instance
         if past.code == Code.POISONED.name or (kind is CommandKind.CREATE and self._old.instance is not None):
             return  # it did not run, or the document existed already
-        if concerns_memory(old_instance, kind, past.channel, past.payload, past.sender):
+        if kind is CommandKind.HEAL or concerns_memory(old_instance, kind, past.channel, past.payload, past.sender):
             return
         if kind is CommandKind.UPGRADE:
             self._apart |= self._run_old(past).code is Code.OK

@@ -22,7 +22,7 @@ from cluster.shard.model.entries import TIME_PRINCIPAL, CommandKind
 OWN_ALARMS_MAX: Final = 10_000
 """How many alarms may run that the log does not have."""
 _ALL: Final = 1 << 30
-_WHOLE_STATES: Final = (CommandKind.THAW, CommandKind.FORK)
+_ALWAYS_RUN: Final = (CommandKind.THAW, CommandKind.FORK, CommandKind.HEAL)
 
 
 class WhatIf(Replay):
@@ -38,7 +38,7 @@ class WhatIf(Replay):
 
     def _run(self, row: dict[str, Any], kind: CommandKind, payload: bytes, seed: bytes) -> Outcome:
         exists = self.live.instance is not None
-        if kind in _WHOLE_STATES or exists != (kind is CommandKind.CREATE):
+        if kind in _ALWAYS_RUN or exists != (kind is CommandKind.CREATE):
             try:
                 return super()._run(row, kind, payload, seed)
             except RejectedError:  # its alarm is not set here, or nobody was asked

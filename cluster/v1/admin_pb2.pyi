@@ -232,6 +232,8 @@ class _CommandKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_CommandKi
     """It forgot documents that have nothing on its way to it."""
     COMMAND_KIND_ERASE: _CommandKind.ValueType  # 16
     """An operator erased the document, or everything before this; the payload says why."""
+    COMMAND_KIND_HEAL: _CommandKind.ValueType  # 17
+    """The majority outvoted a replica, and the document began a new epoch; the payload says since which command they differed."""
 
 class CommandKind(_CommandKind, metaclass=_CommandKindEnumTypeWrapper):
     """What kind of command a document was given."""
@@ -270,6 +272,8 @@ COMMAND_KIND_FORGET: CommandKind.ValueType  # 15
 """It forgot documents that have nothing on its way to it."""
 COMMAND_KIND_ERASE: CommandKind.ValueType  # 16
 """An operator erased the document, or everything before this; the payload says why."""
+COMMAND_KIND_HEAL: CommandKind.ValueType  # 17
+"""The majority outvoted a replica, and the document began a new epoch; the payload says since which command they differed."""
 Global___CommandKind: _TypeAlias = CommandKind  # noqa: Y015
 
 class _Remedy:
@@ -4386,6 +4390,7 @@ class Divergence(_message.Message):
     REMEDY_FIELD_NUMBER: _builtins.int
     FOUND_AT_MS_FIELD_NUMBER: _builtins.int
     NODE_ID_FIELD_NUMBER: _builtins.int
+    NEXT_EPOCH_FIELD_NUMBER: _builtins.int
     shard_id: _builtins.int
     """Its shard."""
     raft_index: _builtins.int
@@ -4406,6 +4411,8 @@ class Divergence(_message.Message):
     """The shard's time when it was found, Unix milliseconds."""
     node_id: _builtins.str
     """The node that answered."""
+    next_epoch: _builtins.int
+    """The epoch in which the document continued after the decision; 0 until then, and if a node of release 0.3 decided."""
     @_builtins.property
     def document(self) -> _documents_pb2.Document:
         """The document."""
@@ -4444,10 +4451,11 @@ class Divergence(_message.Message):
         remedy: Global___Remedy.ValueType = ...,
         found_at_ms: _builtins.int = ...,
         node_id: _builtins.str = ...,
+        next_epoch: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["document", b"document", "position", b"position"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["channel", b"channel", "differs", b"differs", "document", b"document", "field", b"field", "found_at_ms", b"found_at_ms", "leader", b"leader", "misled", b"misled", "node_id", b"node_id", "offset", b"offset", "position", b"position", "raft_index", b"raft_index", "remedy", b"remedy", "right", b"right", "shard_id", b"shard_id", "sides", b"sides"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["channel", b"channel", "differs", b"differs", "document", b"document", "field", b"field", "found_at_ms", b"found_at_ms", "leader", b"leader", "misled", b"misled", "next_epoch", b"next_epoch", "node_id", b"node_id", "offset", b"offset", "position", b"position", "raft_index", b"raft_index", "remedy", b"remedy", "right", b"right", "shard_id", b"shard_id", "sides", b"sides"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -75,6 +75,12 @@ _SINCE_4 = {
     **dict.fromkeys(("isolat* *", "SHARD_ISOLATIONS"), "0.4.0: only with log semantics 4, which older releases refuse"),
     "Entry.causes": "0.4.0: only a restore reads it, and reports that it cannot verify the entries of an older leader",
     **dict.fromkeys(("Operation.cause", "Reply.cause", "Delta.cause"), "0.4.0: the cause from an older node is unknown"),
+    "CommandKind.HEAL": "0.4.0: only in entries of semantics 4, which older releases refuse",
+    "heal order": "0.4.0: likewise",
+    "Record.healed": "0.4.0: left out until the document has run such a command",
+    "Divergence.next_epoch": "0.4.0: older releases do not look at it, and raise no epoch",
+    "VerdictItem.later_history": "0.4.0: older releases do not look at it, and take over the history of one epoch",
+    "divergence reports": "0.4.0: older releases neither read nor write them, and forget reports when they restart",
     "command require": "0.4.0: sent only while all nodes know it; after that, older releases are refused",
 }
 ADDED: Mapping[str, Mapping[str, str]] = {
@@ -431,6 +437,16 @@ def _links() -> Iterator[Format]:
     yield _json("link update", LOG, update)
 
 
+def _heals() -> Iterator[Format]:
+    """The command that raises the epoch of a diverged document, and the reports that a node stores."""
+    try:
+        order = at("cluster.shard.apply.heals:HealOrder")
+    except KeyError:
+        return  # releases before 0.4 have neither
+    yield _json("heal order", LOG, order)
+    yield _packed("divergence reports", STORE, "cluster.shard.messages.divergence:Divergence")
+
+
 def _erasures() -> Iterator[Format]:
     """What an operator orders, and is answered."""
     try:
@@ -577,6 +593,7 @@ def formats() -> list[Format]:
         *_links(),
         *_items(),
         *_erasures(),
+        *_heals(),
         *_sums(),
         *_aggregates(),
         _gossip(),

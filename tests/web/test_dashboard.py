@@ -32,6 +32,7 @@ READING = {
     "GetStatus",
     "ListNodes",
     "ListHalted",
+    "ListDivergences",
     "ExplainPlacement",
     "GetCounters",
     "ListShards",

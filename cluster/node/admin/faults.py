@@ -164,7 +164,7 @@ async def list_divergences(context: AdminContext, request: Row, principal: str) 
     pump, who = context.pump, Principal.parse(principal)
     access = pump.directory.decisions.access
     rows = []
-    for each in pump.divergences.reports.all():
+    for each in pump.divergences.reports.listed(lambda name: pump.replicas.get(pump.router.shard_of(*name))):
         sees_contents = not access.secure or access.allows(who, Role.OWNER, each.space)
         rows.append(_divergence_row(each, each.field if sees_contents else each.field.partition("/")[0], pump.node))
     return {"divergences": rows}
@@ -186,6 +186,7 @@ def _divergence_row(report: Divergence, field: str, node: NodeId) -> Row:
         "misled": report.misled,
         "remedy": f"REMEDY_{report.remedy.name}",
         "found_at_ms": report.found_ms,
+        "next_epoch": report.next_epoch or 0,
         "node_id": node,
     }
 

@@ -55,6 +55,7 @@ ADDED: Final = {
     "EraseDocument": {"archive_keeps_versions": 2},
     "ReadHistory": {"commands.asks_bytes_max": 2},
     "ListAccess": {"authorities.client_id": 2, "authorities.reach": 2, "grants.authority": 2},
+    "ListDivergences": {"divergences.next_epoch": 3},
     "SurveyReplicas": {"replicas.end": 2, "starts": 2},
 }
 """Methods with fields of their answers that older releases do not know, and since when there are these. A dot stands before a

@@ -4,6 +4,7 @@
 |---|---|
 | `detector.py` | the leader's side: compares replicas, and decides |
 | `comparison.py` | what a leader knows while it compares |
+| `new_epoch.py` | how a document leaves the epoch in which a replica was outvoted |
 | `follower.py` | the follower's side: answers questions, and takes over the right state |
 | `reports.py` | the reports on such documents, kept until they are settled |
 """

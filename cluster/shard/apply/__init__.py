@@ -10,6 +10,7 @@ deliveries   documents get what others have sent
 upgrades     a document moves to newer code
 repairs      an operator patches a document
 thaws        an operator decides what a frozen document is
+heals        a document begins a new epoch after one of its replicas was outvoted
 erasures     an operator erases a document, or its past
 shelving     the archive takes the records of documents that nobody uses, and gives them back
 forks        a document begins with the past state of another one

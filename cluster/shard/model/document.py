@@ -63,6 +63,8 @@ class Record(Struct, array_like=True, frozen=True):
     shown: what the document gives to aggregates of its code. Left out if that is nothing.
     pack: the object of the archive that has the rest. Only stubs have it; they have no state and no sessions.
     last_row: where the last row of its history begins, if the pack has that too (`cluster.shard.persistence.last_rows`).
+    healed: the first and the last of the newest run of epochs that only heals separate (`cluster.shard.apply.heals`). Left out
+        if the document was never healed.
     """
 
     format: int
@@ -83,6 +85,7 @@ class Record(Struct, array_like=True, frozen=True):
     shown: bytes = b""
     pack: str = ""
     last_row: tuple[int, int] | None = None
+    healed: tuple[int, int] | None = None
 
     @property
     def runs(self) -> bool:
@@ -165,7 +168,7 @@ class LiveDocument:
     """One document in memory: alive, deleted (a tombstone), not yet created (epoch 0), or shelved.
 
     pack: where the archive has its state and sessions, if it is shelved. Only apply, and what compares replicas, see such a
-    document: see `DocumentCache.find`. last_row: see `Record`.
+    document: see `DocumentCache.find`. last_row, healed: see `Record`.
 
     Not in the record, and different from node to node:
 
@@ -192,6 +195,7 @@ class LiveDocument:
         "events",
         "first_unsaved",
         "frozen",
+        "healed",
         "heard",
         "id",
         "index",
@@ -228,6 +232,7 @@ class LiveDocument:
         self.sessions = SessionTable()
         self.heard: HeardItems | None = None
         self.parting: tuple[Item, ...] = ()
+        self.healed: tuple[int, int] | None = None
         self.chain = NO_CHAIN
         self.applied_through = 0
         self.replay_through = 0
@@ -286,9 +291,10 @@ class LiveDocument:
         self.clear_ring()
 
     def take_sent(self, record: Record) -> None:
-        """Take over what a record says of others that sent something, and of what it had sent before it was deleted."""
+        """Take over what a record says about messages from and to other documents."""
         self.heard = HeardItems(record.heard, record.forgets) if record.heard or record.forgets else None
         self.parting = record.parting
+        self.healed = record.healed
 
     @property
     def alive(self) -> bool:
@@ -349,8 +355,13 @@ class LiveDocument:
         self.instance = self.program = None
 
     def _marked(self, item: Item) -> Item:
-        """An item of the state, which does not say that its epoch is over."""
-        return item if item.id[0] == self.epoch else msgspec.structs.replace(item, cut=True)
+        """An item of the state, marked if the document's history was cut after it was sent."""
+        return item if self.uncut_epoch <= item.id[0] <= self.epoch else msgspec.structs.replace(item, cut=True)
+
+    @property
+    def uncut_epoch(self) -> int:
+        """The earliest epoch since which no command was lost. A thaw or a recovery may lose commands; a heal does not."""
+        return self.healed[0] if self.healed is not None and self.healed[1] == self.epoch else self.epoch
 
     @property
     def parting_bytes(self) -> int:
@@ -406,7 +417,10 @@ class LiveDocument:
     def _exchanged(self) -> tuple[Any, ...]:
         """The fields about other documents. They are left out if they say nothing, as in releases before 0.2."""
         heard = ((), 0) if self.heard is None else (self.heard.stored(), self.heard.forgets)
-        if shown := self.show():
+        shown = self.show()
+        if self.healed is not None:
+            return (*heard, self.parting, shown or b"", "", None, self.healed)
+        if shown:
             return (*heard, self.parting, shown)
         return () if self.heard is None and not self.parting else (*heard, self.parting)
 

@@ -36,7 +36,7 @@ class Rules(NamedTuple):
     stays_deleted: a creation on first use is refused behind a deletion. ends_chain: an erasure or a thaw leaves nothing of its
     own entry's earlier epochs in the new chain. marks_spelling: an answer is kept without a digest if its command was checked
     against other code than the document has. erases_frozen: an erasure runs also on a replica that has frozen the document.
-    isolates: leaders may log the isolation of a command.
+    isolates: leaders may log the isolation of a command. heals: leaders may log a heal.
     """
 
     keeps_keys: bool = True
@@ -49,9 +49,10 @@ class Rules(NamedTuple):
     marks_spelling: bool = True
     erases_frozen: bool = True
     isolates: bool = True
+    heals: bool = True
 
 
-_RULES_3 = Rules(isolates=False)
+_RULES_3 = Rules(isolates=False, heals=False)
 _RULES_2 = _RULES_3._replace(
     many_sessions=False, stays_deleted=False, ends_chain=False, marks_spelling=False, erases_frozen=False
 )
@@ -95,6 +96,7 @@ class CommandKind(enum.IntEnum):
     SHELVE = 16
     UNSHELVE = 17
     ERASE = 18
+    HEAL = 19
 
     @property
     def public_name(self) -> str:

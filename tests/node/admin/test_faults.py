@@ -64,7 +64,7 @@ async def test_observers_are_told_which_field_differs_and_not_what_is_in_it(who:
     n1 = NodeId("n1")
     what = ("chat", "lobby", 1, 2, 3, 0, "join", ("state",), "members/ann@acme")
     report = Divergence(SHARD, *what, (), (n1,), n1, False, Remedy.HEALED, 1)
-    reports = SimpleNamespace(all=lambda: [report])
+    reports = SimpleNamespace(listed=lambda replica_of: [report])
     directory = SimpleNamespace(decisions=SimpleNamespace(access=access))
     pump = SimpleNamespace(node=n1, divergences=SimpleNamespace(reports=reports), directory=directory)
     rows: list[Any] = (await list_divergences(cast(AdminContext, SimpleNamespace(pump=pump)), {}, who))["divergences"]

@@ -30,6 +30,7 @@ from cluster.shard.persistence.split_data import NO_HEIR
 from cluster.shard.replica import ShardReplica
 from cluster.shardmap.hashing import key_hash
 from cluster.storage.engine import Family
+from cluster.storage.keys import EPOCH_MAX
 from tests.pump.planting import (
     MARKER,
     claim,
@@ -66,7 +67,7 @@ def test_diverged_follower_is_found_named_and_healed_without_losing_a_command() 
     assert not report.misled
     assert leader_of(world).pump.replicas[ShardId(report.shard)].raft.term_of(LogIndex(report.log_index))
     assert state(victim)["board"][3]["owner"] == MARKER
-    assert claim(client, 4, "bob").index == 6
+    assert claim(client, 4, "bob").index == 7, "the heal has a position too"
     world.run(2_000)
     assert len(set(world.records("a", "board"))) == 1
     assert len(reports(world)[victim.name]) == 1, "it is told once"
@@ -232,7 +233,7 @@ def test_two_that_differ_wait_for_the_third_before_anybody_is_wrong() -> None:
     third.boot()
     world.run_until(lambda: healed(world))
     assert reports(world)[leader_of(world).name][0].wrong == (victim.name,)
-    assert claim(world.client(leader_of(world).name), 2, "ann").index == 3
+    assert claim(world.client(leader_of(world).name), 2, "ann").index == 4
 
 
 def test_a_follower_that_was_away_is_healed_when_it_comes_back() -> None:
@@ -282,7 +283,7 @@ def test_healed_record_survives_the_crash_of_everybody() -> None:
     world.restart_all()
     world.run_until(world.settled)
     nodes = world.nodes.values()
-    world.run_until(lambda: all(replica_of(node).cache.get("board", "a").index == 2 for node in nodes))
+    world.run_until(lambda: all(replica_of(node).cache.get("board", "a").index == 3 for node in nodes))
     assert {state(node)["board"][1]["owner"] for node in nodes} == {MARKER}
     assert len(set(world.records("a", "board"))) == 1
 
@@ -318,7 +319,8 @@ def test_log_line_names_no_key_of_a_private_table() -> None:
     leader = leader_of(world)
     world.run_until(lambda: healed(world))
     lines = [report.told() for report in leader.pump.divergences.reports.news]
-    assert len(lines) == 2, "found, and healed"
+    assert len(lines) == 3, "found, in a new epoch, and healed"
+    assert "it continues in epoch 2" in lines[1]
     for line in lines:
         assert "board/a" in line
         assert "'board'" in line
@@ -371,7 +373,7 @@ def test_what_a_peer_can_not_mean_is_counted_and_changes_nothing() -> None:
     before = world.records("a", "board")
     garbage: list[DivergenceItem] = [
         CompareRequest(*head, 1, LogIndex(1), [ChainMark("board", foreign, 1, 1, b"")]),
-        CompareRequest(*head, 1, LogIndex(1), [ChainMark("board", "a", 1 << 40, 1, b"")]),
+        CompareRequest(*head, 1, LogIndex(1), [ChainMark("board", "a", EPOCH_MAX + 1, 1, b"")]),
         EvidenceRequest(*head, 1, "board", "a\0", LogIndex(1), b"", 1, 1, []),
         EvidenceRequest(*head, 1, "board", "a", LogIndex(-1), b"", 1, 1, []),
         VerdictItem(*head, theirs.raft.term, msgspec.structs.replace(report, key=foreign), False, b"", []),

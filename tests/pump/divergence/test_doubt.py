@@ -480,6 +480,9 @@ def test_a_leader_that_was_outvoted_and_is_right_by_now_holds_the_document_only_
     assert claim(world.client(leader_of(world).name), 1, MARKER).failure is None
     world.run(500)
     leaking.clear()
+    victim.pump.divergences.reports.keep(report_on(leader_of(world)))  # only its own copy said that it took over the record
+    world.run_until(lambda: not victim.pump.divergences.reports.unsaved)
+    world.run(10)
     victim.crash(lose_unsynced=False)
     victim.boot()
     world.run(500)

@@ -1,0 +1,63 @@
+"""Begins a new epoch of a document after the majority of its replicas has outvoted another one.
+
+The outvoted replica may have shown clients positions that mean something else to the majority. In the new epoch these positions
+are answered with PositionRewound, and every watcher gets a whole view. Nothing else changes: the index continues, and state,
+sessions and messages to other documents stay. So the command carries no record, and the document may have any size.
+
+Invariant: only replicas with the majority's chain enter the new epoch. An outvoted replica refuses the command, and stays in
+the old epoch until it takes over the majority's record. So it never shows its state at a position of the new epoch, even if it
+was down during the decision. The command changes the chain, so a second proposal of it is refused everywhere.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+import msgspec
+from msgspec import Struct
+
+from cluster.documents.runtime import HEAL_CHANNEL, Code, Outcome
+from cluster.errors import InvalidRequest, RejectedError
+from cluster.ids import DocumentId, Principal
+from cluster.shard.apply.run import Run
+from cluster.shard.model.decoders import of_json
+from cluster.shard.model.document import LiveDocument, Record
+from cluster.shard.model.entries import CHAIN_MARK_BYTES, Command, CommandKind
+
+HEALER: Final = str(Principal("heal", "moot"))
+"""The sender of heals. No client can use it, because gateways accept no principal of the authority `moot`."""
+
+
+class HealOrder(Struct, frozen=True, forbid_unknown_fields=True):
+    """The payload of a heal. epoch: the new epoch. chain: the start of the majority's chain, in hexadecimal. reason: for
+    readers of the history.
+    """
+
+    epoch: int
+    chain: str
+    reason: str
+
+
+order_of: Final = of_json(HealOrder, InvalidRequest, "the payload is not a heal")
+
+
+def command(document: DocumentId, majority: Record, epoch: int, reason: str) -> Command:
+    """The command that moves replicas with the record `majority` to `epoch`."""
+    payload = msgspec.json.encode(HealOrder(epoch, majority.chain[:CHAIN_MARK_BYTES].hex(), reason))
+    return Command(CommandKind.HEAL, *document, HEAL_CHANNEL, payload, HEALER, b"", 0, 0, majority.code_hash)
+
+
+def check(live: LiveDocument, run: Run) -> None:
+    """Raise RejectedError unless this replica has the majority's chain. A deleted or frozen document takes a heal too."""
+    order = order_of(run.payload)
+    if live.chain[:CHAIN_MARK_BYTES].hex() != order.chain or order.epoch <= live.epoch:
+        raise RejectedError(f"{live.id} does not have the state that the majority agreed on")
+
+
+def run(live: LiveDocument, run: Run) -> Outcome:
+    """Raise the epoch. The heal is the first command of the new epoch."""
+    epoch = order_of(run.payload).epoch
+    live.healed = (live.uncut_epoch, epoch)
+    live.epoch = epoch
+    live.upgraded_index = 0
+    return Outcome(Code.OK, b"null")
