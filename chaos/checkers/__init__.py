@@ -20,6 +20,7 @@ Raft and apply:
 
 What clients see:
     answers.py          acknowledgements, reads and their order
+    positions.py        a position has one meaning, also after replicas have diverged
     ledgers.py          the content of ledgers
     linearizability.py  searches for one order of all calls that explains all answers
     listings.py         listings of documents

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import ONE_DIVERGES
+from cluster.pump.divergence import detector
 from cluster.pump.divergence.comparison import ShardComparison
 from cluster.pump.divergence.follower import FollowerComparer
+from cluster.pump.divergence.new_epoch import EpochPlan
 from cluster.shard import divergence
 
 MUTANTS, mutant = collector()
@@ -24,3 +26,8 @@ def frozen_despite_a_majority(patch: Patch) -> None:
 @mutant("a wrong replica does not take over the record of the majority", ONE_DIVERGES)
 def verdict_ignored(patch: Patch) -> None:
     patch.set(FollowerComparer, "_take_over", lambda follower, replica, verdict, turn: None)
+
+
+@mutant("a document continues in the epoch in which one of its replicas was outvoted", ONE_DIVERGES)
+def healed_in_the_same_epoch(patch: Patch) -> None:
+    patch.set(detector, "plan_epoch", lambda replica, report, answers, right: EpochPlan())

@@ -33,7 +33,7 @@ MEANT: Final[dict[str, tuple[str, ...]]] = {
     "files": ("files", "liveness"),
     "storage": (*_RAFT, *_STATE, "storage", "power", "full disks", "answers"),
     "documents": (*_STATE, *_VIEWS, "order", "answers", "time", "counted work", "processes", "liveness"),
-    "healing": ("divergence", "equal replicas", "liveness"),
+    "healing": ("divergence", "positions", "equal replicas", "liveness"),
     "snapshots": (*_RAFT, *_STATE, "old history"),
     "keeping": ("kept",),
     "telling": (*_READS, *_VIEWS, "exactly once", "own writes", "spreading", "counted work", "assertions", "liveness"),

@@ -72,6 +72,7 @@ MARKS: dict[str, str] = {
     "configurations_rolled_back": "a configuration was in a log and is no more",
     "deletions": "a document was deleted",
     "divergences_found": "a node's replicas of a document were found to differ from others",
+    "heals": "a replica raised the epoch of such a document, because another replica was outvoted",
     "divergences_undecided": "such a document was frozen, because a voter was away or had lost what it needs to have a word",
     "elections": "a leader was elected",
     "feeds_told": "a client that follows an aggregate was told of a document",

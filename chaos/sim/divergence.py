@@ -1,8 +1,8 @@
 """Documents that diverge on purpose: for a while, their handlers see a value on one node that does not come from the command.
 
-No client uses these documents. While they may differ, the checkers of equal replicas skip them, and a leader may give wrong
-answers. In the end every replica must have the same record with every acknowledged command once, and every report must say
-that it is healed.
+Only this module uses these documents. While they may differ, the checkers of equal replicas skip them, and a replica may give
+wrong answers. Once it is outvoted, the document must leave the epoch of these answers (`chaos.checkers.positions`). In the end
+every replica must have the same record with every acknowledged command once, and every report must say that it is healed.
 
 A node that crashes between the wrong command and its discovery may come back with a wrong document that nobody suspects until
 the next command. So every document gets one more command when all faults are over. A document that still differs gets another
@@ -14,8 +14,8 @@ moment:
 - it lacked entries that every log has cut;
 - its state is a copy of a leader's state that was already wrong when nobody had noticed.
 Such a copy confirms nothing: its replica has run later commands correctly on a wrong state. If one of three replicas is wrong
-and another is a copy of it, no majority can know what is right. The simulator remembers the reason, because nodes forget
-their reports at a restart while the document stays frozen. Some documents see another value on every node. They must freeze.
+and another is a copy of it, no majority can know what is right. The simulator remembers the reason, because the document
+stays frozen after the reason is gone. Some documents see another value on every node. They must freeze.
 
 In most seeds an operator thaws frozen documents (`thaws.py`). From then on all replicas are equal, unless handlers see wrong
 values again. The document then has the chosen record and everything that was acknowledged in the new epoch. Anything else
@@ -32,6 +32,7 @@ import msgspec
 
 from chaos.checkers.checker import Checker
 from chaos.checkers.history import Name
+from chaos.checkers.positions import Shown, ShownPositions
 from chaos.checkers.violation import Violation
 from chaos.sim.clients import UnaryCall
 from chaos.sim.documents import leaky
@@ -40,10 +41,10 @@ from cluster.documents.deploy.bundle import from_path
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import Settings
 from cluster.errors import CodeMissing, StorageDamaged
-from cluster.ids import NodeId, ShardId
+from cluster.ids import NodeId, Position, ShardId
 from cluster.node.divergence_hook import LeakingLoader
 from cluster.pump.divergence.detector import ANSWER_MS
-from cluster.session.operations import Kind, Operation, Reply
+from cluster.session.operations import Consistency, Kind, Operation, Reply
 from cluster.shard.apply.thaws import order_of, record_of
 from cluster.shard.messages.divergence import Divergence as Report
 from cluster.shard.messages.divergence import Remedy
@@ -77,6 +78,7 @@ class Divergences(Checker):
         """The documents, by key: whether the creation was acknowledged."""
         self._acked: dict[str, dict[int, int]] = {}
         """For each document: the epoch in which each number was acknowledged."""
+        self._positions: dict[str, ShownPositions] = {}
         self._in_flight = 0
         self._undecided: dict[str, set[int]] = {}
         """For each document: the epochs in which it froze for a good reason. See the module."""
@@ -115,6 +117,7 @@ class Divergences(Checker):
         key = f"d{len(self._created)}"
         self._created[key] = False
         self._acked[key] = {}
+        self._positions[key] = ShownPositions(f"{SPACE}/{key}")
         self._send(Kind.CREATE, key, b"{}", lambda reply: self._on_created(key, fault, reply))
 
     def end_cause(self, fault: Divergence) -> None:
@@ -138,7 +141,33 @@ class Divergences(Checker):
         self._number += 1
         number, thawed = self._number, self._thawed_epoch.get(key, 0)
         payload = msgspec.json.encode({"number": number, "seen": seen})
-        self._send(Kind.SEND, key, payload, lambda reply: self._on_noted(key, number, thawed, reply))
+        healed = set(self._positions[key].healed)
+
+        def answered(reply: Reply) -> None:
+            self._on_noted(key, number, thawed, reply)
+            if reply.failure is None:
+                self._on_shown(key, Shown(Position(reply.epoch, reply.index), msgspec.json.decode(reply.payload)), healed)
+                self._read(key, Consistency.ANY if number % 2 else Consistency.LINEARIZABLE)
+
+        self._send(Kind.SEND, key, payload, answered)
+
+    def _read(self, key: str, consistency: Consistency) -> None:
+        """Read the document at a random node. A follower may answer with its own state, and may lag."""
+        healed = set(self._positions[key].healed) if consistency is Consistency.LINEARIZABLE else set()
+
+        def answered(reply: Reply) -> None:
+            if reply.failure is None:
+                self._on_shown(
+                    key, Shown(Position(reply.epoch, reply.index), msgspec.json.decode(reply.payload)["sights"]), healed
+                )
+
+        self._send(Kind.READ, key, b"", answered, consistency)
+
+    def _on_shown(self, key: str, shown: Shown, healed: set[int]) -> None:
+        """healed: the epochs whose repair was complete when the request was sent."""
+        if shown.position.epoch in healed:
+            self._positions[key].check(shown)
+        self._positions[key].show(shown)
 
     def _on_noted(self, key: str, number: int, thawed: int, reply: Reply) -> None:
         """thawed: the newest epoch of an acknowledged thaw when the command was sent."""
@@ -149,11 +178,19 @@ class Divergences(Checker):
         elif reply.failure.reason == "DOCUMENT_FROZEN" and not any(epoch >= thawed for epoch in self._undecided.get(key, ())):
             raise Violation("divergence", f"{SPACE}/{key} refuses a command for good: {reply.failure}")
 
-    def _send(self, kind: Kind, key: str, payload: bytes, on_reply: Callable[[Reply], None]) -> None:
+    def _send(
+        self,
+        kind: Kind,
+        key: str,
+        payload: bytes,
+        on_reply: Callable[[Reply], None],
+        consistency: Consistency = Consistency.LINEARIZABLE,
+    ) -> None:
         self._in_flight += 1
         source = self.world.streams.named(f"planted/{self._number}/{key}/{kind}")
         channel = "note" if kind is Kind.SEND else ""
-        operation = Operation(0, kind, SPACE, key, PRINCIPAL, channel, payload, source.randbytes(16))
+        session = b"" if kind is Kind.READ else source.randbytes(16)
+        operation = Operation(0, kind, SPACE, key, PRINCIPAL, channel, payload, session, consistency=consistency)
 
         def answered(reply: Reply) -> None:
             self._in_flight -= 1
@@ -194,6 +231,8 @@ class Divergences(Checker):
         live = node.pump.replicas[shard].cache.get(command.space, command.key)  # type: ignore[index]
         if command.kind == CommandKind.THAW:
             self._check_thaw(command, live.epoch, (shard, index, offset))
+        elif command.kind == CommandKind.HEAL:
+            self.world.marks["heals"] += 1
         elif node.name in self.leaking and MARKER.encode() in command.payload:
             self._wrong.setdefault((command.key, live.epoch), set()).add(node.name)
             report = node.pump.divergences.reports.open.get((ShardId(shard), (SPACE, command.key)))
@@ -259,6 +298,10 @@ class Divergences(Checker):
             self._back_ms[node.name] = now_ms
         self._turned_ms[node.name] = now_ms
         for report in node.pump.divergences.reports.all():
+            if report.space == SPACE and report.right:
+                self._positions[report.key].outvoted.add(report.epoch)
+                if report.remedy is Remedy.HEALED:
+                    self._positions[report.key].healed.add(report.epoch)
             if report.remedy is Remedy.FROZEN and (report.key, report.epoch) not in self._frozen:
                 self._frozen.add((report.key, report.epoch))
                 if self._may_freeze(node, report):
@@ -280,12 +323,15 @@ class Divergences(Checker):
         replica = leader.pump.replicas[report.shard]
         nodes = dict(replica.raft.configuration.places)
         voters = [nodes[voter] for voter in replica.raft.configuration.voters]
-        right = [node for node in voters if node not in self._wrong.get((report.key, report.epoch), ())]
+        thawed = max((epoch for epoch in self._thaws.get(report.key, ()) if epoch <= report.epoch), default=0)
+        # A replica that was outvoted in an earlier epoch may not be repaired yet.
+        since = [(key, epoch) for key, epoch in self._wrong if key == report.key and epoch >= thawed]
+        right = [node for node in voters if not any(node in self._wrong[each] for each in since)]
         if len(right) <= len(voters) // 2:
             return True
         if any((nodes[voter], report.shard) in self._copies for voter in replica.raft.configuration.voters):
             return True
-        heard = {name for side in report.sides for name in side.nodes if (report.key, report.epoch) not in self._again}
+        heard = {name for side in report.sides for name in side.nodes if self._again.isdisjoint(since)}
         silent = [nodes[voter] for voter in replica.raft.configuration.voters if nodes[voter] not in heard]
         return any(self._cannot_testify(leader, self.world.nodes[name], replica) for name in silent)
 
@@ -344,6 +390,8 @@ class Divergences(Checker):
             live = replica.cache.get(SPACE, key)
             assert live.instance is not None
             state = msgspec.msgpack.decode(live.instance.dump())
+            if live.epoch in self._positions[key].outvoted:
+                self._positions[key].check(Shown(live.position, state["sights"]))
             numbers: list[int] = state["numbers"]
             # A command may run again once the document has forgotten its key (docs/consistency.md).
             doubled = len(set(numbers)) != len(numbers) and self.world.scenario.limits.keys_max > self._number

@@ -24,11 +24,12 @@ def planted(seed: int, victim: str, *more: LeaderCrash, everywhere: bool = False
     return run(replace(draw(seed), faults=(fault, *more), thaws=thaws, placement=None))
 
 
-@pytest.mark.parametrize(("seed", "victim"), share([(1, "n1"), (2, "n2"), (3, "n3"), (4, "n1"), (5, "n2")], 1))
+@pytest.mark.parametrize(("seed", "victim"), share([(1, "n3"), (2, "n2"), (3, "n3"), (4, "n1"), (5, "n2")], 1))
 def test_a_document_that_diverges_on_one_node_is_found_and_healed(seed: int, victim: str) -> None:
     outcome = planted(seed, victim)
     assert not outcome.failed, "\n".join(failure_lines(outcome))
     assert outcome.marks["divergences_found"] >= 3, "every node knows the report"
+    assert outcome.marks["heals"] >= 1
     assert "divergences_undecided" not in outcome.marks
 
 

@@ -1,0 +1,47 @@
+"""A position has one meaning within its epoch, even if replicas have diverged.
+
+Until the difference is found, a diverged replica shows clients another past than the majority has. That cannot be prevented.
+But once a replica is outvoted, the document must not continue in an epoch in which a client was shown something else.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from chaos.checkers.violation import Violation
+from cluster.ids import Position
+
+
+class Shown(NamedTuple):
+    """An answer to a client. past: a list to which the document only appends, as it was at that position."""
+
+    position: Position
+    past: list[str]
+
+
+class ShownPositions:
+    """The answers that clients got from one document.
+
+    outvoted: the epochs in which a majority decided against a replica. healed: those whose repair is complete.
+    """
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+        self._shown: list[Shown] = []
+        self.outvoted: set[int] = set()
+        self.healed: set[int] = set()
+
+    def show(self, shown: Shown) -> None:
+        """Record an acknowledgement or a read."""
+        self._shown.append(shown)
+
+    def check(self, present: Shown) -> None:
+        """Raise Violation if the state from which the document continues contradicts an earlier answer of its epoch."""
+        for earlier in self._shown:
+            common = min(len(earlier.past), len(present.past))
+            if earlier.position.epoch == present.position.epoch and earlier.past[:common] != present.past[:common]:
+                raise Violation(
+                    "positions",
+                    f"{self._name} was shown as {earlier.past} at {earlier.position}, and after a replica was "
+                    f"outvoted it continues in the same epoch, as {present.past} at {present.position}",
+                )
