@@ -2,6 +2,7 @@
 
 names      where each object is
 objects    the form that all objects share: a header, compressed frames, a digest
+identity   the id that tells one archive from another
 logs       committed log entries of many shards
 bases      records of one shard, behind which entries are replayed
 packs      records of documents that nobody uses

@@ -6,6 +6,7 @@
     code/HASH                          a bundle of deployed code
     cold/DAY/NODE-BOOT-NUMBER          records of documents that nobody uses (`cluster.archive.packs`)
     nodes/NODE                         the id of the node's data directory, stored before anything else of it
+    nodes/_archive                     the id of the archive (`cluster.archive.identity`)
     history/DOCUMENT/START-UNTIL-DAY-WRITER   commands that nodes have deleted from their disks (`cluster.archive.history`)
     file/HASH/PIECE-DAY                a large file that documents name (`cluster.archive.files`)
     erased/SHARD-LINE-ENTRY-OFFSET     notes that this command erased a document (`cluster.archive.erased`)
@@ -14,7 +15,7 @@
 
 Invariant: no name is written again with other bytes. A node has the names of its logs, bases and packs for itself, because the
 number of its boot is durable before it sends anything. Every node may write a bundle or a file: the
-name has the hash of the content.
+name has the hash of the content. Of the ids that nodes offer for the archive, the store takes the first.
 """
 
 from __future__ import annotations
@@ -32,6 +33,8 @@ PACKS = "cold/"
 HISTORY = "history/"
 FILES = "file/"
 NODES = "nodes/"
+IDENTITY = f"{NODES}_archive"
+"""No node can have this name. Older releases accept any object in that folder, and would report one elsewhere as foreign."""
 RESTORES = "restores/"
 ERASED = "erased/"
 KEY = "key"

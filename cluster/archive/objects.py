@@ -82,9 +82,16 @@ class Download(NamedTuple):
     decode: Callable[[bytes], object]
     cluster: str | None = None
 
+    @classmethod
+    def listing(cls, folder: str) -> Download:
+        """Wants the sorted names of the objects in a folder, whose name ends with a slash."""
+        return cls(folder, bytes)
+
     def read(self, objects: Objects) -> object:
         """What is wanted, out of this archive. Raises what `Objects.read` and `decode` raise."""
         name = self.name
+        if name.endswith("/"):
+            return list(objects.names(name))
         if name.endswith("-"):
             name = max(objects.names(name), default=name)
         return self.decode(objects.read(name))

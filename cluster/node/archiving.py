@@ -15,6 +15,7 @@ import time
 from queue import SimpleQueue
 from typing import Final
 
+from cluster.archive.names import IDENTITY
 from cluster.archive.objects import Upload
 from cluster.errors import ClusterError, Unavailable
 from cluster.logs import log_event
@@ -136,7 +137,7 @@ class Archiving:
                     self._archiver.uploads.keeps_versions = self.store.keeps_versions()
 
     def _create(self, upload: Upload) -> Created:
-        if not self._keys_checked:
+        if not self._keys_checked or upload.name == IDENTITY:  # an archive that was emptied has lost its `key` too
             self.store.check_keys()
             self._keys_checked = True
         body = upload.encode()

@@ -9,12 +9,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, Final
 
+from cluster.ids import SYSTEM_SHARD
 from cluster.overview import divergences
 from cluster.overview.halts import remedy_of
 from cluster.overview.hindrances import failing_code, hoarding_clients, lost_packets, slow_disks, slow_workers
 from cluster.overview.releases import mixture, python_mixture
 from cluster.overview.slowness import long_work, slow_answers, waiting_answers
 from cluster.overview.words import counted, duration, numbers, size
+from cluster.shardmap.hashing import covers_all
 
 CLOCK_OFF_MS_MAX: Final = 500
 """If its clock is off by more, a leader keeps its timestamps near the median of its voters. From 2 s on it hands over."""
@@ -175,12 +177,7 @@ def _archive(archive: dict[str, Any] | None) -> Iterator[Finding]:
         nodes = ", ".join(row["node_id"] for row in archive["nodes"] if row["trouble"] == why)
         text = f"the archive takes nothing from {nodes}: {why}"
         yield _finding("warning", "archive", text, "see whether it can be reached and takes the node's keys; commands go on")
-    if cut := sorted({shard for row in archive["nodes"] for shard in row["shards_cut"]}):
-        text = f"{numbers(cut)}: the log was cut before the archive had it, so some moments cannot be restored"
-        yield _finding("warning", "archive", text, "let the archive take objects again; a new base follows by itself")
-    elif without_base := sorted({shard for row in archive["nodes"] for shard in row["shards_without_base"]}):
-        text = f"{numbers(without_base)}: the archive is still to get a base, without which nothing can be restored"
-        yield _finding("note", "archive", text)
+    yield from _incomplete_archive(archive["nodes"])
     if any(row["replaces"] for row in archive["nodes"]):
         text = "the archive's store replaces objects, so a copied data directory can destroy the archive"
         yield _finding("warning", "archive", text, "use a service that knows conditional writes (If-None-Match)")
@@ -195,6 +192,37 @@ def _archive(archive: dict[str, Any] | None) -> Iterator[Finding]:
     if archive["nodes_without"]:
         text = f"{', '.join(archive['nodes_without'])}: no archive is set, so what is led there is not archived"
         yield _finding("warning", "archive", text, "set the same archive on all nodes")
+
+
+def _incomplete_archive(rows: list[dict[str, Any]]) -> Iterator[Finding]:
+    """Why a restore would fail now. rows: of the nodes that have an archive."""
+    cut, without_base, without_packs = (
+        {shard for row in rows for shard in row[key]} for key in ("shards_cut", "shards_without_base", "shards_without_packs")
+    )
+    if len({row["archive_id"] for row in rows if row["archive_id"]}) > 1:
+        text = "the nodes write to different archives, so none of them is complete"
+        yield _finding("warning", "archive", text, "set the same archive on all nodes, and restart them")
+    if without_packs:
+        text = f"{numbers(sorted(without_packs))}: the archive lacks the packs of cold documents, and cannot be restored"
+        yield _finding("warning", "archive", text, "copy the cluster's folder cold/ from the previous archive into this one")
+    if cut:
+        text = f"{numbers(sorted(cut))}: the log was cut before the archive had it, so some moments cannot be restored"
+        yield _finding("warning", "archive", text, "let the archive take objects again; a new base follows by itself")
+    elif waiting := sorted(without_base - without_packs):
+        text = f"{numbers(waiting)}: the archive is still to get a base, without which nothing can be restored"
+        yield _finding("note", "archive", text)
+    elif not without_packs and not _is_confirmed(rows):
+        text = "the archive may be incomplete: some shard has no leader that has confirmed its part"
+        yield _finding("note", "archive", text)
+
+
+def _is_confirmed(rows: list[dict[str, Any]]) -> bool:
+    """Whether leaders have confirmed the system shard and every key hash. Nodes before release 0.4 cannot, and are believed."""
+    if any(not row["archive_id"] and not row["unidentified"] for row in rows):
+        return True
+    shards = [shard for row in rows for shard in row["restorable"]]
+    owned = [(shard["hash_begin"], shard["hash_end"]) for shard in shards if shard["shard"] != SYSTEM_SHARD]
+    return len(owned) < len(shards) and covers_all(owned)
 
 
 def _held_alarms(data: dict[str, Any]) -> Iterator[Finding]:

@@ -172,6 +172,7 @@ def open_pump(around: PumpSurroundings) -> Pump:
         stores=node_metadata.peer_stores(around.engine),
         config=around.pump,
         clock=around.clock,
+        entropy=around.entropy,
         cluster_ahead_ms=node_metadata.cluster_ahead(around.engine),
         divergence_reports=node_metadata.divergence_reports(around.engine),
         now_ms=now_ms,

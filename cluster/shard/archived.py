@@ -24,6 +24,9 @@ class Archived(Struct, frozen=True, array_like=True, order=True):
     to here have arrived, as far as there are any. base: the point of the newest complete base behind which no entry up to
     `through` is missing; 0 if there is none. based_ms: when it was begun, by the shard's time. marks: see `Marks`; only where
     documents leave the disks.
+
+    archive: the id of the archive that this is about (`cluster.archive.identity`); empty in what releases up to 0.3 noted.
+    files_checked: whether the shard's large files that count as archived are known to be in that archive.
     """
 
     line: int = 0
@@ -31,6 +34,12 @@ class Archived(Struct, frozen=True, array_like=True, order=True):
     base: LogIndex = LogIndex(0)
     based_ms: int = 0
     marks: Marks = ()
+    archive: bytes = b""
+    files_checked: bool = False
+
+    def supersedes(self, other: Archived) -> bool:
+        """Whether a follower that knows `other` is to take this from its leader."""
+        return self.archive != other.archive or self > other
 
 
 def marked(marks: Marks, at_ms: int, index: LogIndex, keep_ms: float) -> Marks:
@@ -62,16 +71,17 @@ class LogHold:
     archived: what is known to have arrived. bytes: payload bytes behind that, estimated. released: the archive lacked too much
     for too long, so the log may be cut all the same. since_ms: about when the first entry came that the archive lacks; infinite
     if it lacks none, or if this replica does not lead. commands_based: about how many commands this replica had run at the
-    newest base.
+    newest base. fork: the entry at which the shard's line began.
     """
 
-    __slots__ = ("_backlog", "archived", "bytes", "commands_based", "released", "since_ms")
+    __slots__ = ("_backlog", "archived", "bytes", "commands_based", "fork", "released", "since_ms")
 
     def __init__(self, archived: Archived, backlog: Backlog) -> None:
         self._backlog = backlog
         self.archived = archived
         self.bytes = 0
         self.commands_based = 0
+        self.fork = LogIndex(0)
         self.released = False
         self.since_ms = math.inf
 
@@ -96,8 +106,12 @@ class LogHold:
         self._set_bytes(0)
 
     def floor(self, wanted: LogIndex) -> LogIndex:
-        """How far the log may be cut, at most up to `wanted`."""
-        return wanted if self.released else min(wanted, self.archived.through)
+        """How far the log may be cut, at most up to `wanted`.
+
+        A gap never ends before the fork. A restore would fill it from the parent line, where other entries may have been
+        committed than the survivor had.
+        """
+        return wanted if self.released and wanted >= self.fork else min(wanted, self.archived.through)
 
     def _set_bytes(self, size: int) -> None:
         self._backlog.bytes += size - self.bytes

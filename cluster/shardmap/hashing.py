@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from functools import lru_cache
 from hashlib import blake2b
 
@@ -16,3 +17,13 @@ EVERYTHING: Interval = (0, HASH_SPACE)
 def key_hash(space: str, key: str) -> int:
     """Hash of (space, key) in [0, 2**32): the first 4 bytes, big-endian, of BLAKE2b over `space NUL key` in UTF-8."""
     return int.from_bytes(blake2b(f"{space}\0{key}".encode(), digest_size=4).digest(), "big")
+
+
+def covers_all(intervals: Iterable[Interval]) -> bool:
+    """Whether every hash is in one of these intervals. They may overlap."""
+    reached = 0
+    for start, end in sorted(intervals):
+        if start > reached:
+            return False
+        reached = max(reached, end)
+    return reached == HASH_SPACE

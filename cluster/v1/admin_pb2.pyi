@@ -964,6 +964,10 @@ class ArchiveProgress(_message.Message):
     REPLACES_FIELD_NUMBER: _builtins.int
     LACKS_FILES_FIELD_NUMBER: _builtins.int
     FILES_TO_FETCH_FIELD_NUMBER: _builtins.int
+    ARCHIVE_ID_FIELD_NUMBER: _builtins.int
+    UNIDENTIFIED_FIELD_NUMBER: _builtins.int
+    SHARDS_WITHOUT_PACKS_FIELD_NUMBER: _builtins.int
+    RESTORABLE_FIELD_NUMBER: _builtins.int
     lag_ms: _builtins.int
     """The age of the oldest command that the archive lacks, of the shards that the node leads, in milliseconds; 0 if it lacks none."""
     trouble: _builtins.str
@@ -978,6 +982,10 @@ class ArchiveProgress(_message.Message):
     """Whether large files are still on their way there, which documents of the shards that the node leads name."""
     files_to_fetch: _builtins.int
     """How many large files the node is still to fetch from there, because no node has them: after a restore that is all of them."""
+    archive_id: _builtins.str
+    """The random id of the archive, in hexadecimal. Empty while `unidentified`, and from nodes before release 0.4."""
+    unidentified: _builtins.bool
+    """Whether the node has yet to find out which archive the store is. It ships nothing until then."""
     @_builtins.property
     def shards_cut(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """Shards whose log the node cut before the archive had it, because the store was away for too long."""
@@ -985,6 +993,16 @@ class ArchiveProgress(_message.Message):
     @_builtins.property
     def shards_without_base(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """Shards that the node leads and that cannot be restored to the present yet: a base of their documents is still to be written."""
+
+    @_builtins.property
+    def shards_without_packs(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """Shards that the node leads, with shelved documents that only a previous archive has."""
+
+    @_builtins.property
+    def restorable(self) -> _containers.RepeatedCompositeFieldContainer[Global___RestorableShard]:
+        """Shards that the node leads and knows to be restorable. The archive is complete if those of all nodes include the system
+        shard and cover all key hashes.
+        """
 
     def __init__(
         self,
@@ -998,14 +1016,48 @@ class ArchiveProgress(_message.Message):
         replaces: _builtins.bool = ...,
         lacks_files: _builtins.bool = ...,
         files_to_fetch: _builtins.int = ...,
+        archive_id: _builtins.str = ...,
+        unidentified: _builtins.bool = ...,
+        shards_without_packs: _abc.Iterable[_builtins.int] | None = ...,
+        restorable: _abc.Iterable[Global___RestorableShard] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["ended", b"ended", "files_to_fetch", b"files_to_fetch", "keeps_versions", b"keeps_versions", "lacks_files", b"lacks_files", "lag_ms", b"lag_ms", "replaces", b"replaces", "shards_cut", b"shards_cut", "shards_without_base", b"shards_without_base", "trouble", b"trouble"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["archive_id", b"archive_id", "ended", b"ended", "files_to_fetch", b"files_to_fetch", "keeps_versions", b"keeps_versions", "lacks_files", b"lacks_files", "lag_ms", b"lag_ms", "replaces", b"replaces", "restorable", b"restorable", "shards_cut", b"shards_cut", "shards_without_base", b"shards_without_base", "shards_without_packs", b"shards_without_packs", "trouble", b"trouble", "unidentified", b"unidentified"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ArchiveProgress: _TypeAlias = ArchiveProgress  # noqa: Y015
+
+@_typing.final
+class RestorableShard(_message.Message):
+    """A shard that can be restored from the archive."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SHARD_ID_FIELD_NUMBER: _builtins.int
+    HASH_BEGIN_FIELD_NUMBER: _builtins.int
+    HASH_END_FIELD_NUMBER: _builtins.int
+    shard_id: _builtins.int
+    """The shard."""
+    hash_begin: _builtins.int
+    """The first key hash that it owns."""
+    hash_end: _builtins.int
+    """The first key hash after those."""
+    def __init__(
+        self,
+        *,
+        shard_id: _builtins.int = ...,
+        hash_begin: _builtins.int = ...,
+        hash_end: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["hash_begin", b"hash_begin", "hash_end", b"hash_end", "shard_id", b"shard_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RestorableShard: _TypeAlias = RestorableShard  # noqa: Y015
 
 @_typing.final
 class LaggingReplica(_message.Message):

@@ -106,6 +106,7 @@ def last_command(world: World, key: str) -> StoredCommands | None:
 
 def test_every_document_comes_back_and_its_session_goes_on() -> None:
     world, store, client = started(ArchiveConfig(every_ms=100, base_commands=50))
+    store.run(200)
     fill(client, store, 10)
     last = client.insist(Kind.SEND, "h", "add", {"amount": 39}, session=session_id(1), sequence=11)
     store.run(500)

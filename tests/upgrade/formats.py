@@ -81,6 +81,8 @@ _SINCE_4 = {
     "Divergence.next_epoch": "0.4.0: older releases do not look at it, and raise no epoch",
     "VerdictItem.later_history": "0.4.0: older releases do not look at it, and take over the history of one epoch",
     "divergence reports": "0.4.0: older releases neither read nor write them, and forget reports when they restart",
+    "Archived.archive": "0.4.0: an older node drops it, so the next newer leader starts over with that shard",
+    "Archived.files_checked": "0.4.0: likewise",
     "command require": "0.4.0: sent only while all nodes know it; after that, older releases are refused",
 }
 ADDED: Mapping[str, Mapping[str, str]] = {

@@ -219,7 +219,7 @@ def _archive_progress(pump: Pump) -> Row | None:
         return None
     return {
         "lag_ms": round(archiver.lag_ms(pump.now_ms)),
-        "trouble": archiver.uploads.trouble,
+        "trouble": archiver.trouble,
         "ended": archiver.uploads.ended,
         "shards_cut": sorted(archiver.cut),
         "shards_without_base": sorted(archiver.without_base),
@@ -227,6 +227,13 @@ def _archive_progress(pump: Pump) -> Row | None:
         "replaces": archiver.uploads.replaces,
         "lacks_files": archiver.files.behind,
         "files_to_fetch": len(pump.directory.files.away),
+        "archive_id": archiver.identity.id.hex(),
+        "unidentified": not archiver.identity.id,
+        "shards_without_packs": sorted(archiver.without_packs),
+        "restorable": [
+            {"shard_id": each.id, "hash_begin": each.cache.interval[0], "hash_end": each.cache.interval[1]}
+            for each in archiver.restorable
+        ],
     }
 
 

@@ -1,6 +1,7 @@
 """Ships what the shards led here have to an archive in an object store.
 
 archiver   the whole: what is kept for the archive, what is told to other nodes
+identity   which archive the store is
 uploads    objects on their way to the store, and what is tried again
 logs       committed log entries
 erasures   notes of what the entries have erased
@@ -10,6 +11,7 @@ history    old commands, before they are deleted from the disks
 packing    documents that nobody uses leave the disks
 fetching   and come back when somebody does
 lost_files large files that no node has come back
+lost_packs packs that a replaced archive lacks
 downloads  objects that are wanted of the store
 base_queue which shard is next
 code       bundles

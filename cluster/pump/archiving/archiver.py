@@ -4,6 +4,8 @@ The leader tells the other replicas how far the archive is, because each cuts it
 a node keeps more than it may, logs are cut all the same. Then the archive has a gap, and a new base is written behind it.
 Commands never wait for the store.
 
+`Archived` names the archive that it is about. A leader that finds another one in the store starts over with its shard.
+
 Invariant: `Archived.base` is only ever the point of a base behind which all entries up to `Archived.through` have arrived.
 """
 
@@ -30,8 +32,10 @@ from cluster.pump.archiving.downloads import Downloads
 from cluster.pump.archiving.fetching import Fetcher
 from cluster.pump.archiving.files import FileShipper
 from cluster.pump.archiving.history import HistoryShipper
+from cluster.pump.archiving.identity import ArchiveIdentity
 from cluster.pump.archiving.logs import LogShipper
 from cluster.pump.archiving.lost_files import LostFiles
+from cluster.pump.archiving.lost_packs import LostPacks
 from cluster.pump.archiving.packing import Packer
 from cluster.pump.archiving.uploads import Uploads
 from cluster.pump.context import PumpContext
@@ -45,21 +49,36 @@ FIRST_BYTES: Final = 4 * 1024
 
 
 class Archiver:
-    """bundle: a bundle of code by its hash, if this node has it.
+    """bundle: a bundle of code by its hash, if this node has it. entropy: n random bytes.
 
     knows_archive: whether a node understands what it is told here. Older releases do not. gaps: how often the archive lacks
     entries between others, of shards that this node has led since it started.
     """
 
-    def __init__(self, context: PumpContext, config: ArchiveConfig, boot: int, bundle: Callable[[bytes], bytes | None]) -> None:
+    def __init__(
+        self,
+        context: PumpContext,
+        config: ArchiveConfig,
+        boot: int,
+        bundle: Callable[[bytes], bytes | None],
+        entropy: Callable[[int], bytes],
+    ) -> None:
         self._context = context
         self._config = config
         self._backlog = Backlog()
         self.knows_archive: Callable[[NodeId], bool] = lambda node: True
         self.gaps = 0
-        own = partial(seal, context.directory.cluster_id.hex(), 0, context.liveness.store_id, [])
-        self.uploads = Uploads(Upload(node_name(context.node), own))
-        code = CodeShipper(context.directory.cluster_id.hex(), bundle, context.directory.missing, self.uploads)
+        cluster = context.directory.cluster_id.hex()
+        self.uploads = Uploads()
+        self.downloads = Downloads()
+        own = Upload(node_name(context.node), partial(seal, cluster, 0, context.liveness.store_id, []))
+        self.identity = ArchiveIdentity(
+            cluster, own, self.uploads, self.downloads, entropy, config.check_every_ms, self._confirmed
+        )
+        self._unseen: list[ShardId] = []
+        """Shards that have not been looked at since the archive was identified."""
+        self._lost_packs = LostPacks(self.downloads)
+        code = self._code = CodeShipper(cluster, bundle, context.directory.missing, self.uploads)
         self._logs = LogShipper(
             context.node,
             boot,
@@ -73,10 +92,9 @@ class Archiver:
             context.clocks.stamp,
             code.ship,
         )
-        self._bases = BaseWriter(context, config, boot, code, self.uploads, self._written)
+        self._bases = BaseWriter(context, config, boot, code, self.uploads, self._lost_packs, self._written)
         self.history = HistoryShipper(context.directory, context.node, boot, self.uploads, config.kept_ms)
-        self.downloads = Downloads()
-        self.files = FileShipper(context, self.uploads, config.file_bytes_per_second)
+        self.files = FileShipper(context, self.uploads, self.downloads, config.file_bytes_per_second, self._files_checked)
         self._lost_files = LostFiles(context, self.downloads, config.file_bytes_per_second)
         self._archiving: set[NodeId] = set()
         """The other nodes that have said that they have an archive, since they connected."""
@@ -92,19 +110,44 @@ class Archiver:
             archived = replica.stored.archived()
             hold = replica.archive = LogHold(archived, self._backlog)
             hold.commands_based = replica.commands_run - max(0, replica.applied - archived.base)  # one an entry, or more
-        line = replica.raft.configuration.lineage.line
-        if hold.archived.line < line:
-            hold.arrived(Archived(line), replica.applied, now_ms)
+        lineage, before = replica.raft.configuration.lineage, hold.archived
+        hold.fork = lineage.fork
+        if before.line < lineage.line:
+            anew = Archived(lineage.line, archive=before.archive, files_checked=before.files_checked)
+            hold.arrived(anew, replica.applied, now_ms)
         if not replica.health.may_propose:
             self._fetcher.give_up(replica)
         if replica.cache.wanted:
             self._fetcher.look_at(replica, now_ms)
         if replica.serves:
+            if self.identity.id and hold.archived.archive != self.identity.id:
+                self._start_over(replica, hold, now_ms)
             if hold.since_ms == math.inf and hold.archived.through < replica.applied:
                 hold.since_ms = self._oldest_ms(replica, hold, now_ms)
             self._logs.look_at(replica, now_ms)
             self._bases.look_at(replica, now_ms)
             self.files.look_at(replica)
+
+    def _start_over(self, replica: ShardReplica, hold: LogHold, now_ms: float) -> None:
+        """What is known of a shard is about another archive. The marks stay: they are about the log."""
+        has_files = True
+        with suppress(StorageDamaged):
+            has_files = bool(replica.stored.named_files(b"", 1)[0]) or any(self._context.directory.files.store.hashes())
+        anew = Archived(hold.archived.line, marks=hold.archived.marks, archive=self.identity.id, files_checked=not has_files)
+        self._note(replica, hold, anew, math.inf)
+        self.files.look_again(replica.id)
+
+    def _confirmed(self, is_new: bool, now_ms: float) -> None:
+        """The id of the archive was read. is_new: nothing that this process has stored so far is known to be there."""
+        if is_new:
+            self._code.start_over()
+            self._bases.start_over()
+            self._packer.start_over(now_ms)
+            self.files.start_over()
+            self.history.start_over()
+            self._unseen = list(self._context.replicas)
+        self._code.ship(self._logs.overdue)
+        self._bases.look_for_packs()
 
     def _oldest_ms(self, replica: ShardReplica, hold: LogHold, now_ms: float) -> float:
         """When the first entry was logged that the archive lacks. Its own time says so: another node may have led then, or this
@@ -129,6 +172,15 @@ class Archiver:
             self.files.forget()
             return
         self.uploads.tick(now_ms)
+        self.identity.tick(now_ms)
+        if not self.identity.id:
+            return
+        while self._unseen:
+            replica = self._context.replicas.get(self._unseen.pop())
+            if replica is not None:
+                self.look_at(replica, now_ms)
+            if expired():
+                return
         self._logs.tick(now_ms, self._context.clocks.read_ms(now_ms), expired)
         self._bases.tick(now_ms, expired)
         self._packer.tick(now_ms, expired)
@@ -140,13 +192,16 @@ class Archiver:
         fetching_ms = min(self._fetcher.deadline_ms, self._lost_files.deadline_ms)
         if self.uploads.ended:
             return fetching_ms
-        shipping_ms = min(self.uploads.deadline_ms, self._logs.deadline_ms, self._bases.deadline_ms, self.files.deadline_ms)
-        return min(shipping_ms, self._packer.deadline_ms, fetching_ms)
+        waiting_ms = min(fetching_ms, self.uploads.deadline_ms, self.identity.deadline_ms)
+        if not self.identity.id:
+            return waiting_ms
+        shipping_ms = min(self._logs.deadline_ms, self._bases.deadline_ms, self.files.deadline_ms, self._packer.deadline_ms)
+        return -math.inf if self._unseen else min(shipping_ms, waiting_ms)
 
     @property
     def busy(self) -> bool:
         """Whether the next turn goes on with something, or has something to hand out."""
-        return self._logs.busy
+        return self._logs.busy and bool(self.identity.id)
 
     def _release(self) -> None:
         """Let the longest logs be cut, until a quarter of the room is free."""
@@ -182,7 +237,9 @@ class Archiver:
             replica = self._context.replicas.get(shard)
             if replica is None or replica.archive is None or replica.leader_node != node:
                 continue
-            if archived > replica.archive.archived:
+            if archived.archive not in (b"", self.identity.id):
+                self.identity.doubt(now_ms)
+            if archived.supersedes(replica.archive.archived):
                 self._note(replica, replica.archive, archived, math.inf)
 
     def _is_led_by(self, node: NodeId, shard: ShardId) -> bool:
@@ -202,9 +259,37 @@ class Archiver:
 
     @property
     def without_base(self) -> list[ShardId]:
-        """Shards led here that have no base yet, or none behind a gap."""
+        """Shards led here that have no base in this archive yet, or none after a gap."""
+        return [replica.id for replica in self._context.replicas.values() if replica.serves and not self._has_base(replica)]
+
+    @property
+    def without_packs(self) -> list[ShardId]:
+        """Shards led here with shelved documents whose packs the archive lacks."""
+        return [shard for shard in self.without_base if shard in self._lost_packs.missing]
+
+    @property
+    def restorable(self) -> list[ShardReplica]:
+        """Shards led here that are known to be restorable from this archive.
+
+        A new leader knows that only when it has shipped an entry of its own term: the last one may have left a gap unreported.
+        """
+        if not self.identity.id or not self._code.has(self._logs.overdue):
+            return []
         replicas = self._context.replicas.values()
-        return [replica.id for replica in replicas if replica.serves and replica.archive and not replica.archive.archived.base]
+        return [replica for replica in replicas if replica.serves and self._has_base(replica) and _has_shipped(replica)]
+
+    @property
+    def trouble(self) -> str:
+        """Why the store did not take or give the last object; empty if it did."""
+        return self.uploads.trouble or self.identity.trouble
+
+    def _has_base(self, replica: ShardReplica) -> bool:
+        """Whether a shard has a base in this archive, and its log still has all entries that are to follow there."""
+        if replica.archive is None:
+            return False
+        archived = replica.archive.archived
+        is_here = archived.archive == self.identity.id or not self.identity.id
+        return is_here and archived.base > 0 and replica.raft.snapshot.index <= max(archived.through, archived.base)
 
     def _arrived(self, parts: list[LogPart], began_ms: float, now_ms: float) -> None:
         """An object with these parts has arrived."""
@@ -250,6 +335,15 @@ class Archiver:
         archived = replace(replica.archive.archived, base=point, based_ms=base.began_ms, marks=marks)
         self._note(replica, replica.archive, archived, now_ms)
         replica.archive.commands_based = base.commands
+        if not archived.files_checked:
+            self.files.look_again(replica.id)
+            self.files.look_at(replica)
+        self.tell([replica])
+
+    def _files_checked(self, replica: ShardReplica) -> None:
+        """The archive has all large files of a shard."""
+        assert replica.archive is not None, "archiving is on"
+        self._note(replica, replica.archive, replace(replica.archive.archived, files_checked=True), math.inf)
         self.tell([replica])
 
     def tell(self, replicas: list[ShardReplica]) -> None:
@@ -270,3 +364,10 @@ class Archiver:
             hold.commands_based = replica.commands_run
         hold.arrived(archived, replica.applied, at_ms)
         replica.stored.note_archived(archived, self._context.turn.batch)
+
+
+def _has_shipped(replica: ShardReplica) -> bool:
+    """Whether the archive has an entry of a leader's own term."""
+    assert replica.archive is not None, "archiving is on"
+    raft, through = replica.raft, replica.archive.archived.through
+    return raft.snapshot.index <= through <= raft.last_index and raft.term_of(through) == raft.term

@@ -54,6 +54,10 @@ class BaseQueue:
         self._postponed[replica.id] = now_ms + pause_ms
         self.look_at(replica, now_ms)
 
+    def hurry(self) -> None:
+        """End all pauses. Each shard must be looked at again."""
+        self._postponed.clear()
+
     def take(self, replicas: Mapping[ShardId, ShardReplica], now_ms: float, expired: Callable[[], bool]) -> ShardReplica | None:
         """The shard that needs a base most. It must be looked at again afterwards. None if none needs one now, or if the time
         was over before one was found.

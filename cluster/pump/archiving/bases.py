@@ -23,7 +23,8 @@ from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId, Term
 from cluster.pump.archiving.base_queue import BaseQueue
 from cluster.pump.archiving.code import CodeShipper
 from cluster.pump.archiving.config import ArchiveConfig
-from cluster.pump.archiving.uploads import Uploads
+from cluster.pump.archiving.lost_packs import LostPacks
+from cluster.pump.archiving.uploads import RETRY_MS, Uploads
 from cluster.pump.context import PumpContext
 from cluster.pump.snapshot.rate_limit import TokenBucket
 from cluster.shard.model.document import RecordHead, decode_head, packs_of
@@ -71,7 +72,7 @@ class Base:
     files_after: how far these are read; None at the end. after: records up to this name are read. through: none of them
     contains a later entry. codes, packs: what they need. records, rows, size: read, not handed out yet. objects: how many were
     handed out; on_its_way: how many of them have not arrived. complete: all records are read. waiting_ms: since when it has
-    waited for a bundle.
+    waited for a bundle. ended: its last object has arrived.
     """
 
     replica: ShardReplica
@@ -96,6 +97,7 @@ class Base:
     on_its_way: int = 0
     complete: bool = False
     waiting_ms: float = math.inf
+    ended: bool = False
 
     @property
     def stands(self) -> bool:
@@ -115,13 +117,16 @@ class BaseWriter:
         boot: int,
         code: CodeShipper,
         uploads: Uploads,
+        lost_packs: LostPacks,
         written: Callable[[Base, float], None],
     ) -> None:
         self._context = context
         self._boot = boot
         self._cluster = context.directory.cluster_id.hex()
         self._uploads = uploads
+        self._lost_packs = lost_packs
         self._written = written
+        self._every_ms = config.base_every_ms
         self._object_bytes = config.object_bytes
         self._read_bytes = min(READ_BYTES, config.object_bytes)
         self._bucket = TokenBucket(config.base_bytes_per_second, self._read_bytes, 0.0)
@@ -142,6 +147,23 @@ class BaseWriter:
         """A shard that is led here may have applied something."""
         self._queue.look_at(replica, now_ms)
 
+    def start_over(self) -> None:
+        """The store is another archive, which lacks what has arrived of the present base."""
+        if self._base is not None:
+            self._give_up(self._base)
+        self._lost_packs.missing.clear()
+        self._queue.hurry()
+
+    def look_for_packs(self) -> None:
+        """Check whether the operator has brought missing packs. Then their shards get another base."""
+
+        def returned(shard: ShardId, now_ms: float) -> None:
+            replica = self._context.replicas.get(shard)
+            if replica is not None and replica.archive is not None:
+                self._queue.postpone(replica, now_ms, 0.0)
+
+        self._lost_packs.look_again(returned)
+
     def gap(self, shard: ShardId, first: LogIndex) -> None:
         """The archive has entries of a shard from `first` on, and not those right before. A base cannot bridge what is missing
         behind its point.
@@ -158,7 +180,9 @@ class BaseWriter:
         if self._base is None:
             self._begin_next(now_ms, expired)
         elif now_ms >= self._due_ms:
-            if not self._base.saved:
+            if self._base.ended:
+                self._check_packs(self._base)
+            elif not self._base.saved:
                 self._save(self._base)
             elif self._base.files_after is not None:
                 self._read_files(self._base, now_ms)
@@ -293,7 +317,7 @@ class BaseWriter:
             self._due_ms = math.inf
             files = sorted(set(base.files))
             encode = partial(encode_end, self._cluster, self._context.directory.semantics, base.name, end, files)
-            self._uploads.add(Upload(base.name.end, encode), partial(self._complete, base))
+            self._uploads.add(Upload(base.name.end, encode), partial(self._ended, base))
             return
         self._due_ms = now_ms + LOOK_FOR_CODE_MS
         base.waiting_ms = min(base.waiting_ms, now_ms)
@@ -301,8 +325,35 @@ class BaseWriter:
             self._give_up(base)
             self._queue.postpone(base.replica, now_ms, CODE_PAUSE_MS)
 
+    def _ended(self, base: Base, now_ms: float) -> None:
+        """The last object has arrived. If the shard had no base in this archive, its packs may be in another one."""
+        hold = base.replica.archive
+        assert hold is not None, "archiving is on"
+        base.ended = True
+        if base.packs and not hold.archived.base:
+            self._check_packs(base)
+        else:
+            self._complete(base, now_ms)
+
+    def _check_packs(self, base: Base) -> None:
+        self._due_ms = math.inf
+        self._lost_packs.find(base.packs, partial(self._packs_checked, base))
+
+    def _packs_checked(self, base: Base, missing: set[str] | None, now_ms: float) -> None:
+        if self._base is not base:
+            return
+        if missing is None:
+            self._due_ms = now_ms + RETRY_MS
+        elif missing:
+            self._base = None
+            self._lost_packs.missing[base.name.shard] = max(missing)  # a copy in the order of the names brings it last
+            self._queue.postpone(base.replica, now_ms, self._every_ms)
+        else:
+            self._complete(base, now_ms)
+
     def _complete(self, base: Base, now_ms: float) -> None:
         self._base = None
+        self._lost_packs.missing.pop(base.name.shard, None)
         self._written(base, now_ms)
         self.look_at(base.replica, now_ms)
 

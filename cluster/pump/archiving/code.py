@@ -42,6 +42,14 @@ class CodeShipper:
         """Whether bundles are on their way."""
         return bool(self._on_its_way)
 
+    def start_over(self) -> None:
+        """The store is another archive, which may have no code."""
+        self._there = {SYSTEM_CODE}
+
+    def has(self, codes: Set[bytes]) -> bool:
+        """Whether the archive has all these bundles."""
+        return codes <= self._there
+
     def ship(self, codes: Set[bytes]) -> bool:
         """Ship those of these bundles that the archive lacks, some at a time. Returns whether it lacks none."""
         for code_hash in sorted(codes - self._there - self._on_its_way):

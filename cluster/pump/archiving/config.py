@@ -28,3 +28,8 @@ class ArchiveConfig:
     cold_after_ms: float = 0.0
     cold_bytes_min: int = 4 * 1024
     kept_ms: float = math.inf
+
+    @property
+    def check_every_ms(self) -> float:
+        """How often a node checks that the store is still the same archive: once a minute with the default `every_ms`."""
+        return min(60_000.0, max(1_000.0, 12 * self.every_ms))

@@ -3,6 +3,8 @@
 Documents do not wait for it, and bases and logs name files that are still on their way. A node knows of each file whether it is
 archived (`StoredFile`). So a new leader looks through the names of its shard, and ships what the last one has not.
 
+That note does not say which archive it means. So until `Archived.files_checked`, the leader asks the store for each such file.
+
 Invariant: a file counts as archived only after all its pieces have arrived. A piece that took so long that it may be outdated
 is shipped again, under another day (`cluster.archive.retention`).
 """
@@ -16,12 +18,13 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
-from cluster.archive.files import FileName, Piece, encode_piece
-from cluster.archive.names import DAY_MS, day_of
-from cluster.archive.objects import Upload
+from cluster.archive.files import FileName, Piece, encode_piece, parse_file_name
+from cluster.archive.names import DAY_MS, FILES, day_of
+from cluster.archive.objects import Download, Upload
 from cluster.errors import StorageDamaged
 from cluster.ids import ShardId, Term
-from cluster.pump.archiving.uploads import Uploads
+from cluster.pump.archiving.downloads import Downloads
+from cluster.pump.archiving.uploads import RETRY_MS, Uploads
 from cluster.pump.context import PumpContext
 from cluster.pump.snapshot.rate_limit import TokenBucket
 from cluster.shard.messages.files import FileArchived
@@ -37,7 +40,8 @@ LATE_MS: Final = DAY_MS / 2
 @dataclass(slots=True)
 class _Shipment:
     """A file that is being shipped. parts: those of the present piece that are read. done: parts of earlier pieces. name,
-    named_ms: of the piece that is on its way; None if none is.
+    named_ms: of the piece that is on its way; None if none is. in_doubt: the store is to be asked first whether it has the
+    file. asked: its answer is awaited.
     """
 
     hash: str
@@ -47,17 +51,37 @@ class _Shipment:
     done: int = 0
     name: FileName | None = None
     named_ms: float = 0.0
+    in_doubt: bool = False
+    asked: bool = False
+
+    @property
+    def waits(self) -> bool:
+        """Whether it waits for the store."""
+        return self.asked or self.name is not None
 
 
 class FileShipper:
-    """bytes_per_second: how fast files are read for the archive."""
+    """bytes_per_second: how fast files are read for the archive. checked: called when the archive has all files of a shard
+    that were in doubt.
+    """
 
-    def __init__(self, context: PumpContext, uploads: Uploads, bytes_per_second: int) -> None:
+    def __init__(
+        self,
+        context: PumpContext,
+        uploads: Uploads,
+        downloads: Downloads,
+        bytes_per_second: int,
+        checked: Callable[[ShardReplica], None],
+    ) -> None:
         self._context = context
         self._replicas = context.replicas
         self._files = context.directory.files
         self._files.has_archive = True
         self._uploads = uploads
+        self._downloads = downloads
+        self._checked = checked
+        self._checking: set[ShardId] = set()
+        """Shards whose files are in doubt, and that have been looked through since, or are being."""
         self._bucket = TokenBucket(bytes_per_second, PART_BYTES, 0.0)
         self._terms: dict[ShardId, Term] = {}
         """In which each shard was led here when its names were looked through, unless some were passed over since."""
@@ -77,8 +101,8 @@ class FileShipper:
         if self._files.named_now or self._files.settled or (self._scans and len(self._queue) < NAMES_AT_ONCE):
             return -math.inf
         if self._shipment is not None:
-            return self._due_ms if self._shipment.name is None else math.inf
-        return self._due_ms if self._queue else math.inf
+            return math.inf if self._shipment.waits else self._due_ms
+        return self._due_ms if self._queue or self._checking else math.inf
 
     @property
     def behind(self) -> bool:
@@ -90,6 +114,21 @@ class FileShipper:
         if self._terms.get(replica.id) != replica.raft.term:
             self._terms[replica.id] = replica.raft.term
             self._scans[replica.id] = b""
+            # Only after a base do the stored records name all files.
+            if _is_unchecked(replica) and replica.archive is not None and replica.archive.archived.base:
+                self._checking.add(replica.id)
+
+    def look_again(self, shard: ShardId) -> None:
+        """The files of a shard are in doubt. It must be looked at again."""
+        self._terms.pop(shard, None)
+
+    def start_over(self) -> None:
+        """The store is another archive, which lacks what has arrived of the present file. Look at all shards again."""
+        if self._shipment is not None and self._shipment.name is not None:
+            self._uploads.drop(str(self._shipment.name))
+        self._shipment = None
+        self._terms.clear()
+        self._checking.clear()
 
     def forget(self) -> None:
         """Nothing is shipped any more."""
@@ -104,13 +143,41 @@ class FileShipper:
                 if expired():
                     break
             shipment = self._shipment
-            if shipment is not None and shipment.name is None and self._read(shipment, expired):
-                self._hand_out(shipment, now_ms)
+            if shipment is not None and not shipment.waits:
+                if shipment.in_doubt:
+                    self._ask(shipment)
+                elif self._read(shipment, expired):
+                    self._hand_out(shipment, now_ms)
         while self._scans and len(self._queue) < NAMES_AT_ONCE:
             self._scan()
             if expired():
                 break
         self._hear()
+        if self._checking and not (self._queue or self._scans or self._shipment is not None):
+            self._end_checks()
+
+    def _end_checks(self) -> None:
+        """Everything was looked through and shipped. A shard that still waits for a file stays in doubt."""
+        checked, self._checking = self._checking.difference(*self._absent.values()), set()
+        for shard in sorted(checked):
+            replica = self._served(shard)
+            if replica is not None and self._terms.get(shard) == replica.raft.term:
+                self._checked(replica)
+
+    def _ask(self, shipment: _Shipment) -> None:
+        shipment.asked = True
+        self._downloads.add(Download.listing(f"{FILES}{shipment.hash}/"), partial(self._listed, shipment))
+
+    def _listed(self, shipment: _Shipment, names: list[str] | Exception, now_ms: float) -> None:
+        """The store has said which pieces it has of a file that counts as archived."""
+        shipment.asked = False
+        if isinstance(names, Exception):
+            self._due_ms = now_ms + RETRY_MS
+            return
+        shipment.in_doubt = False
+        there = {name.number for name in map(parse_file_name, names) if name is not None}
+        if self._shipment is shipment and there.issuperset(range(-(-part_count(shipment.file.size) // PIECE_PARTS))):
+            self._shipment = None
 
     def _hear(self) -> None:
         """Take note of files that have got names, or are not waited for any more, since the last call."""
@@ -150,12 +217,13 @@ class FileShipper:
 
     def _note(self, hash: str, shard: ShardId) -> None:
         """A document of this shard names a file."""
-        if self._served(shard) is None:
+        replica = self._served(shard)
+        if replica is None:
             return  # its leader ships it
         file = self._find(hash)
         if file is None:
             self._absent.setdefault(hash, set()).add(shard)
-        elif not file.archived:
+        elif not file.archived or _is_unchecked(replica):
             self._queue[hash, shard] = None
 
     def _find(self, hash: str) -> StoredFile | None:
@@ -174,7 +242,9 @@ class FileShipper:
             return None
         if file is None and replica.stored.names_file(hash):  # it was damaged, and comes again
             self._absent.setdefault(hash, set()).add(shard)
-        return None if file is None or file.archived else _Shipment(hash, shard, file)
+        if file is None or (file.archived and not _is_unchecked(replica)):
+            return None
+        return _Shipment(hash, shard, file, in_doubt=file.archived)
 
     def _read(self, shipment: _Shipment, expired: Callable[[], bool]) -> bool:
         """Read the next parts of a file. Returns whether the present piece is complete."""
@@ -227,3 +297,8 @@ class FileShipper:
         for _, node in () if replica is None else replica.raft.configuration.places:
             if node != self._context.node and node in self._context.connected:
                 self._context.turn.send_now(node, FileArchived(shipment.hash))
+
+
+def _is_unchecked(replica: ShardReplica) -> bool:
+    """Whether the files of a shard that count as archived may be in another archive."""
+    return replica.archive is not None and not replica.archive.archived.files_checked

@@ -50,6 +50,11 @@ class HistoryShipper:
         self.waits = False
         """Whether an object is on its way."""
 
+    def start_over(self) -> None:
+        """The store is another archive, which lacks what has arrived of the present document."""
+        if not self.waits:
+            self._document = None
+
     def has(self, history: HistoryStore, wall_ms: float, document: DocumentId, place: StoredCommands) -> bool:
         """Whether the archive has everything that a document's history has before a value. If not, the next part is on its way
         afterwards. Raises StorageDamaged.

@@ -100,7 +100,7 @@ class LogShipper:
         self._bytes = 0
         self._codes: set[bytes] = set()
         self._held: _Held | None = None
-        self._overdue: set[bytes] = set()
+        self.overdue: set[bytes] = set()
         """The code of objects that have waited in vain."""
 
     def look_at(self, replica: ShardReplica, now_ms: float) -> None:
@@ -207,8 +207,8 @@ class LogShipper:
     def _hand_out(self, held: _Held, now_ms: float) -> None:
         """Have an object stored, unless it is to wait for code."""
         if now_ms >= held.until_ms:
-            self._overdue |= held.codes
-        if self._ship_code(held.codes) or self._ship_code(held.codes - self._overdue):
+            self.overdue |= held.codes
+        if self._ship_code(held.codes) or self._ship_code(held.codes - self.overdue):
             self._held, self.deadline_ms = None, math.inf
             self._uploads.add(held.upload, held.stored)
         else:

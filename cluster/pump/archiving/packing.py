@@ -118,6 +118,11 @@ class Packer:
         search = self._search
         return search.packed_ms + PATIENCE_MS if search is not None and search.pack else self._due_ms
 
+    def start_over(self, now_ms: float) -> None:
+        """The store is another archive, which may lack the pack that was just read back."""
+        if self._search is not None:
+            self._search, self._due_ms = None, now_ms
+
     def _lacks(self, replica: ShardReplica) -> bool:
         """Whether some node of a shard has not said that it has an archive."""
         return any(node != self._context.node and node not in self._archiving for _, node in replica.raft.configuration.places)

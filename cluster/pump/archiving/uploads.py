@@ -6,7 +6,7 @@ import math
 from collections.abc import Callable
 from typing import NamedTuple
 
-from cluster.archive.names import CODE, FILES, NODES
+from cluster.archive.names import CODE, FILES, IDENTITY, NODES
 from cluster.archive.objects import Upload
 
 RETRY_MS = 1_000.0
@@ -22,12 +22,9 @@ class Uploads:
     """outgoing: what the owner takes and stores. trouble: why the store did not take the last object; empty if it did. ended:
     why nothing is shipped any more; empty while something may be. keeps_versions: the owner found out that the
     store keeps deleted objects as old versions. replaces: and that it replaces objects although it is asked not to.
-
-    introduction: an object that says whose the others are, and arrives before them. Clusters that begin with the same settings
-    have the same id, so nothing else would keep their pasts apart.
     """
 
-    def __init__(self, introduction: Upload | None = None) -> None:
+    def __init__(self) -> None:
         self.outgoing: list[Upload] = []
         self.trouble = ""
         self.ended = ""
@@ -38,13 +35,23 @@ class Uploads:
         self._now_ms = 0.0
         self.deadline_ms = math.inf
         """When the objects that failed are tried again."""
-        self._introduction = introduction
-        if introduction is not None:
-            self.add(introduction, self._introduced)
+        self._paused = False
+        self._in_doubt: set[str] = set()
+        """Objects that were on their way at a pause. They may have arrived in the previous archive."""
+
+    def pause(self) -> None:
+        """It is unknown which archive the store is. Hand out only the objects that settle this, until `resume`."""
+        self._paused = True
+        self._in_doubt = self._waiting.keys() - {upload.name for upload in self.outgoing} - set(self._again)
+
+    def resume(self) -> None:
+        """Hand out all objects again."""
+        self._paused = False
 
     def add(self, upload: Upload, stored: Callable[[float], None]) -> None:
         """Store an object. stored: called with the time when it has arrived."""
         self._waiting[upload.name] = _Waiting(upload, stored)
+        self._in_doubt.discard(upload.name)
         self.outgoing.append(upload)
 
     def drop(self, folder: str) -> None:
@@ -57,19 +64,18 @@ class Uploads:
     def take(self) -> list[Upload]:
         """What is to be stored now."""
         taken, self.outgoing = self.outgoing, []
-        if self._introduction is not None:
-            self.outgoing = [upload for upload in taken if upload is not self._introduction]
-            taken = [upload for upload in taken if upload is self._introduction]
+        if self._paused:
+            self.outgoing = [upload for upload in taken if not upload.name.startswith(NODES)]
+            taken = [upload for upload in taken if upload.name.startswith(NODES)]
         return taken
-
-    def _introduced(self, now_ms: float) -> None:
-        self._introduction = None
 
     def stored(self, name: str, now_ms: float) -> None:
         """The store has the object, with these bytes."""
         self.trouble, self._failures = "", 0
         waiting = self._waiting.pop(name, None)
-        if waiting is not None:
+        if waiting is not None and name in self._in_doubt:
+            self.add(*waiting)
+        elif waiting is not None:
             waiting.stored(now_ms)
 
     def failed(self, name: str, why: str, now_ms: float) -> None:
@@ -77,6 +83,7 @@ class Uploads:
         if name not in self._waiting:
             return
         self.trouble = why
+        self._in_doubt.discard(name)
         self._again.append(name)
         if self.deadline_ms == math.inf:
             self.deadline_ms = now_ms + min(RETRY_MS_MAX, RETRY_MS * 2**self._failures)
@@ -86,6 +93,9 @@ class Uploads:
         """The store has other bytes under this name. So somebody else ships under the name of this node, and the archive would
         mix two pasts. Bundles and files have the same bytes whoever writes them, so the one in the store is damaged.
         """
+        if name == IDENTITY:  # another node was first
+            self.stored(name, self._now_ms)
+            return
         if name.startswith((CODE, FILES)):
             self.failed(name, f"{name} is damaged in the store; delete it there, and it is stored again", self._now_ms)
             return

@@ -237,7 +237,12 @@ async def test_a_node_with_an_archive_tells_how_far_that_is() -> None:
         "replaces": False,
         "lacks_files": False,
         "files_to_fetch": 0,
+        "archive_id": leader.pump.archiver.identity.id.hex(),
+        "unidentified": False,
+        "shards_without_packs": [],
+        "restorable": told["restorable"],
     }
+    assert shard_of(world) in [each["shard_id"] for each in told["restorable"]]
     store.away = True
     add(client, store, 100)
     told = (await status(leader))["archive"]

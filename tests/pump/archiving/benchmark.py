@@ -18,6 +18,8 @@ import msgspec
 
 import cluster.examples
 from chaos.bench.frames import text
+from cluster.archive.names import IDENTITY
+from cluster.archive.objects import ObjectGone
 from cluster.documents.deploy import bundle
 from cluster.node.object_store import Created, ObjectStore
 from cluster.pump.archiving.config import ArchiveConfig
@@ -74,8 +76,14 @@ class Side:
         """What `cluster.node.archiving` does in a thread."""
         for node in self._world.nodes.values() if self._store is not None else ():
             for upload in node.pump.archiver.take_uploads():
-                assert self._store.create(upload.name, upload.encode()) is not Created.OTHER
+                assert self._store.create(upload.name, upload.encode()) is not Created.OTHER or upload.name == IDENTITY
                 node.pump.archiver.uploads.stored(upload.name, self._world.now_ms)
+            for download in node.pump.archiver.take_downloads():
+                try:
+                    content = download.read(self._store)
+                except ObjectGone as error:
+                    content = error
+                node.pump.archiver.downloads.answered(download, content, self._world.now_ms)
 
 
 def main() -> None:

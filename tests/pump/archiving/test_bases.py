@@ -144,6 +144,7 @@ def test_bases_are_written_one_at_a_time() -> None:
 def test_a_new_leader_begins_anew_and_knows_the_bases_of_the_last_one() -> None:
     world, store, _ = started(SLOW)
     shard = shard_of(world)
+    store.run(1_000)
     write_until(store, lambda: unfinished(store, shard))
     left = unfinished(store, shard)
     hand_over(world, shard)
@@ -159,6 +160,7 @@ def test_a_split_begins_the_base_anew() -> None:
     """Documents that left are not in it, and entries that brought them are before its point."""
     world, store, _ = started(SLOW)
     shard = shard_of(world)
+    store.run(1_000)
     had = write_until(store, lambda: unfinished(store, shard))
     start, end = leader_of(world, shard).pump.replicas[shard].cache.interval
     world.tell_system("split", {"shard": shard, "at": (start + end) // 2})
@@ -264,7 +266,7 @@ def test_a_bundle_that_is_damaged_in_the_store_can_be_deleted_there() -> None:
     store.objects[name] = b""
     store.run(5_000)
     archiver = leader_of(world, SYSTEM_SHARD).pump.archiver
-    assert (archiver.without_base, archiver.uploads.ended) == ([SYSTEM_SHARD], "")
+    assert (SYSTEM_SHARD in archiver.without_base, archiver.uploads.ended) == (True, "")
     del store.objects[name]
     store.run(5_000)
     assert archiver.without_base == []

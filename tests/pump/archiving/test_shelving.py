@@ -237,7 +237,7 @@ def test_a_request_that_hangs_does_not_hold_up_the_next_one() -> None:
     assert client.call(Kind.SEND, "a", "add", {"amount": 1}).failure is not None
     hanging = world.leader("a").pump.archiver.take_downloads()
     assert ask(store, client, Kind.SEND, "a", "add", {"amount": 1}).index == 3
-    assert len(hanging) == 1
+    assert sum(each.name.startswith(PACKS) for each in hanging) == 1
 
 
 def test_a_document_stays_on_the_disks_until_its_pack_can_be_read() -> None:
