@@ -10,7 +10,8 @@ A large file is kept while a base names it that is still there, and for a while 
 it only between two bases. If a shard has had no base for long, that lasts as long as the log of those days is needed.
 
 Everything is kept while those bases lack documents. A shard that was split off or recovered without a majority has its past in
-older objects, some of them of other shards, until it has a base that is old enough itself.
+older objects, some of them of other shards, until it has a base that is old enough itself. A shard whose split was lost in a
+recovery stands in for no other: its bases belong to an abandoned history.
 
 Invariant: what is kept follows from what is kept. So it does not matter how much of the rest is there still, or whether several
 nodes delete it.
@@ -18,8 +19,9 @@ nodes delete it.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from datetime import date, timedelta
+from itertools import takewhile
 from typing import Final, NamedTuple
 
 from cluster.archive.bases import BaseEnd
@@ -28,6 +30,7 @@ from cluster.archive.history import HistoryName
 from cluster.archive.logs import LogPart
 from cluster.archive.names import DAY_MS, PACKS, BaseName, day_of
 from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId
+from cluster.raft.lineage import Lineage
 from cluster.shardmap.hashing import HASH_SPACE
 
 CLEAR_AFTER_DAYS: Final = 5
@@ -81,25 +84,59 @@ class Needed(NamedTuple):
         return oldest is None or (line, index) > (oldest.line, oldest.point)
 
 
-def needed_for(days: int, bases: Mapping[BaseName, BaseEnd], now_ms: int) -> Needed | None:
+def needed_for(days: int, bases: Mapping[BaseName, BaseEnd], now_ms: int, recovered_ms: int = 0) -> Needed | None:
     """What the last so many days need; None if that is everything. bases: all that are complete.
 
     now_ms: Unix milliseconds. The days end with the newest base if that is older. So neither a clock that is wrong nor a long
     pause of the cluster makes anything outdated.
+
+    recovered_ms: the time of the last recovery. No base shows it until its line has one, and its fork may be before the bases
+    that would be kept.
     """
     since_ms = min([now_ms, max([end.now_ms for end in bases.values()], default=0)]) - days * DAY_MS
-    lines: dict[ShardId, int] = {}
-    for base in bases:
-        lines[base.shard] = max(lines.get(base.shard, 0), base.line)
-    old = sorted(base for base, end in bases.items() if base.line == lines[base.shard] and end.now_ms <= since_ms)
-    reached = {base.shard: base.point for base in old}
-    oldest = {base.shard: base for base in old if bases[base].through <= reached[base.shard]}
+    oldest = _oldest_needed(bases, since_ms)
     owned = sorted([(bases[base].start, bases[base].end) for shard, base in oldest.items() if shard != SYSTEM_SHARD])
     starts, ends = [start for start, _ in owned], [end for _, end in owned]
     complete = all(start <= end for start, end in zip([*starts, HASH_SPACE], [0, *ends], strict=True))
-    if not complete or SYSTEM_SHARD not in oldest:
+    if not complete or SYSTEM_SHARD not in oldest or recovered_ms > since_ms:
         return None
     needed = Needed(oldest, day_of(since_ms - DAY_MS), frozenset(), "", day_of(since_ms - 2 * DAY_MS))
     packs = frozenset([pack for base, end in bases.items() if needed.has_base(base) for pack in end.packs])
     settled_ms = min([bases[base].now_ms for shard, base in oldest.items() if shard != SYSTEM_SHARD])
     return needed._replace(packs=packs, packs_day=day_of(settled_ms - 2 * DAY_MS))
+
+
+def _oldest_needed(bases: Mapping[BaseName, BaseEnd], since_ms: int) -> dict[ShardId, BaseName]:
+    """By shard, the newest base from which all moments since then can be reached, if there is one."""
+    newest = {base.shard: base for base in sorted(bases)}
+    old = sorted(base for base, end in bases.items() if base.line == newest[base.shard].line and _time_ms(end) <= since_ms)
+    reached = {base.shard: base.point for base in old}
+    oldest: dict[ShardId, BaseName] = {}
+    for base in old:
+        # A consistent cut may end before the newest base. The previous one cannot stay for ever: it may have erased documents.
+        needs_previous = base == newest[base.shard] and base.shard in oldest and bases[base].now_ms > since_ms - DAY_MS
+        if bases[base].through <= reached[base.shard] and not needs_previous:
+            oldest[base.shard] = base
+    kept = {
+        (end.lineage, end.start, end.end)
+        for base, end in bases.items()
+        if base.shard != SYSTEM_SHARD and base.line and base >= oldest.get(base.shard, base)
+    }
+    forked = sorted(kept, key=lambda each: -each[0].line)
+    return {shard: base for shard, base in oldest.items() if shard == SYSTEM_SHARD or not _is_abandoned(bases[base], forked)}
+
+
+def _time_ms(end: BaseEnd) -> int:
+    """The earliest moment that a base can serve. A recovery has no time in the log, but the number of its line is one."""
+    return max(end.now_ms, end.lineage.line * 1000)
+
+
+def _is_abandoned(end: BaseEnd, forked: Sequence[tuple[Lineage, int, int]]) -> bool:
+    """Whether a later line has some of the key hashes of a base, and does not descend from it. forked: lineage and interval of
+    the bases that are kept, the latest line first.
+    """
+    line = end.lineage.line
+    later = takewhile(lambda each: each[0].line > line, forked)
+    return any(
+        start < end.end and end.start < stop and not lineage.includes(line, end.through) for lineage, start, stop in later
+    )

@@ -480,7 +480,10 @@ class Node:
             archiver = self.pump.archiver
             return self.pump.routes.leader(SYSTEM_SHARD) == self.node and archiver is not None and not archiver.uploads.ended
 
-        await delete_outdated(store, self._cluster_id.hex(), self.config.archive_days, leads)
+        def recovered_ms() -> int:
+            return max([each.at_ms for each in self.pump.directory.decisions.recoveries], default=0)
+
+        await delete_outdated(store, self._cluster_id.hex(), self.config.archive_days, leads, recovered_ms)
 
     def _build_gateway(self, backend: NodeBackend, limits: Limits) -> Gateway:
         config, security = self.config, self._security

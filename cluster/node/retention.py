@@ -21,7 +21,7 @@ from cluster.archive.files import parse_file_name
 from cluster.archive.history import parse_history_name
 from cluster.archive.logs import LogPart, decode_parts
 from cluster.archive.names import BASES, FILES, HISTORY, LOGS, PACKS, BaseName, parse_base_name, parse_log_name
-from cluster.archive.retention import needed_for
+from cluster.archive.retention import Needed, needed_for
 from cluster.errors import ArchiveDamaged, ClusterError
 from cluster.logs import log_event
 from cluster.node.membership.join_server import wall_ms
@@ -37,24 +37,29 @@ READ_BYTES: Final = (64 * 1024, 32 * 1024 * 1024)
 _log = logging.getLogger(__name__)
 
 
-async def delete_outdated(store: ObjectStore, cluster: str, days: int, leads: Callable[[], bool]) -> None:
-    """Runs for ever. store: the folder of this cluster. leads: whether it is the turn of this node."""
+async def delete_outdated(
+    store: ObjectStore, cluster: str, days: int, leads: Callable[[], bool], recovered_ms: Callable[[], int] = lambda: 0
+) -> None:
+    """Runs for ever. store: the folder of this cluster. leads: whether it is the turn of this node. recovered_ms: see
+    `needed_for`.
+    """
     stopped, thread = threading.Event(), None
     try:
         while True:
             begins = leads() and (thread is None or not thread.is_alive())
             if begins:
-                thread = threading.Thread(target=_delete, args=(store, cluster, days, stopped), name="retention", daemon=True)
+                arguments = (store, cluster, days, recovered_ms(), stopped)
+                thread = threading.Thread(target=_delete, args=arguments, name="retention", daemon=True)
                 thread.start()
             await asyncio.sleep(EVERY_S if begins else LOOK_EVERY_S)
     finally:
         stopped.set()
 
 
-def _delete(store: ObjectStore, cluster: str, days: int, stopped: threading.Event) -> None:
+def _delete(store: ObjectStore, cluster: str, days: int, recovered_ms: int, stopped: threading.Event) -> None:
     deleted = 0
     try:
-        for name, is_outdated in judged(store, cluster, days, wall_ms()):
+        for name, is_outdated in judged(store, cluster, days, wall_ms(), recovered_ms):
             if is_outdated:
                 store.delete(name)
                 deleted += 1
@@ -74,7 +79,7 @@ def _delete(store: ObjectStore, cluster: str, days: int, stopped: threading.Even
         )
 
 
-def judged(store: ObjectStore, cluster: str, days: int, now_ms: int) -> Iterator[tuple[str, bool]]:
+def judged(store: ObjectStore, cluster: str, days: int, now_ms: int, recovered_ms: int = 0) -> Iterator[tuple[str, bool]]:
     """Objects that may be outdated, and whether they are, in the order in which they are to be deleted. Raises Unavailable."""
     folders = [folder for line in store.folders(BASES) for folder in store.folders(line)]
     bases = [base for base in map(parse_base_name, folders) if base is not None]
@@ -85,7 +90,7 @@ def judged(store: ObjectStore, cluster: str, days: int, now_ms: int) -> Iterator
             body = store.read(base.end)
             complete[base] = decode_end(body, cluster, base)
             named |= decode_files(body, cluster, base)
-    needed = needed_for(days, complete, now_ms)
+    needed = _needed(store, days, complete, now_ms, recovered_ms)
     if needed is None:
         return
     for base in bases:
@@ -110,6 +115,24 @@ def judged(store: ObjectStore, cluster: str, days: int, now_ms: int) -> Iterator
     for page in store.pages(FILES):
         files = [(name, parse_file_name(name)) for name in page]
         yield from [(name, file is not None and not needed.has_file(file, named)) for name, file in files]
+
+
+def _needed(store: ObjectStore, days: int, complete: dict[BaseName, BaseEnd], now_ms: int, recovered_ms: int) -> Needed | None:
+    """See `needed_for`. A base that has its end and lacks records cannot replace older ones. Raises Unavailable."""
+    usable = dict(complete)
+    while (needed := needed_for(days, usable, now_ms, recovered_ms)) is not None:
+        broken = [
+            base
+            for base in needed.oldest.values()
+            if not set(store.names(base.folder)).issuperset(map(base.records, range(usable[base].objects)))
+        ]
+        if not broken:
+            break
+        for base in broken:
+            del usable[base]
+            if not any((other.shard, other.line) == (base.shard, base.line) for other in usable):
+                return None  # the past of this line is in an older one
+    return needed
 
 
 def _parts(store: ObjectStore, cluster: str, name: str) -> list[LogPart] | None:

@@ -71,7 +71,8 @@ def test_a_base_with_records_that_are_too_new_does_not_count() -> None:
     bases.add(1, 20, 15, through=25)
     assert bases.kept(1) == {10, 20}
     bases.add(1, 25, 14)
-    assert bases.kept(1) == {25}
+    bases.add(1, 30, 1)
+    assert bases.kept(1) == {25, 30}
 
 
 def test_a_pack_is_kept_while_any_base_or_the_log_behind_the_oldest_may_need_it() -> None:
@@ -140,6 +141,25 @@ def test_what_was_before_a_recovery_is_kept_until_the_shard_has_an_old_base_behi
     assert not has_entries(needed, 31, 40)
     assert has_entries(needed, 16, 19, line=1)
     assert has_entries(needed, 1, 1, line=2)
+
+
+def test_the_base_before_the_newest_stays_a_day_longer() -> None:
+    bases = Bases()
+    bases.add(1, 10, 40)
+    bases.add(1, 20, 14.5)
+    assert bases.kept(1) == {10, 20}
+    bases.add(0, 99, -1)
+    assert bases.needed(now_ms=NOW_MS + DAY_MS).oldest[1].point == 20
+
+
+def test_a_shard_whose_split_was_lost_stands_in_for_no_other() -> None:
+    """Shard 3 took its place, and until its first base its past is in the older base of shard 1."""
+    bases = Bases()
+    bases.add(2, 15, 40, owns=(HALF, HASH_SPACE))
+    bases.add(1, 12, 30, line=1)
+    bases.add(1, 20, 20, line=1, owns=(0, HALF))
+    bases.add(3, 25, 10, line=1, owns=(HALF, HASH_SPACE))
+    assert bases.needed() is None
 
 
 def test_without_the_system_shard_nothing_is_outdated() -> None:

@@ -228,7 +228,7 @@ def run(written: Written, folder: ObjectStore, monkeypatch: pytest.MonkeyPatch):
     """Deletes once, as the thread of a node does on the last day."""
     monkeypatch.setattr(retention, "PAUSE_S", 0)
     monkeypatch.setattr(retention, "wall_ms", lambda: written.now_ms)
-    return lambda stopped: retention._delete(folder, CLUSTER, KEPT, stopped)
+    return lambda stopped: retention._delete(folder, CLUSTER, KEPT, 0, stopped)
 
 
 def test_a_node_deletes_until_it_stops(run, written: Written, folder: ObjectStore) -> None:  # type: ignore[no-untyped-def]
