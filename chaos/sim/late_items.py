@@ -18,6 +18,7 @@ from chaos.sim.observer import Observer
 from cluster.documents.handlers.outbox import decode_delivery
 from cluster.session.operations import Kind, Operation, Reply
 from cluster.shard.messages.items import HEARD_CHANNEL, WAITS_CHANNEL, Question, decode_memory, encode
+from cluster.shard.model.causes import NO_CAUSE
 from cluster.shard.model.entries import Command, CommandKind, is_document, principal_of, sender_in
 from cluster.shard.proposals.courier import Act, Courier
 
@@ -91,7 +92,7 @@ class LateItems(Observer):
         """Send an operation. then: called with the answer unless it is a refusal."""
         space, _, key = document.partition("/")
         self._waiting += 1
-        operation = Operation(0, kind, space, key, who, channel, payload)
+        operation = Operation(0, kind, space, key, who, channel, payload, cause=NO_CAUSE)  # the original entry has the cause
         UnaryCall(self.world, self._source, operation, partial(self._answered, then), once=True).start()
 
     def _answered(self, then: Callable[[Reply], None] | None, reply: Reply) -> None:
