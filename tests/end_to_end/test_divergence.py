@@ -18,6 +18,7 @@ from cluster.cli.output import Exit
 from cluster.errors import DocumentFrozen
 from cluster.ids import Position
 from cluster.session.client_events import Settings
+from cluster.v1 import admin_pb2
 from tests.cli.terminal import called
 from tests.end_to_end.clusters import moot_tells
 
@@ -62,7 +63,7 @@ async def test_documents_that_diverge_on_one_node_are_reported_and_repaired(fold
                 "the report says whether the leader, and so its answers, were wrong"
             )
         for key in keys:
-            inspected = await live.converged("counter", key, SENDS + 1 + (key in chosen))
+            inspected = await live.converged("counter", key, SENDS + 1 + 2 * (key in chosen))  # the put, and the heal
             assert len({each.record_hash for each in inspected.values()}) == 1, key
         async with live.client(settings=PATIENT) as client:
             for key in keys:
@@ -72,6 +73,12 @@ async def test_documents_that_diverge_on_one_node_are_reported_and_repaired(fold
         told = await moot_tells(live, "doc", "divergences", that=lambda told: told["divergences"])
         assert told.code == Exit.DONE
         assert {row["document"] for row in told.json["divergences"]} == {f"counter/{key}" for key in chosen}
+        assert {row["next_epoch"] for row in told.json["divergences"]} == {2}
+        status = await moot_tells(live, "status", that=lambda told: told["divergences"])
+        warned = {each["text"].partition(":")[0] for each in status.json["findings"] if each["about"] == "divergence"}
+        assert warned == {f"counter/{key}" for key in chosen}
+        history = await live.ask(live.nodes[1], "ReadHistory", document=named(led), epoch=2, limit=1)
+        assert history.commands[0].kind == admin_pb2.COMMAND_KIND_HEAL
         logs = "\n".join(live.local.log_path(node).read_text() for node in live.nodes)
         assert "differs between replicas" in logs
         assert MARKER not in logs, "logs do not contain values"

@@ -6,8 +6,11 @@ import pytest
 
 from cluster.documents.deploy.bundle import Bundle
 from cluster.ids import DocumentId
+from cluster.pump.archiving.config import ArchiveConfig
+from cluster.pump.config import PumpConfig
 from cluster.pump.divergence.follower import FollowerComparer
 from cluster.pump.lanes import Lane
+from cluster.pump.replicas import splits
 from cluster.replay.file import exported, stored_rows
 from cluster.replay.verify import replay
 from cluster.session.operations import Consistency, Kind
@@ -18,11 +21,14 @@ from cluster.shard.messages.divergence import Remedy
 from cluster.shard.model import entries
 from cluster.shard.model.document import decode_record
 from cluster.shard.model.entries import decode_row
+from cluster.shardmap.hashing import key_hash
+from tests.pump.archiving.store import Store
 from tests.pump.clients.test_sends import FULL, Purses
 from tests.pump.divergence.test_thaws import order, thaw
 from tests.pump.planting import (
     BOARD,
     MARKER,
+    Loader,
     claim,
     followers_of,
     healed,
@@ -36,6 +42,7 @@ from tests.pump.planting import (
 )
 from tests.pump.tally import session_id
 from tests.pump.world import SimulatedNode, World, failure_of
+from tests.restore.restored import record, restored
 
 A = DocumentId("board", "a")
 
@@ -102,7 +109,7 @@ def test_an_outvoted_replica_stays_in_the_old_epoch_until_it_is_repaired(monkeyp
     world, victim, _ = with_one_that_differs()
     client = world.client(leader_of(world).name)
     assert claim(client, 1, MARKER).failure is None
-    world.run(500)
+    world.run_until(lambda: (2, 3) in positions(world))
     assert claim(client, 2, "ann").epoch == 2
     lead(world, next(node for node in followers_of(world) if node is not victim))
     world.run(3_000)
@@ -119,7 +126,8 @@ def test_the_epoch_rises_although_all_nodes_restart_and_the_replica_replays_corr
     world, victim, leaking = with_one_that_differs()
     client = world.client(leader_of(world).name)
     assert claim(client, 1, MARKER).failure is None
-    world.run(1_500)
+    world.run_until(lambda: all(each and each[0].right for each in reports(world).values()))
+    world.run(100)
     assert "being compared" in failure_of(client.call(Kind.SEND, "a", "count", space="board")).message
     leaking.clear()
     for node in world.nodes.values():
@@ -130,6 +138,22 @@ def test_the_epoch_rises_although_all_nodes_restart_and_the_replica_replays_corr
     assert claim(world.client(leader_of(world).name), 2, "ann").epoch == 2
     world.run_until(lambda: healed(world))
     assert state(victim)["board"][1]["owner"] == MARKER
+
+
+def test_a_split_does_not_release_a_document_whose_epoch_has_yet_to_rise(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A split that was proposed before the document was held is applied all the same."""
+    monkeypatch.setattr(Intake, "propose_now", lambda *given: None)
+    obstacle = splits.obstacle
+    monkeypatch.setattr(splits, "obstacle", lambda replica: "" if "compared" in obstacle(replica) else obstacle(replica))
+    world, _, _ = with_one_that_differs()
+    leader = leader_of(world)
+    assert claim(world.client(leader.name), 1, MARKER).failure is None
+    world.run_until(lambda: any(report.right for report in reports(world)[leader.name]))
+    world.tell_system_at(leader.name, "split", {"shard": replica_of(leader).id, "at": key_hash(*A) + 1})
+    world.run_until(lambda: len(leader.pump.replicas) == 3)
+    assert A in replica_of(leader).cache.held
+    monkeypatch.undo()
+    assert claim(world.client(leader.name), 2, "ann").epoch == 2
 
 
 def test_reports_survive_restarts_without_the_keys_in_their_paths() -> None:
@@ -159,7 +183,8 @@ def test_a_history_with_two_heals_can_be_replayed() -> None:
     client = world.client(leader_of(world).name)
     for cell in (1, 2):
         assert claim(client, cell, MARKER).failure is None
-        world.run(500)
+        world.run_until(lambda cell=cell: {epoch for epoch, _ in positions(world)} == {cell + 1})
+    world.run(10)
     live, rows = replica_of(victim).cache.get(*A), history(victim)
     assert [row["kind"] for row in rows] == ["create", "send", "heal", "send", "heal"]
     assert "replicas differed since command 2.4" in rows[-1]["payload"]
@@ -191,6 +216,18 @@ def test_messages_between_documents_that_were_sent_before_heals_arrive_once() ->
     world.run_until(world.settled)
     purses.client = world.client("n1")
     assert purses.coins(*keys) == [FULL - 40, FULL + 40]
+
+
+def test_a_restore_replays_a_heal() -> None:
+    world, _, _ = with_one_that_differs(pump=PumpConfig(archive=ArchiveConfig(every_ms=100)))
+    store, client = Store(world), world.client(leader_of(world).name)
+    store.run(1_000)
+    assert claim(client, 1, MARKER).failure is None
+    world.run_until(lambda: healed(world))
+    assert claim(client, 2, "ann").epoch == 2
+    store.run(1_000)
+    after = record(restored(store, loader=lambda node: Loader("")), "a", "board")
+    assert (after, after.healed) == (record(world, "a", "board"), (1, 2))
 
 
 @pytest.fixture
