@@ -17,6 +17,8 @@ Such a copy confirms nothing: its replica has run later commands correctly on a 
 and another is a copy of it, no majority can know what is right. The simulator remembers the reason, because the document
 stays frozen after the reason is gone. Some documents see another value on every node. They must freeze.
 
+A document also freezes despite a majority while the semantics of the log have no heals (`older_code.py`).
+
 In most seeds an operator thaws frozen documents (`thaws.py`). From then on all replicas are equal, unless handlers see wrong
 values again. The document then has the chosen record and everything that was acknowledged in the new epoch. Anything else
 that was acknowledged before the thaw is gone: that is what the operator decided.
@@ -48,7 +50,7 @@ from cluster.session.operations import Consistency, Kind, Operation, Reply
 from cluster.shard.apply.thaws import order_of, record_of
 from cluster.shard.messages.divergence import Divergence as Report
 from cluster.shard.messages.divergence import Remedy
-from cluster.shard.model.entries import Command, CommandKind
+from cluster.shard.model.entries import RULES, Command, CommandKind
 from cluster.shard.replica import ShardReplica
 
 if TYPE_CHECKING:
@@ -320,6 +322,8 @@ class Divergences(Checker):
 
     def _may_freeze(self, leader: SimulatedNode, report: Report) -> bool:
         """Whether there was a good reason to freeze, just after the decision. leader: the node that decided."""
+        if report.right and not RULES[leader.pump.directory.semantics].heals:
+            return True
         replica = leader.pump.replicas[report.shard]
         nodes = dict(replica.raft.configuration.places)
         voters = [nodes[voter] for voter in replica.raft.configuration.voters]
