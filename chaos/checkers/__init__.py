@@ -53,4 +53,5 @@ What clients see:
     fresh_instances.py  calls of modules in WebAssembly
     compiled_code.py    documents get new code only when a majority has compiled it
     availability.py     how long no write was acknowledged
+    disasters/          the promises that hold while an operator repairs a disaster
 """

@@ -28,7 +28,7 @@ from cluster.pump.archiving.archiver import Archiver
 from cluster.pump.archiving.history import HistoryShipper
 from cluster.pump.archiving.logs import READ_BYTES, LogShipper
 from cluster.pump.archiving.uploads import Uploads
-from cluster.pump.replicas import quorum_recovery
+from cluster.pump.replicas import archived_replicas
 from cluster.pump.snapshot.sender import SnapshotSender
 from cluster.raft.messages import AppendEntries, Run
 from cluster.restore import decisions, restore
@@ -177,12 +177,14 @@ def gap_forgotten(patch: Patch) -> None:
 # what is restored
 
 
-@mutant("a survivor gets entries from the archive, and does not hear that they are committed", LATE_SURVIVORS)
-def archived_entries_in_doubt(patch: Patch) -> None:
+@mutant("a survivor gets the archive's entries without their commands", LATE_SURVIVORS)
+def archived_entries_emptied(patch: Patch) -> None:
     def append(term: Term, previous: LogIndex, previous_term: Term, commit: LogIndex, runs: list[Run]) -> AppendEntries:
-        return AppendEntries(term, previous, previous_term, previous, runs)
+        return AppendEntries(
+            term, previous, previous_term, commit, [replace(run, payloads=[b""] * len(run.payloads)) for run in runs]
+        )
 
-    patch.set(quorum_recovery, "AppendEntries", append)
+    patch.set(archived_replicas, "AppendEntries", append)
 
 
 @mutant("alarms of a restored cluster ring before an operator has looked at it", ARCHIVES_AND_CLOCKS)

@@ -73,6 +73,7 @@ Clients and operators:
 
 The end of a cluster with an archive:
     restoring.py            a new cluster begins with the archive of a lost one
+    bare_admin.py           runs `moot shards recover` against such a node, or those of a test
     lone_node.py            a node that runs alone, without faults
 
 Losses that only an operator can repair:

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING
+
+import msgspec
 
 from chaos.checkers.violation import Violation
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.ids import NodeId, ShardId
 from cluster.pump.archiving.config import ArchiveConfig
 from cluster.pump.assembly import open_pump
+from cluster.session.operations import Delta, Operation, Reply
 from cluster.shard.model.entries import TIME_PRINCIPAL, Command
 from cluster.simulate.driver import PumpDriver
 from cluster.storage.memory import MemoryEngine
@@ -33,6 +37,7 @@ class LoneNode:
         """How many commands for alarms and asks whose time has come have run here, also while the log was replayed."""
         self.given_up: set[ShardId] = set()
         """Recovered shards whose log was not kept for the archive, because this node kept too much. They may have a gap."""
+        self.engine = engine
         self._world = world
         source = world.streams.named(f"alone/{name}")
         usual = next(iter(world.nodes.values())).surroundings()
@@ -67,7 +72,7 @@ class LoneNode:
     def run_until(self, what: str, holds: Callable[[], bool]) -> None:
         """Take turns until this is so. Raises Violation if it does not happen. what: a sentence for that."""
         for _ in range(TURNS_MAX):
-            self._turn()
+            self.turn()
             if holds():
                 return
             self.now_ms += TURN_MS
@@ -77,9 +82,22 @@ class LoneNode:
         """Take some turns."""
         for _ in range(turns):
             self.now_ms += TURN_MS
-            self._turn()
+            self.turn()
 
-    def _turn(self) -> None:
+    def run_for(self, duration_ms: float) -> None:
+        """Let at least so much time pass."""
+        self.run(math.ceil(duration_ms / TURN_MS))
+
+    def call(self, operation: Operation) -> Reply:
+        """Submit an operation, and take turns until it is answered."""
+        events: list[Reply | Delta] = []
+        self.driver.submit(self.driver.open_stream(events.extend), [msgspec.structs.replace(operation)], [])
+        self.run_until("the system document does not answer", lambda: bool(events))
+        assert isinstance(events[0], Reply), "it is no watch"
+        return events[0]
+
+    def turn(self) -> None:
+        """Take one turn."""
         self.driver.turn()
         if self.pump.archiver is not None:
             replicas = self.pump.replicas

@@ -9,7 +9,6 @@ a new line of each shard (`cluster.archive.logs`). If it was off for a while, it
 
 from __future__ import annotations
 
-import dataclasses
 import math
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
@@ -20,15 +19,15 @@ from msgspec.structs import asdict, replace
 from chaos.checkers.history import Name
 from chaos.checkers.violation import Violation
 from chaos.sim import divergence
+from chaos.sim.bare_admin import places_of, run_command
 from chaos.sim.lone_node import LoneNode
-from cluster.errors import ArchiveDamaged, CodeMissing, StorageDamaged
+from cluster.errors import ArchiveDamaged, ClusterError, CodeMissing, StorageDamaged
 from cluster.ids import SYSTEM_SHARD, NodeId
-from cluster.placement.recovery import plan_recovery
+from cluster.overview.recovery import Recovery, RecoveryInterrupted
+from cluster.placement.recovery_plan import RecoveryPlan
 from cluster.pump.pump import Pump
-from cluster.raft.lineage import next_line
-from cluster.restore.catalog import Archive, read_catalog
+from cluster.restore.catalog import Archive
 from cluster.restore.restore import Restore, plan_restore
-from cluster.restore.survivors import newer_entries, portions
 from cluster.session.operations import Kind, Operation
 from cluster.session.table import StoredTable
 from cluster.shard.model.document import Record, decode_record
@@ -187,41 +186,27 @@ def _survivor(world: World) -> LoneNode | None:
     world.archive.recovered = True
     pump = node.pump
     lost = pump.recovery.survey(frozenset(others)).known
-    pump.recovery.bar(lost)
-    if world.old_disks:
-        _catch_up(world, node, lost)
-    plan = plan_recovery([pump.recovery.survey(lost)], lost)
-    line = next_line(0, world.true_wall_ms)
-    for each in plan.shards:
-        pump.recovery.recover(dataclasses.replace(each, line=line), node.now_ms)
-        node.run_until(f"shard {each.shard} does not go on", lambda shard=each.shard: node.serves(shard))  # type: ignore[misc]
-        if each.shard == SYSTEM_SHARD:
-            _order(node, "recover", plan.record("alice@acme", "the others burnt down"))
+    plan = _recover(world, node, lost)
+    world.marks["archive_survivors"] += any(each.archived for each in plan.shards)
 
     def shipped() -> bool:
-        """A replica that was only invited has nothing, so its shard stays dead."""
-        return all(node.has_shipped(shard) for shard, each in pump.replicas.items() if each.raft.configuration.voters)
+        return all(map(node.has_shipped, pump.replicas))
 
     node.run_until("the archive lacks something", shipped)
     world.marks["archive_lines_begun"] += 1
     return node
 
 
-def _catch_up(world: World, node: LoneNode, lost: frozenset[NodeId]) -> None:
-    """Give the survivor what the archive has, as an operator does. A shard that is split meanwhile has another one."""
-    archive = Archive(world.archiving.store, "")
-    catalog = read_catalog(archive)
-    recovery, grown = node.pump.recovery, True
-    while grown:
-        grown = False
-        for each in plan_recovery([recovery.survey(lost)], lost).shards:
-            for run in portions(archive, newer_entries(archive, catalog, each)):
-                replica, grown = recovery.append(each.shard, each.recovered, run, node.now_ms), True
-                node.run_until(
-                    f"shard {each.shard} does not take what is archived",
-                    lambda replica=replica, last=run.last_index: replica.applied >= last,  # type: ignore[misc]
-                )
-                world.marks["archive_survivors"] += 1
+def _recover(world: World, node: LoneNode, lost: frozenset[NodeId]) -> RecoveryPlan:
+    """Run `moot shards recover --archive`."""
+    places = places_of({node.pump.node: node}, lambda: node.now_ms, lambda: world.true_wall_ms)
+    work = Recovery(places, lost, open_archive=lambda cluster: Archive(world.archiving.store, cluster))
+    try:
+        plan = run_command(work.plan(), node.run_for)
+        run_command(work.carry_out(plan, "the others burnt down", lambda step: None), node.run_for)
+    except (ClusterError, RecoveryInterrupted) as error:
+        raise Violation("restore", f"the last machine cannot go on alone: {error.message}") from error
+    return plan
 
 
 def _records(world: World, replica: ShardReplica) -> Iterator[tuple[Name, Record]]:

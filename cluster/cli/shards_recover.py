@@ -5,7 +5,8 @@ This module reads the options and prints the plan. `cluster.overview.recovery` h
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
+from functools import partial
 from typing import Annotated, Any
 
 import typer
@@ -20,9 +21,8 @@ from cluster.overview.gateways import gateways
 from cluster.overview.recovery import Recovery, RecoveryInterrupted
 from cluster.overview.rows import rows_of
 from cluster.overview.words import moment, numbers
-from cluster.placement.recovery import RecoveryPlan
+from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
 from cluster.restore.catalog import Archive
-from cluster.restore.past import Stretch
 
 
 @changing("moot shards recover --list")
@@ -49,7 +49,7 @@ def recover(
     key_file: KeyFile = "",
     machine: MachineCredentials = False,
     give_up: Annotated[
-        bool, typer.Option("--give-up", help="Continue even if some shards have no replica left. Their documents are lost.")
+        bool, typer.Option("--give-up", help="Continue even if no copy of some shards is left. They begin empty.")
     ] = False,
     listed: Annotated[bool, typer.Option("--list", help="List earlier recoveries.")] = False,
 ) -> None:
@@ -78,21 +78,20 @@ def recover(
         return
     names = _named(lost, asked=dry_run or (unsafe and bool(reason)), unsafe=unsafe)
     gone = frozenset(NodeId(_lost_node(name, cluster)) for name in names)
-    work = Recovery(addresses, gone, frozenset(map(ShardId, shard or ())), reason)
-    plan = run(work.plan())
-    if archive:
-        with progress("reading", None) as advance:
-            work.read_archive(_archive_of(work.cluster, ArchivePlace(archive, machine, key_file), advance))
-    newer = work.newer(plan)
-    if not (give_up or dry_run or plan.barred):
-        _check_none_dead(plan, work.archives)
-    _show(plan, newer, offer=not archive and work.archives)
+    place = ArchivePlace(archive, machine, key_file) if archive else None
+    with progress("planning", None) as advance:
+        open_archive = None if place is None else partial(_archive_of, place, advance)
+        work = Recovery(addresses, gone, frozenset(map(ShardId, shard or ())), open_archive)
+        plan = run(work.plan())
+    if not (give_up or dry_run or plan.done):
+        _check_none_dead(plan, offer=not archive and work.archives)
+    _show(plan, offer=not archive and work.archives)
     if not dry_run and not plan.done:
         out.print()
-        plan = _carry_out(work, plan)
+        plan = _carry_out(work, plan, reason)
     if not dry_run:
         cluster.forget(plan.lost)
-    if_json(_row(plan, newer, done=not dry_run))
+    if_json(_row(plan, done=not dry_run))
     if dry_run:
         say("\nnothing changed", hint="--unsafe --reason TEXT instead of --dry-run does it")
     else:
@@ -121,18 +120,19 @@ def _lost_node(name: str, cluster: Cluster) -> str:
         return name
 
 
-def _check_none_dead(plan: RecoveryPlan, archives: bool) -> None:
-    """Raise CommandFailed if a shard has no replica left. archives: whether the cluster has an archive."""
+def _check_none_dead(plan: RecoveryPlan, *, offer: bool) -> None:
+    """Raise CommandFailed if no copy of some shard is left. offer: whether there is an archive, which was not read."""
     if plan.dead:
         raise Refused(
-            f"nothing survives of {numbers(plan.dead)}: without the lost nodes that is dead for ever",
-            next_step="start one of the nodes that hold it; or say --give-up, and the other shards go on"
-            + ("; or restore the whole cluster from its archive: moot backup restore" if archives else ""),
+            f"no copy of {numbers(plan.dead)} survives",
+            next_step="start one of the nodes that hold it"
+            + ("; or add --archive STORE" if offer else "")
+            + "; or add --give-up, and its documents are lost",
             reason=NothingSurvives.reason,
         )
 
 
-def _archive_of(cluster: str, place: ArchivePlace, advance: Callable[[], None]) -> Archive:
+def _archive_of(place: ArchivePlace, advance: Callable[[], None], cluster: str) -> Archive:
     """The archive of the cluster. Raises CommandFailed, ConfigurationInvalid and Unavailable."""
     if cluster not in place.clusters:
         raise WrongUsage(
@@ -143,10 +143,10 @@ def _archive_of(cluster: str, place: ArchivePlace, advance: Callable[[], None]) 
     return place.archive(cluster, advance)
 
 
-def _carry_out(work: Recovery, plan: RecoveryPlan) -> RecoveryPlan:
+def _carry_out(work: Recovery, plan: RecoveryPlan, reason: str) -> RecoveryPlan:
     """Raises CommandFailed."""
     try:
-        return run(work.carry_out(plan, lambda step: say(styled("  done", "green") + f"  {step}")))
+        return run(work.carry_out(plan, reason, lambda step: say(styled("  done", "green") + f"  {step}")))
     except RecoveryInterrupted as error:
         raise CommandFailed(
             error.message, state=error.state, next_step="the same command again goes on from there", reason=error.reason
@@ -156,20 +156,23 @@ def _carry_out(work: Recovery, plan: RecoveryPlan) -> RecoveryPlan:
 # -- output ----------------------------------------------------------------------------------------------------------------
 
 
-def _row(plan: RecoveryPlan, newer: Mapping[ShardId, list[Stretch]], *, done: bool) -> dict[str, Any]:
+def _row(plan: RecoveryPlan, *, done: bool) -> dict[str, Any]:
     return {
         "lost": list(plan.lost),
         "done": done,
         "shards": [
             {
                 "shard": each.shard,
+                "hash_begin": each.start,
+                "hash_end": each.end,
+                "origin": each.origin.value,
                 "source": each.source,
                 "last_index": each.last_index,
                 "commit_index": each.commit_index,
                 "voters_before": list(each.voters),
                 "rebuilt": list(each.rebuilt),
                 "caution": each.caution or None,
-                "archive_index": newer[each.shard][-1].last if each.shard in newer else None,
+                "archive_index": None if each.archived is None else each.archived.last_index,
             }
             for each in plan.shards
         ],
@@ -177,33 +180,34 @@ def _row(plan: RecoveryPlan, newer: Mapping[ShardId, list[Stretch]], *, done: bo
     }
 
 
-def _show(plan: RecoveryPlan, newer: Mapping[ShardId, list[Stretch]], *, offer: bool) -> None:
-    """offer: say that there is an archive, which was not read."""
-    for new in plan.unreported:
-        say(f"shard {new.shard} had just been split off at {new.start:08x}, and no survivor has its documents", "red")
+def _show(plan: RecoveryPlan, *, offer: bool) -> None:
+    """offer: whether there is an archive, which was not read."""
     if not plan.shards:
-        say(
-            "no shard is left to recover"
-            if plan.done
-            else "no shard is left to recover; the lost nodes are still to be removed"
-        )
+        say("no shard is left to recover" + ("" if plan.done else "; the lost nodes are still to be removed"))
         return
-    shown = table(">shard", "voters were", "goes on from", ">its log ends at", ">known committed", "rebuilt")
+    shown = table(">shard", "=hashes", "voters were", "continues on", "from", ">keeps entries to", "rebuilt")
     for each in plan.shards:
+        hashes = f"{each.start:08x}-{each.end - 1:08x}" if each.end else ""
         voters = " ".join(f"{voter}(lost)" if voter in plan.lost else voter for voter in each.voters)
-        shown.add(each.shard, voters, styled(each.source, "bold"), each.last_index, each.commit_index, " ".join(each.rebuilt))
+        last = each.last_index if each.archived is None else each.archived.last_index
+        shown.add(each.shard, hashes, voters, styled(each.source, "bold"), _origin(each), last, " ".join(each.rebuilt))
     out.print(shown)
     for each in plan.shards:
         if each.caution:
             say(f"shard {each.shard}: {each.caution}", "yellow")
     if plan.dead:
-        say(f"nothing survives of {numbers(plan.dead)}: that stays dead", "red")
-    for shard, stretches in newer.items():
-        until = moment(max(each.time_ms for each in stretches), seconds=True)
-        say(f"shard {shard}: what the archive has up to entry {stretches[-1].last} comes back ({until} UTC)", "green")
-    say("\nentries behind the end of such a log, which only the lost nodes had, are gone")
+        say(f"no copy of {numbers(plan.dead)} survives: all documents there are lost", "red")
+    say("\nlater entries are lost, even if their commands were acknowledged")
+    say("documents in these shards and in others may then disagree about the last messages that they exchanged")
     if offer:
         say("the cluster has an archive: it may still have them, and --archive STORE brings them back", "yellow")
+
+
+def _origin(each: ShardRecovery) -> str:
+    """Where the documents of a shard come from."""
+    local = {Origin.SURVIVOR: ["its replica"], Origin.PARENT: ["a replica from before its split"]}.get(each.origin, [])
+    archived = [] if each.archived is None else [f"the archive, to {moment(each.archived.time_ms, seconds=True)} UTC"]
+    return " and ".join(local + archived) or "nothing"
 
 
 def _list(addresses: list[Place]) -> None:

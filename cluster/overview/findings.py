@@ -82,6 +82,9 @@ def _shards(data: dict[str, Any]) -> Iterator[Finding]:
         recover = f"moot shards recover --lost {missing} --dry-run" if missing else "moot shards list"
         choices = f"start the nodes that are down, and nothing is lost; if they are gone for good: {recover}"
         yield _finding("error", "quorum", text, choices)
+    if lost := ",".join(data["recovery_unfinished"]):
+        text = f"the recovery without {lost} is not finished"
+        yield _finding("error", "quorum", text, f"continue it: moot shards recover --lost {lost} --dry-run")
     if leaderless:
         yield _finding("error", "leader", f"{numbers(leaderless)}: no leader", "an election takes seconds; then: moot nodes")
     if short:

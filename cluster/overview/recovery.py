@@ -1,31 +1,35 @@
-"""The procedure of `moot shards recover`: surveys the nodes, makes the plan, and carries it out step by step.
+"""The procedure of `moot shards recover`: surveys the nodes, makes the plan, and carries it out in rounds.
 
-`cluster.placement.recovery` explains the steps and their order. After an interruption the same command continues.
+`cluster.placement.recovery` explains the steps and their order. Each round does what the plan allows and then plans again, so
+after an interruption the same command continues.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
-from cluster.errors import ArchiveDamaged, ClusterError, StaleConfiguration
-from cluster.ids import NodeId, ShardId
+from cluster.errors import ClusterError, NothingSurvives, StaleConfiguration
+from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.overview.calls import Place, ask_all, ask_one
 from cluster.overview.gateways import gateways
-from cluster.overview.recovery_messages import fields_of, survey_of
+from cluster.overview.recovery_messages import fields_of, loading_calls, record_fields, survey_of
 from cluster.overview.words import numbers
-from cluster.placement.recovery import RecoveryPlan, ShardRecovery, plan_recovery
+from cluster.placement.recovery import plan_recovery
+from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
+from cluster.placement.surveys import Survey
 from cluster.restore.catalog import Archive, Catalog, read_catalog
-from cluster.restore.past import Stretch
-from cluster.restore.survivors import newer_entries, portions
+from cluster.restore.past import Past, Stretch
+from cluster.restore.survivors import archived_histories, check_readable, missing_past
 
 STEP_TIMEOUT_S: Final = 60.0
 AT_ONCE_MAX: Final = 32
 """How many shards are recovered concurrently."""
-PLANS_MAX: Final = 4
-"""How often the plan is made again for what is left to do."""
+IDLE_ROUNDS_MAX: Final = 10
+"""The command gives up after so many rounds in a row that have changed nothing."""
+PAUSE_S: Final = 0.5
 
 
 class RecoveryInterrupted(Exception):
@@ -39,108 +43,125 @@ class RecoveryInterrupted(Exception):
 
 
 class Recovery:
-    """One run of the command. only: the shards to recover; empty for all that need it."""
+    """One run of the command.
 
-    def __init__(self, addresses: Sequence[Place], lost: frozenset[NodeId], only: frozenset[ShardId], reason: str) -> None:
+    only: the shards to recover; empty for all that need it. open_archive: returns the archive of a cluster, by its id; None if
+    the archive is not to be used. archives: whether the cluster has an archive, once there is a plan.
+    """
+
+    def __init__(
+        self,
+        addresses: Sequence[Place],
+        lost: frozenset[NodeId],
+        only: frozenset[ShardId] = frozenset(),
+        open_archive: Callable[[str], Archive] | None = None,
+    ) -> None:
         self._addresses = addresses
         self._lost = lost
         self._only = only
-        self._reason = reason
+        self._open_archive = open_archive
         self._survivors: dict[str, Place] = {}
         """By node id, the nodes that answered and are not lost."""
         self._archive: tuple[Archive, Catalog] | None = None
-        self._done: Callable[[str], None] = lambda step: None
+        self._on_step: Callable[[str], None] = lambda step: None
         self.archives = False
-        """Whether the cluster has an archive."""
-        self.cluster = ""
 
     async def plan(self) -> RecoveryPlan:
-        """Make the plan from the answers of all nodes. Raises what `plan_recovery` raises."""
+        """Make the plan, and read everything that it needs from the archive. This changes nothing.
+
+        Raises what `plan_recovery` raises, ArchiveDamaged and Unavailable.
+        """
+        surveys = await self._survey()
+        if not self._survivors:
+            return plan_recovery(surveys, self._lost)  # it raises the error that applies
+        status = await ask_one(next(iter(self._survivors.values())), "GetStatus")
+        self.archives = status.HasField("archive")
+        if self._open_archive is None:
+            return self._planned(surveys)
+        archive = self._open_archive(status.cluster_id)
+        # A survivor that has been away, or a shard that has been idle, needs objects of older days.
+        self._archive = archive, read_catalog(archive, whole=True)
+        plan = self._planned(surveys)
+        check_readable(
+            archive, [self._missing(each) for each in plan.shards if each.archived and each.origin is not Origin.PARENT]
+        )
+        return plan
+
+    async def _survey(self) -> list[Survey]:
         places = await gateways(self._addresses)
         answers = await ask_all(places, "SurveyReplicas", lost=sorted(self._lost))
         surveys = [survey_of(answer) for answer in answers.values() if not isinstance(answer, ClusterError)]
-        self._survivors = {survey.node: places[survey.node] for survey in surveys if survey.node not in self._lost}
-        plan = plan_recovery(surveys, self._lost, self._only)
-        if not self.cluster:
-            status = await ask_one(next(iter(self._survivors.values())), "GetStatus")
-            self.cluster, self.archives = status.cluster_id, status.HasField("archive")
-        return plan
+        barred = self._lost.union(*[survey.barred for survey in surveys])
+        self._survivors = {survey.node: places[survey.node] for survey in surveys if survey.node not in barred}
+        return surveys
 
-    def read_archive(self, archive: Archive, *, whole: bool = False) -> None:
-        """Find out what the archive has: in the newest days, or in all. Raises Unavailable."""
-        self._archive = archive, read_catalog(archive, whole=whole)
+    def _planned(self, surveys: Sequence[Survey]) -> RecoveryPlan:
+        starts = {each.shard: each.start for survey in surveys for each in survey.starts}
+        archived = () if self._archive is None else archived_histories(*self._archive, starts)
+        return plan_recovery(surveys, self._lost, self._only, archived, self._addresses[0].way.wall_ms())
 
-    def newer(self, plan: RecoveryPlan) -> dict[ShardId, list[Stretch]]:
-        """What the archive has, and no survivor, by shard. Raises ArchiveDamaged and Unavailable."""
-        if self._archive is None:
-            return {}
-        try:
-            found = {each.shard: newer_entries(*self._archive, each) for each in plan.shards}
-        except ArchiveDamaged:
-            if self._archive[1].whole:
-                raise
-            self.read_archive(self._archive[0], whole=True)  # a shard may have been idle since older days
-            return self.newer(plan)
-        return {shard: stretches for shard, stretches in found.items() if stretches}
+    def _missing(self, order: ShardRecovery) -> Past | list[Stretch]:
+        assert self._archive is not None, "the plan uses the archive"
+        return missing_past(*self._archive, order)
 
-    async def carry_out(self, plan: RecoveryPlan, on_step: Callable[[str], None]) -> RecoveryPlan:
-        """Carry out the plan, then look for further shards and recover them too. Raises RecoveryInterrupted.
+    async def carry_out(self, agreed: RecoveryPlan, reason: str, on_step: Callable[[str], None]) -> RecoveryPlan:
+        """Carry out the plan to which the operator has agreed. Returns what was done.
 
-        There may be further shards because a recovered shard may finish a split, and the new shard lacks the same voters.
+        Raises RecoveryInterrupted, or a ClusterError if nothing has changed.
         """
-        self._done = on_step
-        done: tuple[ShardRecovery, ...] = ()
-        for _ in range(PLANS_MAX):
-            try:
-                await self._carry_out(plan)
-                done += plan.shards
-                if self._only:  # these shards have their quorum now, so a new plan for them would be refused
-                    return plan
-            except StaleConfiguration:
-                pass  # a log has grown since the plan was made
-            plan = await self.plan()
-            if plan.done:
-                return replace(plan, shards=done)
-        lacking = numbers([each.shard for each in plan.shards])
-        raise RecoveryInterrupted(f"shards still lack their majority: {lacking}", "the others go on", "NOT_DONE")
-
-    async def _carry_out(self, plan: RecoveryPlan) -> None:
-        begun = plan.barred
+        self._on_step = on_step
+        begun = agreed.barred
         try:
             for name, address in self._survivors.items():
-                await self._step(address, "BarNodes", f"{name} takes nothing from them any more", lost=plan.lost)
+                await self._step(address, "BarNodes", f"{name} takes nothing from them any more", lost=agreed.lost)
                 begun = True
-            if newer := self.newer(plan):
-                for each in plan.shards:
-                    await self._bring_back(each, newer.get(each.shard, []))
-                raise StaleConfiguration("the logs are longer now")
-            system = [each for each in plan.shards if not each.shard]
-            await self._go_on(system)
-            fields = [fields_of(each) for each in (plan.unrecorded, *plan.shards) if each is not None]
-            any_address = next(iter(self._survivors.values()))
-            unreported = [{"shard_id": each.shard, "start": each.start} for each in plan.unreported]
-            record = {"lost": plan.lost, "reason": self._reason, "shards": fields, "dead": plan.dead, "unreported": unreported}
-            await self._step(any_address, "RecordRecovery", "the cluster has removed them", **record)
-            await self._go_on(each for each in plan.shards if each.shard)
-        except StaleConfiguration:
-            raise
+            return await self._run_rounds(agreed, reason)
         except ClusterError as error:
             if not begun:
                 raise
             state = "the recovery stands half way, and the lost nodes cannot come back any more"
             raise RecoveryInterrupted(error.message, state, error.reason) from None
 
-    async def _bring_back(self, each: ShardRecovery, stretches: list[Stretch]) -> None:
-        """Have the survivor of a shard append what the archive has."""
-        assert self._archive is not None, "it has something"
-        for portion in portions(self._archive[0], stretches):
-            entries = {"first_index": portion.first_index, "term": portion.term, "payloads": portion.payloads}
-            fields = {"shard_id": each.shard, "recovered": each.recovered, **entries}
-            await ask_one(self._survivors[each.source], "AppendArchived", timeout_s=STEP_TIMEOUT_S, **fields)
-        if stretches:
-            self._done(f"shard {each.shard} has the entries up to {stretches[-1].last} from the archive")
+    async def _run_rounds(self, agreed: RecoveryPlan, reason: str) -> RecoveryPlan:
+        plan, idle = agreed, 0
+        done = {each.shard: each for each in agreed.shards}
+        while idle < IDLE_ROUNDS_MAX:
+            try:
+                recovered = await self._run_round(replace(plan, dead=agreed.dead), reason)
+            except StaleConfiguration:  # a log has grown since the plan was made, or a node is not ready
+                recovered = ()
+                await asyncio.sleep(PAUSE_S)
+            done = {each.shard: each for each in recovered} | done
+            before, plan = plan, self._planned(await self._survey())
+            if plan.done:
+                return replace(agreed, shards=tuple([done[shard] for shard in sorted(done)]))
+            _check_agreed(plan, agreed)
+            idle = idle + 1 if _state_of(plan) == _state_of(before) else 0
+        lacking = numbers([each.shard for each in plan.shards])
+        raise RecoveryInterrupted(f"shards still lack their majority: {lacking}", "the others go on", "NOT_DONE")
 
-    async def _go_on(self, shards: Iterable[ShardRecovery]) -> None:
+    async def _run_round(self, plan: RecoveryPlan, reason: str) -> Sequence[ShardRecovery]:
+        """Returns the shards that have a quorum now."""
+        shards = plan.next_shards
+        if loaded := [each for each in shards if each.needs_loading and each.origin is not Origin.PARENT]:
+            for each in loaded:
+                await self._load(each)
+            return ()
+        if not shards or shards[0].shard != SYSTEM_SHARD:  # the system shard can record its own recovery only afterwards
+            fields = record_fields(replace(plan, shards=shards), reason)
+            await self._step(next(iter(self._survivors.values())), "RecordRecovery", "the cluster has removed them", **fields)
+        await self._recover(shards)
+        return shards
+
+    async def _load(self, order: ShardRecovery) -> None:
+        archive = None if self._archive is None else self._archive[0]
+        missing = None if order.archived is None else self._missing(order)
+        for method, fields in loading_calls(order, archive, missing):
+            await ask_one(self._survivors[order.source], method, timeout_s=STEP_TIMEOUT_S, **fields)
+        what = "an empty replica" if order.archived is None else f"the archive's entries up to {order.archived.last_index}"
+        self._on_step(f"{order.source} has {what} of shard {order.shard}")
+
+    async def _recover(self, shards: Sequence[ShardRecovery]) -> None:
         room = asyncio.Semaphore(AT_ONCE_MAX)
 
         async def one(each: ShardRecovery) -> None:
@@ -148,8 +169,23 @@ class Recovery:
                 what = f"shard {each.shard} goes on from {each.source}"
                 await self._step(self._survivors[each.source], "RecoverShard", what, recovery=fields_of(each))
 
-        await asyncio.gather(*map(one, shards))
+        await asyncio.gather(*[one(each) for each in shards if each.origin is Origin.SURVIVOR])
 
     async def _step(self, address: Place, method: str, what: str, **fields: Any) -> None:
         await ask_one(address, method, timeout_s=STEP_TIMEOUT_S, **fields)
-        self._done(what)
+        self._on_step(what)
+
+
+def _state_of(plan: RecoveryPlan) -> object:
+    return [(each.shard, each.origin, each.last_index) for each in plan.shards], plan.removed
+
+
+def _check_agreed(plan: RecoveryPlan, agreed: RecoveryPlan) -> None:
+    """Raise if a later plan loses more of some range than the one that the operator has seen."""
+    for each in plan.shards:
+        for told in agreed.shards:
+            same_hashes = told.shard == each.shard or (told.start < each.end and each.start < told.end)
+            if same_hashes and each.kept < told.kept:
+                raise NothingSurvives(f"less of shard {each.shard} is left than when the plan was made", shards=each.shard)
+        if not any(told.shard == each.shard or told.start <= each.start < told.end for told in agreed.shards):
+            raise StaleConfiguration(f"shard {each.shard} has turned out to lack its majority too; it was not in the plan")

@@ -2,15 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from dataclasses import asdict
 from typing import Any
 
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
-from cluster.placement.recovery import ShardRecovery, ShardStart, Survey, SurvivingReplica
+from cluster.placement.recovery_plan import RecoveryPlan, ShardRecovery
+from cluster.placement.surveys import Ceilings, ShardStart, Survey, SurvivingReplica
+from cluster.raft.lineage import UNFORKED, Lineage
+from cluster.restore.catalog import Archive
+from cluster.restore.past import Past, Stretch
+from cluster.restore.survivors import portions, record_portions
+
+Fields = dict[str, Any]
 
 
 def survey_of(answer: Any) -> Survey:
     """The survey in an answer of AdminService.SurveyReplicas."""
+    told = answer.ceilings
     return Survey(
         NodeId(answer.node_id),
         _names(answer.heard),
@@ -22,6 +31,7 @@ def survey_of(answer: Any) -> Survey:
         _names(answer.removed),
         LogIndex(answer.recorded),
         tuple([ShardStart(ShardId(each.shard_id), each.start, each.reported) for each in answer.starts]),
+        Ceilings(ReplicaId(told.replica_id), Term(told.term), told.version) if answer.HasField("ceilings") else None,
     )
 
 
@@ -42,11 +52,14 @@ def _replica(each: Any) -> SurvivingReplica:
         each.unwell,
         LogIndex(each.recovered),
         each.end,
+        each.line,
+        each.silent,
+        LogIndex(each.halted_at),
     )
 
 
-def fields_of(each: ShardRecovery) -> dict[str, Any]:
-    """The message of admin.proto for one recovered shard."""
+def fields_of(each: ShardRecovery) -> Fields:
+    """The message ShardRecovery."""
     return {
         "shard_id": each.shard,
         "source": each.source,
@@ -55,4 +68,65 @@ def fields_of(each: ShardRecovery) -> dict[str, Any]:
         "last_term": each.last_term,
         "last_index": each.last_index,
         "commit_index": each.commit_index,
+        "line": each.line,
+        "vacated": each.vacated,
+        "cessions": [asdict(cession) for cession in each.cessions],
     }
+
+
+def record_fields(plan: RecoveryPlan, reason: str) -> Fields:
+    """The request of RecordRecovery."""
+    return {
+        "lost": plan.lost,
+        "reason": reason,
+        "shards": [fields_of(each) for each in (plan.unrecorded, *plan.shards) if each is not None],
+        "dead": plan.dead,
+        "unreported": [{"shard_id": each.shard, "start": each.start} for each in plan.unreported],
+        "next_shard_id": plan.next_shard,
+        "version": plan.version,
+    }
+
+
+def loading_calls(
+    order: ShardRecovery, archive: Archive | None, missing: Past | list[Stretch] | None
+) -> Iterator[tuple[str, Fields]]:
+    """The calls that give the source of a shard what it lacks. missing: None for a shard that begins empty.
+
+    Raises ArchiveDamaged and Unavailable.
+    """
+    if archive is None or missing is None:
+        yield "InstallArchived", {**_installing(order), "first": True, "base": {}}
+    elif isinstance(missing, Past):
+        yield "InstallArchived", {**_installing(order), "first": True}
+        for records in record_portions(archive, missing, order):
+            yield "InstallArchived", {**_installing(order), "records": [{"name": name, "body": body} for name, body in records]}
+        yield "InstallArchived", {**_installing(order), "base": _base(missing)}
+        yield from _appending(order, archive, missing.entries, missing.lineage)
+    else:
+        yield from _appending(
+            order, archive, missing, Lineage((order.recovered,)) if order.recovered else UNFORKED, forks=False
+        )
+
+
+def _installing(order: ShardRecovery) -> Fields:
+    return {"recovery": fields_of(order), "hash_begin": order.start, "hash_end": order.end}
+
+
+def _base(past: Past) -> Fields:
+    if past.base is None:
+        return {}
+    end, lineage = past.base.end, past.lineage.until(past.point)
+    place = {"index": past.point, "term": end.term, "through": end.through, "time_ms": end.now_ms}
+    return {**place, "forks": lineage.forks, "lines": lineage.lines}
+
+
+def _appending(
+    order: ShardRecovery, archive: Archive, stretches: list[Stretch], lineage: Lineage, *, forks: bool = True
+) -> Iterator[tuple[str, Fields]]:
+    """forks: whether the source lacks the forks among these entries. The archive has empty entries in their places."""
+    lines = dict(zip(lineage.forks, lineage.numbers, strict=True)) if forks else {}
+    for run in portions(archive, stretches, lines):
+        fork = lineage.until(run.first_index - 1).fork if forks else lineage.fork
+        entries = {"first_index": run.first_index, "term": run.term, "payloads": run.payloads}
+        line = lines.get(run.first_index, 0)
+        yield "AppendArchived", {"shard_id": order.shard, "recovered": fork, "vacated": order.vacated, "line": line, **entries}

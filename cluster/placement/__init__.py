@@ -19,5 +19,12 @@ What carries out orders, and what operators ask:
     time_left    how long the moves will take
     drain        which shards block a drain or a decommission
     tolerance    how many more nodes may fail
-    recovery     goes on without a lost majority, at an operator's decision
+
+Continuing without a lost majority, at an operator's decision:
+
+    recovery           the steps, and the planner; begin here
+    surveys            its input: surviving replicas, and what the archive has
+    recovery_ranges    gives every hash range one source
+    recovery_sources   the best source of one shard
+    recovery_plan      its output
 """

@@ -14,10 +14,9 @@ from typing import Any, Final, NamedTuple, get_args
 
 from msgspec.structs import astuple
 
-from cluster.config import SHARDS_MAX
 from cluster.documents.state.blob import BLOB_BYTES_MAX, FILE_BYTES_MAX, is_blob_hash
 from cluster.errors import ClusterError, InvalidRequest, RejectedError, StaleRoute
-from cluster.ids import SYSTEM_SHARD, NodeId, ShardId, check_key, check_space
+from cluster.ids import SHARD_ID_MAX, SYSTEM_SHARD, NodeId, ShardId, check_key, check_space
 from cluster.pump import frames
 from cluster.pump.archiving.archiver import Archiver
 from cluster.pump.clients.control import ControlCalls
@@ -414,7 +413,7 @@ def check_placed(item: InviteItem | LostItem) -> None:
     if shard.shard == SYSTEM_SHARD:
         possible = shard.start == shard.end == 0
     else:
-        possible = 0 < shard.shard <= SHARDS_MAX and 0 <= shard.start < shard.end <= HASH_SPACE
+        possible = 0 < shard.shard <= SHARD_ID_MAX and 0 <= shard.start < shard.end <= HASH_SPACE
     if not possible or shard.replicas:
         raise InvalidRequest(f"there is no shard like {shard}")
 

@@ -103,6 +103,10 @@ class Isolations:
         """Forget the promises up to `index`: the snapshot contains the outcomes of these commands."""
         self._store(self.logged, tuple(each for each in self.promises if each.index > index), batch)
 
+    def forget(self, batch: Batch) -> None:
+        """Forget everything, because the log is replaced."""
+        self._store((), (), batch)
+
     def has(self, index: LogIndex, offset: int) -> bool:
         """Whether the log contains an isolation of this command, committed or not."""
         return any((each.isolation.index, each.isolation.offset) == (index, offset) for each in self.logged)

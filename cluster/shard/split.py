@@ -136,6 +136,8 @@ def _id_in_new_shard(replica: ShardReplica, first: Configuration, index: LogInde
     """
     if (replica.replica, replica.node) in first.places:
         return replica.replica
+    if not first.voters:
+        return None  # a recovery has found the new shard elsewhere
     raft = replica.raft
     recovered = max(raft.configuration.recovered, default=LogIndex(0))
     if recovered <= index or raft.configuration_at(recovered).voters != (replica.replica,):

@@ -60,8 +60,9 @@ def find_split_point(weights: Iterable[tuple[int, int]], start: int, end: int) -
     return SplitPoint(best, best_below / total)
 
 
-def plan_split(state: MapState, shard: ShardId, at: int) -> tuple[MapState, Split]:
+def plan_split(state: MapState, shard: ShardId, at: int, next_shard: int = 0) -> tuple[MapState, Split]:
     """The map with a plan to split a shard at a key hash, and the plan. The map is unchanged if it has that very plan.
+    next_shard: the lowest id that the new shard may get.
 
     Raises UnknownShard, or InvalidSplit when the shard cannot be split at `at`, has another plan, or there are too many shards.
     """
@@ -82,7 +83,7 @@ def plan_split(state: MapState, shard: ShardId, at: int) -> tuple[MapState, Spli
     if len(state.shards) + len(state.splits) > SHARDS_MAX:
         raise InvalidSplit(f"a cluster has at most {SHARDS_MAX} shards")
     highest = max([each.shard for each in state.shards] + [split.child for split in state.splits])
-    split = Split(shard, at, ShardId(highest + 1))
+    split = Split(shard, at, ShardId(max(highest + 1, next_shard)))
     return replace(state, version=state.version + 1, splits=(*state.splits, split)), split
 
 

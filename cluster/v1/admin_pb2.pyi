@@ -425,6 +425,7 @@ class GetStatusResponse(_message.Message):
     EXPIRIES_FIELD_NUMBER: _builtins.int
     PYTHON_VERSION_FIELD_NUMBER: _builtins.int
     VOTERS_MISSING_FIELD_NUMBER: _builtins.int
+    RECOVERY_UNFINISHED_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     """The cluster's identity, minted when it was made."""
     node_id: _builtins.str
@@ -519,6 +520,10 @@ class GetStatusResponse(_message.Message):
     def voters_missing(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The nodes that are not alive and vote in one of `shards_without_quorum`. Empty before release 0.4."""
 
+    @_builtins.property
+    def recovery_unfinished(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The lost nodes of a quorum recovery that was interrupted before this node had done its part."""
+
     def __init__(
         self,
         *,
@@ -552,10 +557,11 @@ class GetStatusResponse(_message.Message):
         expiries: _abc.Iterable[Global___Expiry] | None = ...,
         python_version: _builtins.str = ...,
         voters_missing: _abc.Iterable[_builtins.str] | None = ...,
+        recovery_unfinished: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["archive", b"archive", "maintenance", b"maintenance", "recent_work", b"recent_work", "secrets", b"secrets"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["alarms_held", b"alarms_held", "archive", b"archive", "cluster_id", b"cluster_id", "copies", b"copies", "copies_wanted", b"copies_wanted", "documents_ahead_ms", b"documents_ahead_ms", "documents_in_memory", b"documents_in_memory", "documents_right_in_ms", b"documents_right_in_ms", "expiries", b"expiries", "failure_domains", b"failure_domains", "failures_tolerated", b"failures_tolerated", "healthy", b"healthy", "maintenance", b"maintenance", "node_id", b"node_id", "nodes_alive", b"nodes_alive", "nodes_total", b"nodes_total", "peer_problems", b"peer_problems", "python_version", b"python_version", "recent_work", b"recent_work", "replicas_lagging", b"replicas_lagging", "secrets", b"secrets", "shard_map_version", b"shard_map_version", "shards_changing", b"shards_changing", "shards_leaderless", b"shards_leaderless", "shards_total", b"shards_total", "shards_under_replicated", b"shards_under_replicated", "shards_without_quorum", b"shards_without_quorum", "uptime_ms", b"uptime_ms", "version", b"version", "voters_missing", b"voters_missing"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["alarms_held", b"alarms_held", "archive", b"archive", "cluster_id", b"cluster_id", "copies", b"copies", "copies_wanted", b"copies_wanted", "documents_ahead_ms", b"documents_ahead_ms", "documents_in_memory", b"documents_in_memory", "documents_right_in_ms", b"documents_right_in_ms", "expiries", b"expiries", "failure_domains", b"failure_domains", "failures_tolerated", b"failures_tolerated", "healthy", b"healthy", "maintenance", b"maintenance", "node_id", b"node_id", "nodes_alive", b"nodes_alive", "nodes_total", b"nodes_total", "peer_problems", b"peer_problems", "python_version", b"python_version", "recent_work", b"recent_work", "recovery_unfinished", b"recovery_unfinished", "replicas_lagging", b"replicas_lagging", "secrets", b"secrets", "shard_map_version", b"shard_map_version", "shards_changing", b"shards_changing", "shards_leaderless", b"shards_leaderless", "shards_total", b"shards_total", "shards_under_replicated", b"shards_under_replicated", "shards_without_quorum", b"shards_without_quorum", "uptime_ms", b"uptime_ms", "version", b"version", "voters_missing", b"voters_missing"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -5114,6 +5120,7 @@ class SurveyReplicasResponse(_message.Message):
     SHARDS_FIELD_NUMBER: _builtins.int
     RECORDED_FIELD_NUMBER: _builtins.int
     STARTS_FIELD_NUMBER: _builtins.int
+    CEILINGS_FIELD_NUMBER: _builtins.int
     node_id: _builtins.str
     """The node that answered."""
     shard_map_version: _builtins.int
@@ -5126,7 +5133,7 @@ class SurveyReplicasResponse(_message.Message):
 
     @_builtins.property
     def barred(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """From which of them it takes nothing any more."""
+        """All nodes from which it takes nothing any more."""
 
     @_builtins.property
     def known(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
@@ -5134,7 +5141,7 @@ class SurveyReplicasResponse(_message.Message):
 
     @_builtins.property
     def removed(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Which of them the system shard has removed, as far as this node knows."""
+        """All nodes that the system shard has removed, as far as this node knows."""
 
     @_builtins.property
     def replicas(self) -> _containers.RepeatedCompositeFieldContainer[Global___SurvivingReplica]:
@@ -5147,6 +5154,10 @@ class SurveyReplicasResponse(_message.Message):
     @_builtins.property
     def starts(self) -> _containers.RepeatedCompositeFieldContainer[Global___ShardStart]:
         """Where each shard begins that it knows of. Empty before release 0.3."""
+
+    @_builtins.property
+    def ceilings(self) -> Global___Ceilings:
+        """The highest numbers that it has seen. Not set before release 0.4."""
 
     def __init__(
         self,
@@ -5161,14 +5172,75 @@ class SurveyReplicasResponse(_message.Message):
         shards: _abc.Iterable[Global___ShardHolders] | None = ...,
         recorded: _builtins.int = ...,
         starts: _abc.Iterable[Global___ShardStart] | None = ...,
+        ceilings: Global___Ceilings | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["ceilings", b"ceilings"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["barred", b"barred", "heard", b"heard", "known", b"known", "node_id", b"node_id", "recorded", b"recorded", "removed", b"removed", "replicas", b"replicas", "shard_map_version", b"shard_map_version", "shards", b"shards", "starts", b"starts"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["barred", b"barred", "ceilings", b"ceilings", "heard", b"heard", "known", b"known", "node_id", b"node_id", "recorded", b"recorded", "removed", b"removed", "replicas", b"replicas", "shard_map_version", b"shard_map_version", "shards", b"shards", "starts", b"starts"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___SurveyReplicasResponse: _TypeAlias = SurveyReplicasResponse  # noqa: Y015
+
+@_typing.final
+class Ceilings(_message.Message):
+    """The highest numbers that a node has seen of any shard. A recovery continues above them."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    REPLICA_ID_FIELD_NUMBER: _builtins.int
+    TERM_FIELD_NUMBER: _builtins.int
+    VERSION_FIELD_NUMBER: _builtins.int
+    replica_id: _builtins.int
+    """Of replicas."""
+    term: _builtins.int
+    """Of Raft."""
+    version: _builtins.int
+    """Of the cluster's decisions."""
+    def __init__(
+        self,
+        *,
+        replica_id: _builtins.int = ...,
+        term: _builtins.int = ...,
+        version: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["replica_id", b"replica_id", "term", b"term", "version", b"version"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Ceilings: _TypeAlias = Ceilings  # noqa: Y015
+
+@_typing.final
+class Cession(_message.Message):
+    """Hashes that a surviving replica gives up, because it is from before a split."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    AT_FIELD_NUMBER: _builtins.int
+    CHILD_FIELD_NUMBER: _builtins.int
+    CREATES_FIELD_NUMBER: _builtins.int
+    at: _builtins.int
+    """The first of them."""
+    child: _builtins.int
+    """The shard that owns them."""
+    creates: _builtins.bool
+    """Whether that shard begins with the replica's documents. Otherwise they are deleted."""
+    def __init__(
+        self,
+        *,
+        at: _builtins.int = ...,
+        child: _builtins.int = ...,
+        creates: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["at", b"at", "child", b"child", "creates", b"creates"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Cession: _TypeAlias = Cession  # noqa: Y015
 
 @_typing.final
 class ShardStart(_message.Message):
@@ -5217,6 +5289,9 @@ class SurvivingReplica(_message.Message):
     UNWELL_FIELD_NUMBER: _builtins.int
     RECOVERED_FIELD_NUMBER: _builtins.int
     END_FIELD_NUMBER: _builtins.int
+    LINE_FIELD_NUMBER: _builtins.int
+    SILENT_FIELD_NUMBER: _builtins.int
+    HALTED_AT_FIELD_NUMBER: _builtins.int
     shard_id: _builtins.int
     """The shard."""
     term: _builtins.int
@@ -5235,6 +5310,12 @@ class SurvivingReplica(_message.Message):
     """The entry at which the shard was last recovered; 0 if it never was."""
     end: _builtins.int
     """The first key hash behind its interval; 0 before release 0.3."""
+    line: _builtins.int
+    """The line that its log is in: each recovery or restore begins a higher one."""
+    silent: _builtins.bool
+    """Whether it has stopped voting until its node restarts."""
+    halted_at: _builtins.int
+    """The entry with the command that has halted it, if nothing else is wrong with it; otherwise 0."""
     @_builtins.property
     def voters(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The nodes that vote by the newest configuration in its log."""
@@ -5257,10 +5338,13 @@ class SurvivingReplica(_message.Message):
         unwell: _builtins.str = ...,
         recovered: _builtins.int = ...,
         end: _builtins.int = ...,
+        line: _builtins.int = ...,
+        silent: _builtins.bool = ...,
+        halted_at: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["commit_index", b"commit_index", "end", b"end", "highest_replica_id", b"highest_replica_id", "last_index", b"last_index", "last_term", b"last_term", "outgoing", b"outgoing", "recovered", b"recovered", "shard_id", b"shard_id", "term", b"term", "unwell", b"unwell", "voters", b"voters"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["commit_index", b"commit_index", "end", b"end", "halted_at", b"halted_at", "highest_replica_id", b"highest_replica_id", "last_index", b"last_index", "last_term", b"last_term", "line", b"line", "outgoing", b"outgoing", "recovered", b"recovered", "shard_id", b"shard_id", "silent", b"silent", "term", b"term", "unwell", b"unwell", "voters", b"voters"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -5348,6 +5432,9 @@ class ShardRecovery(_message.Message):
     LAST_TERM_FIELD_NUMBER: _builtins.int
     LAST_INDEX_FIELD_NUMBER: _builtins.int
     COMMIT_INDEX_FIELD_NUMBER: _builtins.int
+    LINE_FIELD_NUMBER: _builtins.int
+    VACATED_FIELD_NUMBER: _builtins.int
+    CESSIONS_FIELD_NUMBER: _builtins.int
     shard_id: _builtins.int
     """The shard."""
     source: _builtins.str
@@ -5362,6 +5449,16 @@ class ShardRecovery(_message.Message):
     """The index of that entry: later ones of before are lost."""
     commit_index: _builtins.int
     """How far it knew entries to be committed."""
+    line: _builtins.int
+    """The line that begins; 0 for the next one."""
+    @_builtins.property
+    def vacated(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Voters that answer and have no replica. They count as lost."""
+
+    @_builtins.property
+    def cessions(self) -> _containers.RepeatedCompositeFieldContainer[Global___Cession]:
+        """What the replica has beyond the range with which the shard continues, the highest hashes first."""
+
     def __init__(
         self,
         *,
@@ -5372,10 +5469,13 @@ class ShardRecovery(_message.Message):
         last_term: _builtins.int = ...,
         last_index: _builtins.int = ...,
         commit_index: _builtins.int = ...,
+        line: _builtins.int = ...,
+        vacated: _abc.Iterable[_builtins.str] | None = ...,
+        cessions: _abc.Iterable[Global___Cession] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["commit_index", b"commit_index", "last_index", b"last_index", "last_term", b"last_term", "replica_id", b"replica_id", "shard_id", b"shard_id", "source", b"source", "term", b"term"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cessions", b"cessions", "commit_index", b"commit_index", "last_index", b"last_index", "last_term", b"last_term", "line", b"line", "replica_id", b"replica_id", "shard_id", b"shard_id", "source", b"source", "term", b"term", "vacated", b"vacated"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -5392,8 +5492,14 @@ class RecordRecoveryRequest(_message.Message):
     SHARDS_FIELD_NUMBER: _builtins.int
     DEAD_FIELD_NUMBER: _builtins.int
     UNREPORTED_FIELD_NUMBER: _builtins.int
+    NEXT_SHARD_ID_FIELD_NUMBER: _builtins.int
+    VERSION_FIELD_NUMBER: _builtins.int
     reason: _builtins.str
     """Why, for those who ask later: 1 to 1000 characters."""
+    next_shard_id: _builtins.int
+    """New shards get ids from here on; 0 leaves that as it is."""
+    version: _builtins.int
+    """The cluster's decisions continue above this version. If it is set, nodes before release 0.4 are refused from now on."""
     @_builtins.property
     def lost(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The lost nodes."""
@@ -5418,10 +5524,12 @@ class RecordRecoveryRequest(_message.Message):
         shards: _abc.Iterable[Global___ShardRecovery] | None = ...,
         dead: _abc.Iterable[_builtins.int] | None = ...,
         unreported: _abc.Iterable[Global___ShardStart] | None = ...,
+        next_shard_id: _builtins.int = ...,
+        version: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["dead", b"dead", "lost", b"lost", "reason", b"reason", "shards", b"shards", "unreported", b"unreported"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["dead", b"dead", "lost", b"lost", "next_shard_id", b"next_shard_id", "reason", b"reason", "shards", b"shards", "unreported", b"unreported", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -5445,6 +5553,143 @@ class RecordRecoveryResponse(_message.Message):
 Global___RecordRecoveryResponse: _TypeAlias = RecordRecoveryResponse  # noqa: Y015
 
 @_typing.final
+class InstallArchivedRequest(_message.Message):
+    """Request of AdminService.InstallArchived. A base takes several calls; the replica keeps its state until the last one."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RECOVERY_FIELD_NUMBER: _builtins.int
+    HASH_BEGIN_FIELD_NUMBER: _builtins.int
+    HASH_END_FIELD_NUMBER: _builtins.int
+    FIRST_FIELD_NUMBER: _builtins.int
+    RECORDS_FIELD_NUMBER: _builtins.int
+    BASE_FIELD_NUMBER: _builtins.int
+    hash_begin: _builtins.int
+    """The first key hash of the shard."""
+    hash_end: _builtins.int
+    """The first key hash behind it."""
+    first: _builtins.bool
+    """Whether this is the first call. It discards the records of earlier ones."""
+    @_builtins.property
+    def recovery(self) -> Global___ShardRecovery:
+        """The shard; its source is the node that is asked."""
+
+    @_builtins.property
+    def records(self) -> _containers.RepeatedCompositeFieldContainer[Global___ArchivedRecord]:
+        """The next records, in the order of their names."""
+
+    @_builtins.property
+    def base(self) -> Global___ArchivedBase:
+        """Set in the last call."""
+
+    def __init__(
+        self,
+        *,
+        recovery: Global___ShardRecovery | None = ...,
+        hash_begin: _builtins.int = ...,
+        hash_end: _builtins.int = ...,
+        first: _builtins.bool = ...,
+        records: _abc.Iterable[Global___ArchivedRecord] | None = ...,
+        base: Global___ArchivedBase | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["base", b"base", "recovery", b"recovery"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["base", b"base", "first", b"first", "hash_begin", b"hash_begin", "hash_end", b"hash_end", "records", b"records", "recovery", b"recovery"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___InstallArchivedRequest: _TypeAlias = InstallArchivedRequest  # noqa: Y015
+
+@_typing.final
+class ArchivedRecord(_message.Message):
+    """A document as a base has it."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    BODY_FIELD_NUMBER: _builtins.int
+    name: _builtins.bytes
+    """Its stored name."""
+    body: _builtins.bytes
+    """Its record."""
+    def __init__(
+        self,
+        *,
+        name: _builtins.bytes = ...,
+        body: _builtins.bytes = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["body", b"body", "name", b"name"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ArchivedRecord: _TypeAlias = ArchivedRecord  # noqa: Y015
+
+@_typing.final
+class ArchivedBase(_message.Message):
+    """Where a base stands in the log of its shard. Without any fields: before the first entry."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    INDEX_FIELD_NUMBER: _builtins.int
+    TERM_FIELD_NUMBER: _builtins.int
+    THROUGH_FIELD_NUMBER: _builtins.int
+    TIME_MS_FIELD_NUMBER: _builtins.int
+    FORKS_FIELD_NUMBER: _builtins.int
+    LINES_FIELD_NUMBER: _builtins.int
+    index: _builtins.int
+    """The records contain all entries up to this one."""
+    term: _builtins.int
+    """The term of that entry."""
+    through: _builtins.int
+    """No record contains a later entry than this."""
+    time_ms: _builtins.int
+    """The time of the shard, Unix milliseconds."""
+    @_builtins.property
+    def forks(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """The entries at which the shard was recovered before."""
+
+    @_builtins.property
+    def lines(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """The lines that began there."""
+
+    def __init__(
+        self,
+        *,
+        index: _builtins.int = ...,
+        term: _builtins.int = ...,
+        through: _builtins.int = ...,
+        time_ms: _builtins.int = ...,
+        forks: _abc.Iterable[_builtins.int] | None = ...,
+        lines: _abc.Iterable[_builtins.int] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["forks", b"forks", "index", b"index", "lines", b"lines", "term", b"term", "through", b"through", "time_ms", b"time_ms"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ArchivedBase: _TypeAlias = ArchivedBase  # noqa: Y015
+
+@_typing.final
+class InstallArchivedResponse(_message.Message):
+    """Response of AdminService.InstallArchived."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___InstallArchivedResponse: _TypeAlias = InstallArchivedResponse  # noqa: Y015
+
+@_typing.final
 class AppendArchivedRequest(_message.Message):
     """Request of AdminService.AppendArchived. All entries are of one term."""
 
@@ -5455,6 +5700,8 @@ class AppendArchivedRequest(_message.Message):
     FIRST_INDEX_FIELD_NUMBER: _builtins.int
     TERM_FIELD_NUMBER: _builtins.int
     PAYLOADS_FIELD_NUMBER: _builtins.int
+    VACATED_FIELD_NUMBER: _builtins.int
+    LINE_FIELD_NUMBER: _builtins.int
     shard_id: _builtins.int
     """The shard."""
     recovered: _builtins.int
@@ -5463,9 +5710,15 @@ class AppendArchivedRequest(_message.Message):
     """The index of the first entry. The replica has the one before it, or knows these already."""
     term: _builtins.int
     """Their term."""
+    line: _builtins.int
+    """If not 0, the first entry is that of an earlier recovery, which began this line."""
     @_builtins.property
     def payloads(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
         """What they contain, as the archive has it."""
+
+    @_builtins.property
+    def vacated(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """See ShardRecovery."""
 
     def __init__(
         self,
@@ -5475,10 +5728,12 @@ class AppendArchivedRequest(_message.Message):
         first_index: _builtins.int = ...,
         term: _builtins.int = ...,
         payloads: _abc.Iterable[_builtins.bytes] | None = ...,
+        vacated: _abc.Iterable[_builtins.str] | None = ...,
+        line: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["first_index", b"first_index", "payloads", b"payloads", "recovered", b"recovered", "shard_id", b"shard_id", "term", b"term"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["first_index", b"first_index", "line", b"line", "payloads", b"payloads", "recovered", b"recovered", "shard_id", b"shard_id", "term", b"term", "vacated", b"vacated"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -110,6 +110,11 @@ class AdminServiceStub:
                 request_serializer=cluster_dot_v1_dot_admin__pb2.RecordRecoveryRequest.SerializeToString,
                 response_deserializer=cluster_dot_v1_dot_admin__pb2.RecordRecoveryResponse.FromString,
                 _registered_method=True)
+        self.InstallArchived = channel.unary_unary(
+                '/cluster.v1.AdminService/InstallArchived',
+                request_serializer=cluster_dot_v1_dot_admin__pb2.InstallArchivedRequest.SerializeToString,
+                response_deserializer=cluster_dot_v1_dot_admin__pb2.InstallArchivedResponse.FromString,
+                _registered_method=True)
         self.AppendArchived = channel.unary_unary(
                 '/cluster.v1.AdminService/AppendArchived',
                 request_serializer=cluster_dot_v1_dot_admin__pb2.AppendArchivedRequest.SerializeToString,
@@ -443,9 +448,17 @@ class AdminServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def InstallArchived(self, request, context):
+        """Replaces this node's replica of a shard that has lost its majority by a base from the cluster's archive, or creates one from
+        it. Refused unless the nodes that are barred here leave the shard no majority.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def AppendArchived(self, request, context):
         """Appends entries from the cluster's archive to this node's replica of a shard that has lost its majority. Answered when they are
-        applied. Refused unless the nodes that are barred here leave the shard no majority.
+        durable. Refused unless the nodes that are barred here leave the shard no majority.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -831,6 +844,11 @@ def add_AdminServiceServicer_to_server(servicer, server):
                     servicer.RecordRecovery,
                     request_deserializer=cluster_dot_v1_dot_admin__pb2.RecordRecoveryRequest.FromString,
                     response_serializer=cluster_dot_v1_dot_admin__pb2.RecordRecoveryResponse.SerializeToString,
+            ),
+            'InstallArchived': grpc.unary_unary_rpc_method_handler(
+                    servicer.InstallArchived,
+                    request_deserializer=cluster_dot_v1_dot_admin__pb2.InstallArchivedRequest.FromString,
+                    response_serializer=cluster_dot_v1_dot_admin__pb2.InstallArchivedResponse.SerializeToString,
             ),
             'AppendArchived': grpc.unary_unary_rpc_method_handler(
                     servicer.AppendArchived,
@@ -1444,6 +1462,33 @@ class AdminService:
             '/cluster.v1.AdminService/RecordRecovery',
             cluster_dot_v1_dot_admin__pb2.RecordRecoveryRequest.SerializeToString,
             cluster_dot_v1_dot_admin__pb2.RecordRecoveryResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def InstallArchived(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/cluster.v1.AdminService/InstallArchived',
+            cluster_dot_v1_dot_admin__pb2.InstallArchivedRequest.SerializeToString,
+            cluster_dot_v1_dot_admin__pb2.InstallArchivedResponse.FromString,
             options,
             channel_credentials,
             insecure,

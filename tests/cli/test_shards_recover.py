@@ -11,14 +11,8 @@ from cluster.cli.archive_place import ArchivePlace
 from cluster.cli.local import LocalCluster
 from cluster.cli.output import Exit, WrongUsage
 from cluster.cli.shards_recover import _archive_of
-from cluster.ids import NodeId
-from cluster.overview.recovery import Recovery
-from cluster.placement.recovery import RecoveryPlan
-from cluster.restore.catalog import Archive
 from tests.cli.scripted import ScriptedNode
 from tests.cli.terminal import called
-from tests.restore.test_catalog import CLUSTER
-from tests.restore.test_survivors import idle, survivor
 
 RECOVER = ("shards", "recover", "--unsafe", "--lost", "n2", "--reason", "its disk burnt", "--json")
 
@@ -47,11 +41,4 @@ async def test_a_local_cluster_forgets_the_nodes_that_a_recovery_removed(
 def test_an_archive_of_other_clusters_is_no_help(tmp_path: Path) -> None:
     (tmp_path / ("0" * 32)).mkdir()
     with pytest.raises(WrongUsage, match="this cluster has no archive there"):
-        _archive_of("1" * 32, ArchivePlace(str(tmp_path), False, ""), lambda: None)
-
-
-def test_what_an_idle_shard_had_is_looked_for_in_the_whole_archive() -> None:
-    work = Recovery([], frozenset(), frozenset(), "")
-    work.read_archive(Archive(idle(), CLUSTER))
-    found = work.newer(RecoveryPlan((NodeId("n2"),), False, False, (survivor(7),)))
-    assert {shard: [(each.first, each.last) for each in stretches] for shard, stretches in found.items()} == {1: [(7, 9)]}
+        _archive_of(ArchivePlace(str(tmp_path), False, ""), lambda: None, "1" * 32)

@@ -1,17 +1,40 @@
-"""Recovers shards in a world of pumps, by the same steps as an operator (`cluster.placement.recovery`)."""
+"""Runs `moot shards recover` in a world of pumps."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from dataclasses import replace
-from itertools import islice
+from collections.abc import Sequence
+from contextlib import suppress
+from itertools import count
 
-from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
-from cluster.placement.recovery import RecoveryPlan, ShardRecovery, Survey, plan_recovery
-from cluster.raft.lineage import next_line
+from msgspec.structs import replace
+
+from chaos.sim.bare_admin import places_of, run_command
+from cluster.ids import NodeId, ShardId
+from cluster.overview.recovery import Recovery
+from cluster.placement.recovery import plan_recovery
+from cluster.placement.recovery_plan import RecoveryPlan, ShardRecovery
+from cluster.placement.surveys import Survey
+from cluster.restore.catalog import Archive
+from cluster.session.operations import Operation, Reply
 from tests.pump.world import SimulatedNode, World
 
 REASON = "two machines burnt down"
+
+
+class Interrupted(Exception):
+    """The operator has pressed Ctrl-C."""
+
+
+class Bare:
+    """A node of the world as a `BareNode`."""
+
+    def __init__(self, node: SimulatedNode) -> None:
+        self.node, self.pump, self.engine, self.turn = node, node.pump, node.engine, node.turn
+
+    def call(self, operation: Operation) -> Reply:
+        client = self.node.world.client(self.node.name)
+        client.submit_all(replace(operation))
+        return client.reply_to(operation.id)
 
 
 def names(*lost: str) -> frozenset[NodeId]:
@@ -33,34 +56,26 @@ def survivors(world: World, lost: frozenset[NodeId]) -> list[SimulatedNode]:
     return [node for node in world.nodes.values() if node.up and node.name not in lost]
 
 
-def recover(world: World, *lost: str, steps: int = 100, dated: bool = False) -> RecoveryPlan:
-    """Carry out a plan. steps: stop after this many, like an operator whose command is interrupted. dated: number the new
-    lines by the clock.
-    """
-    plan, gone = planned(world, *lost), names(*lost)
-    if dated:
-        plan = replace(plan, shards=tuple(replace(each, line=next_line(each.from_line, world.wall_ms)) for each in plan.shards))
+def command(world: World, *lost: str, store=None, dated: bool = False, only: frozenset[ShardId] = frozenset()) -> Recovery:
+    """The command, before it has made its plan. store: for `--archive`. dated: number new lines by the clock, not from 1."""
+    nodes = {node.name: Bare(node) for node in survivors(world, names(*lost))}
+    places = places_of(nodes, lambda: world.now_ms, lambda: world.wall_ms if dated else 0)
+    return Recovery(places, names(*lost), only, None if store is None else lambda cluster: Archive(store, cluster))
 
-    def carry_out() -> Iterator[None]:
-        for node in survivors(world, gone):
-            node.pump.recovery.bar(gone)
-            yield
-        for each in plan.shards[:1]:
-            if each.shard == SYSTEM_SHARD:
-                go_on(world, each)
-                yield
-        world.tell_system("recover", plan.record("alice@acme", REASON))
-        if plan.unreported:
-            world.run(100)  # the record reaches all survivors
-            for report in plan.split_reports(survivors(world, gone)[0].directory.decisions.shard_map):
-                world.tell_system("divided", report)
-        yield
-        for each in plan.shards:
-            go_on(world, each)  # what went on before does not change
-            yield
 
-    for _ in islice(carry_out(), steps):
-        world.run(5)
+def recover(world: World, *lost: str, steps: int = 0, store=None, **options) -> RecoveryPlan:
+    """Run the command with `--give-up`, and return its first plan. steps: interrupt it after this many."""
+    work, done = command(world, *lost, store=store, **options), count(1)
+    pass_time = world.run if store is None else store.run
+
+    def on_step(step: str) -> None:
+        if next(done) == steps:
+            raise Interrupted
+
+    plan = run_command(work.plan(), pass_time)
+    with suppress(Interrupted):
+        run_command(work.carry_out(plan, REASON, on_step), pass_time)
+    world.run(5)
     return plan
 
 

@@ -12,13 +12,14 @@ from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any
 
 from chaos.checkers.violation import Violation
-from cluster.errors import ArchiveDamaged, ClusterError, LossIncomplete, NothingSurvives
-from cluster.ids import SYSTEM_SHARD, NodeId
+from cluster.errors import ArchiveDamaged, ClusterError, IsolationUnsafe, LossIncomplete, NothingSurvives
+from cluster.ids import NodeId, ShardId
 from cluster.overview.calls import ask_one
+from cluster.overview.isolation import isolate
 from cluster.overview.recovery import Recovery, RecoveryInterrupted
 from cluster.overview.status import overview_data
+from cluster.placement.recovery_plan import ShardRecovery
 from cluster.restore.restore import plan_restore
-from cluster.shardmap.hashing import HASH_SPACE
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.world import DisasterWorld
@@ -43,6 +44,7 @@ class DisasterOperator:
         self._world = world
         self._machines = world.machines
         self._source = world.streams.named("disasters/operator")
+        self._lacks_copies = False
         self.repairs = 0
         self.healthy_ms = 0.0
         self.trouble = self._error = ""
@@ -76,7 +78,7 @@ class DisasterOperator:
         if not status["reachable"]:
             return
         world.archives.reported(status, began_ms)
-        advice = [each["next"] for each in findings] + [each["text"] for each in findings if each["about"] == "halted"]
+        advice = [each["next"] for each in findings]
         for pattern, remedy in self._remedies.items():
             for found in filter(None, (re.search(pattern, text) for text in advice)):
                 if await remedy(*found.groups()):
@@ -92,32 +94,35 @@ class DisasterOperator:
         lost = frozenset(map(NodeId, names.split(",")))
         if not lost <= self._machines.destroyed:
             return False  # a node that is only down comes back
-        world, places = self._world, self._machines.places
-        work = Recovery(places, lost, frozenset(), REASON)
+        world = self._world
+        uses_archive = world.plan.uses_archive or self._lacks_copies
+        open_archive = (lambda cluster: world.stores.archive_of(bytes.fromhex(cluster))) if uses_archive else None
+        work = Recovery(self._machines.places, lost, open_archive=open_archive if world.scenario.archive else None)
         try:
             plan = await work.plan()
         except LossIncomplete as error:
-            return await self._recover(",".join([*sorted(lost), *error.details["missing"].split(", ")]))
+            missing = error.details["missing"]
+            return bool(missing) and await self._recover(",".join([*sorted(lost), *missing.split(", ")]))
         except NothingSurvives:
-            if not world.archives.was_complete:
+            if uses_archive or not work.archives:
                 raise
-            self._machines.destroy(self._machines.existing)
-            return True
-        if work.archives and world.plan.uses_archive:
-            work.read_archive(world.stores.archive_of(self._machines.cluster))
-        newer = work.newer(plan)
-        self._types(f"moot shards recover --lost {names}: {plan}")
+            plan = None
+        if plan is None or (plan.dead and work.archives and not uses_archive):
+            self._lacks_copies = True  # the command recommends --archive
+            return await self._recover(names)
+        if plan.done:
+            return False
+        self._types(f"moot shards recover --lost {names}: " + "; ".join(map(_described, plan.shards)))
         for each in plan.shards:
-            if each.shard != SYSTEM_SHARD:
-                replica = world.nodes[each.source].pump.replicas[each.shard]
-                last = newer[each.shard][-1].last if each.shard in newer else each.last_index
-                world.journals.agreed(replica.cache.interval, (0, last))
-        if plan.dead:
-            world.journals.agreed((0, HASH_SPACE), (0, 0))
+            world.journals.agreed((each.start, each.end), each.kept)
         world.journals.excuse_payments()
-        await work.carry_out(plan, self._step_done)
-        world.journals.excuse_payments()
+        try:
+            await work.carry_out(plan, REASON, self._step_done)
+        finally:
+            world.journals.excuse_payments()
         world.marks["recoveries"] += 1
+        world.marks.update(f"recovered_from_{each.origin}" for each in plan.shards)
+        world.marks["ranges_ceded"] += any(each.cessions for each in plan.shards)
         return True
 
     def _step_done(self, step: str) -> None:
@@ -135,18 +140,28 @@ class DisasterOperator:
         except ArchiveDamaged as error:
             raise Violation("archives", f"the archive was complete, and cannot be restored: {error.message}") from error
         for shard in plan.others:
-            world.journals.agreed((shard.start, shard.end), (0, plan.pasts[shard.shard].last))
+            past = plan.pasts[shard.shard]
+            world.journals.agreed((shard.start, shard.end), (past.lineage.line, past.last))
         world.marks["restores"] += 1
 
-    async def _isolate(self, shard: str, index: str, offset: str) -> bool:
+    async def _isolate(self, *place: str) -> bool:
+        world, (shard, index, offset) = self._world, map(int, place)
         self._types(f"moot shards isolate {shard} {index} {offset}")
-        for place in self._machines.places:
-            try:
-                await ask_one(place, "PoisonCommand", shard_id=int(shard), raft_index=int(index), offset=int(offset), cause="x")
-                break
-            except ClusterError:
-                pass
-        self._world.marks["isolations"] += 1
+        try:
+            await isolate(self._machines.places, shard, index, offset, REASON)
+        except IsolationUnsafe as error:
+            absent = set(map(NodeId, error.details["nodes"].split(","))) - self._machines.destroyed
+            if not all(world.nodes[name].up for name in absent):
+                raise  # that node comes back
+            for node in self._machines.existing:
+                if node.up and (replica := node.pump.replicas.get(ShardId(shard))) is not None:
+                    world.journals.agreed(
+                        replica.cache.interval, (replica.raft.configuration.lineage.until(index).line, index - 1)
+                    )
+            world.journals.excuse_payments()
+            await isolate(self._machines.places, shard, index, offset, REASON, unsafe=True)
+            world.marks["isolations_unsafe"] += 1
+        world.marks["isolations"] += 1
         return True
 
     async def _restart(self, name: str) -> bool:
@@ -175,6 +190,11 @@ class DisasterOperator:
         place = self._source.choice(self._machines.places)
         await ask_one(place, "ChangeStanding", node_id=name, standing="NODE_STANDING_DECOMMISSIONING")
         return False
+
+
+def _described(each: ShardRecovery) -> str:
+    archive = "" if each.archived is None else " and archive"
+    return f"{each.shard} {each.start:08x}-{each.end:08x} on {each.source} from {each.origin}{archive} to {each.kept}"
 
 
 def _is_healthy(status: dict[str, Any]) -> bool:

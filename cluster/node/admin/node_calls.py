@@ -50,6 +50,7 @@ ADDED: Final = {
         "archive.unidentified": 3,
         "archive.shards_without_packs": 3,
         "archive.restorable": 3,
+        "recovery_unfinished": 3,
     },
     "ListNodes": {"nodes.vitals.files_short": 2},
     "ListHalted": {"halted.kind": 3},
@@ -60,7 +61,14 @@ ADDED: Final = {
     "ReadHistory": {"commands.asks_bytes_max": 2},
     "ListAccess": {"authorities.client_id": 2, "authorities.reach": 2, "grants.authority": 2},
     "ListDivergences": {"divergences.next_epoch": 3},
-    "SurveyReplicas": {"replicas.end": 2, "starts": 2},
+    "SurveyReplicas": {
+        "replicas.end": 2,
+        "starts": 2,
+        "ceilings": 3,
+        "replicas.line": 3,
+        "replicas.silent": 3,
+        "replicas.halted_at": 3,
+    },
 }
 """Methods with fields of their answers that older releases do not know, and since when there are these. A dot stands before a
 field of a field.

@@ -7,18 +7,26 @@ the command may be interrupted between any two calls and run again.
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from cluster.errors import InvalidRequest, NodeAlive
 from cluster.gossip.messages import State
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.node.admin.context import AdminContext, Row, make_durable, wait_until
-from cluster.placement.recovery import RecoveryPlan, ShardRecovery, ShardStart, SurvivingReplica
+from cluster.placement.recovery_plan import Cession, RecoveryPlan, ShardRecovery
+from cluster.placement.surveys import ShardStart, SurvivingReplica
+from cluster.pump.replicas.archived_replicas import BasePoint
+from cluster.raft.lineage import Lineage
 from cluster.raft.messages import Run
+from cluster.shardmap.hashing import HASH_SPACE
 
 
 async def survey_replicas(context: AdminContext, request: Row) -> Row:
     """AdminService.SurveyReplicas: what this node holds of shards, and which of the lost nodes it hears."""
     lost = _lost_nodes(request)
     survey = context.pump.recovery.survey(lost)
+    ceilings = survey.ceilings
+    assert ceilings is not None, "this release reports them"
     return {
         "node_id": survey.node,
         "heard": sorted(survey.heard | _believed_alive(context, lost)),
@@ -30,6 +38,7 @@ async def survey_replicas(context: AdminContext, request: Row) -> Row:
         "shards": [{"shard_id": shard, "node_ids": nodes} for shard, nodes in survey.holders.items()],
         "recorded": survey.recorded,
         "starts": [{"shard_id": each.shard, "start": each.start, "reported": each.reported} for each in survey.starts],
+        "ceilings": {"replica_id": ceilings.replica, "term": ceilings.term, "version": ceilings.version},
     }
 
 
@@ -52,6 +61,7 @@ async def record_recovery(context: AdminContext, request: Row, principal: str) -
     unreported = tuple([ShardStart(ShardId(row["shard_id"]), row["start"]) for row in starts])
     lost = tuple(sorted(_lost_nodes(request)))
     plan = RecoveryPlan(lost, barred=True, removed=False, shards=shards, dead=dead, unreported=unreported)
+    plan = replace(plan, next_shard=request.get("next_shard_id", 0), version=request.get("version", 0))
     answer = await context.system_document.send("recover", plan.record(principal, request["reason"]))
     await context.system_document.wait_for_version(answer["version"])
     decided = context.pump.directory.decisions.shard_map
@@ -61,17 +71,49 @@ async def record_recovery(context: AdminContext, request: Row, principal: str) -
     return {}
 
 
+async def install_archived(context: AdminContext, request: Row) -> Row:
+    """AdminService.InstallArchived: a base from the archive, in several calls. Raises InvalidRequest."""
+    pump, base = context.pump, request["base"]
+    order = replace(_own_recovery(context, request), start=request["hash_begin"], end=request["hash_end"])
+    if not (order.start < order.end <= HASH_SPACE if order.shard else order.start == order.end == 0):
+        raise InvalidRequest(f"shard {order.shard} cannot own the hashes from {order.start} to {order.end}")
+    if request["first"]:
+        try:
+            pump.archived_replicas.begin(order, context.monotonic_ms())
+        finally:
+            await make_durable(context)  # it may have erased an old replica
+    records = [(row["name"], row["body"]) for row in request["records"]]
+    pump.archived_replicas.write(order, records, context.monotonic_ms())
+    if base is not None:
+        lineage = Lineage(tuple(base["forks"]), tuple(base["lines"]))
+        lineage.check()
+        point = BasePoint(base["index"], base["term"], base["through"], base["time_ms"], lineage)
+        pump.archived_replicas.install(order, point, context.monotonic_ms())
+    await make_durable(context)
+    await wait_until(lambda: order.shard in pump.replicas)
+    return {}
+
+
 async def append_archived(context: AdminContext, request: Row) -> Row:
     """AdminService.AppendArchived: entries that the lost nodes had, and the archive still has."""
     if not request["payloads"]:
         raise InvalidRequest("say which entries")
     run = Run(LogIndex(request["first_index"]), Term(request["term"]), list(request["payloads"]))
-    replica = context.pump.recovery.append(
-        ShardId(request["shard_id"]), LogIndex(request["recovered"]), run, context.monotonic_ms()
-    )
-    context.loop.wake()
-    await wait_until(lambda: replica.applied >= run.last_index)
+    shard, recovered = ShardId(request["shard_id"]), LogIndex(request["recovered"])
+    vacated, line = tuple(request.get("vacated", ())), request.get("line", 0)  # older gateways pass no such fields on
+    context.pump.archived_replicas.append(shard, recovered, run, context.monotonic_ms(), vacated, line)
+    await make_durable(context)
     return {}
+
+
+def _own_recovery(context: AdminContext, request: Row) -> ShardRecovery:
+    """Raises InvalidRequest unless this node is the source."""
+    if request["recovery"] is None:
+        raise InvalidRequest("say which shard is to go on, and how")
+    recovery = _recovery_of(request["recovery"])
+    if recovery.source != context.pump.node:
+        raise InvalidRequest(f"this is {context.pump.node}, and shard {recovery.shard} is to go on from {recovery.source}")
+    return recovery
 
 
 async def recover_shard(context: AdminContext, request: Row) -> Row:
@@ -79,21 +121,18 @@ async def recover_shard(context: AdminContext, request: Row) -> Row:
 
     Its log may have a split. That is carried out before the answer, so that the next survey finds the new shard.
     """
-    if request["recovery"] is None:
-        raise InvalidRequest("say which shard is to go on, and how")
-    pump = context.pump
-    recovery = _recovery_of(request["recovery"])
-    if recovery.source != pump.node:
-        raise InvalidRequest(f"this is {pump.node}, and shard {recovery.shard} is to go on from {recovery.source}")
+    pump, recovery = context.pump, _own_recovery(context, request)
     pump.recovery.recover(recovery, context.monotonic_ms())
     context.loop.wake()
 
     def leads() -> bool:
         replica = pump.replicas.get(recovery.shard)
-        if replica is None or not replica.serves:
+        if replica is None or pump.recovery.opens_shards:
             return False
+        if replica.health.halted:
+            return True  # the operator isolates the command next
         lacks_code = bool(replica.health.stalled) and replica.split_staging is None  # that may never come
-        return (replica.applied > recovery.last_index or lacks_code) and not pump.recovery.opens_shards
+        return replica.serves and (replica.intake.led_term is not None or lacks_code)
 
     await wait_until(leads)
     return {"term": pump.replicas[recovery.shard].raft.term}
@@ -146,6 +185,9 @@ def _replica_row(replica: SurvivingReplica) -> Row:
         "unwell": replica.unwell,
         "recovered": replica.recovered,
         "end": replica.end,
+        "line": replica.line,
+        "silent": replica.silent,
+        "halted_at": replica.halted_at,
     }
 
 
@@ -160,4 +202,7 @@ def _recovery_of(row: Row) -> ShardRecovery:
         commit_index=LogIndex(row["commit_index"]),
         voters=(),
         rebuilt=(),
+        line=row.get("line", 0),
+        vacated=tuple(row.get("vacated", ())),
+        cessions=tuple([Cession(**each) for each in row.get("cessions", ())]),
     )

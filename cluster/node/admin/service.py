@@ -64,6 +64,7 @@ METHODS: Final[dict[str, Callable[[AdminContext, Row], Awaitable[Row]]]] = {
     "SetDocumentSpeed": document_time.set_document_speed,
     "SurveyReplicas": recovery.survey_replicas,
     "BarNodes": recovery.bar_nodes,
+    "InstallArchived": recovery.install_archived,
     "AppendArchived": recovery.append_archived,
     "RecoverShard": recovery.recover_shard,
     "ListRecoveries": recovery.list_recoveries,

@@ -72,6 +72,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
         "voters_missing": sorted(
             {node for shard, halves in voters if shard in stopped for half in halves for node in half} - alive
         ),
+        "recovery_unfinished": sorted(pump.recovery.unfinished(lambda shard: pump.routes.leader(shard) is not None)),
         "failures_tolerated": useful.failures,
         "copies": useful.copies,
         "copies_wanted": pump.directory.decisions.placement.replication_factor,

@@ -12,6 +12,7 @@ packing    documents that nobody uses leave the disks
 fetching   and come back when somebody does
 lost_files large files that no node has come back
 lost_packs packs that a replaced archive lacks
+lost_code  code that no node has comes back
 downloads  objects that are wanted of the store
 base_queue which shard is next
 code       bundles

@@ -24,7 +24,7 @@ from cluster.archive.names import node_name
 from cluster.archive.objects import Download, Upload, seal
 from cluster.errors import StorageDamaged
 from cluster.ids import LogIndex, NodeId, ShardId
-from cluster.placement.recovery import has_quorum
+from cluster.placement.recovery_sources import has_quorum
 from cluster.pump.archiving.bases import Base, BaseWriter
 from cluster.pump.archiving.code import CodeShipper
 from cluster.pump.archiving.config import ArchiveConfig

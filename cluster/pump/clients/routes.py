@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection
 from cluster.empty import NO_ITEMS
 from cluster.errors import StaleRoute, StorageFull
 from cluster.ids import NodeId, ShardId
-from cluster.placement.recovery import has_quorum
+from cluster.placement.recovery_sources import has_quorum
 from cluster.pump.clients.unreachable_leaders import UnreachableLeaders
 from cluster.pump.context import PumpContext
 from cluster.session.failures import failure_of

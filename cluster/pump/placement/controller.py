@@ -14,8 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Generator, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
-from cluster.config import SHARDS_MAX
-from cluster.ids import SYSTEM_SHARD, NodeId, ShardId, Term
+from cluster.ids import SHARD_ID_MAX, SYSTEM_SHARD, NodeId, ShardId, Term
 from cluster.placement.controller import Controller
 from cluster.placement.move import ConfigurationStatus, Member
 from cluster.placement.plan import Move, Order, Plan
@@ -123,7 +122,7 @@ class ControllerRunner:
         for state in item.led:
             known.led.add(state.shard)
             # Take shards that the map does not show yet: they were just split off, and this is not reported again later.
-            if state.term >= self._terms.get(state.shard, 0) and state.shard <= SHARDS_MAX:
+            if state.term >= self._terms.get(state.shard, 0) and state.shard <= SHARD_ID_MAX:
                 self._terms[state.shard] = state.term
                 self._shards[state.shard] = _Told(node, state, now_ms)
 

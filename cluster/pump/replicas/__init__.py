@@ -13,4 +13,5 @@
 | `unquiesce.py` | wakes quiescent groups, some at a time |
 | `lost_logs.py` | takes down replicas that lost their logs, and has them replaced |
 | `quorum_recovery.py` | makes one replica the only voter of a shard that lost its majority for good |
+| `archived_replicas.py` | before that, gives the replica what only the archive has |
 """

@@ -123,11 +123,14 @@ class ReplicaLifecycle:
         """Create an empty replica. If an older replica of the shard runs here, or its data are not erased yet, this invitation
         only removes it. The leader invites again.
         """
+        if self._lost_logs.may_create(item.shard.shard):
+            self.create(item, now_ms)
+
+    def create(self, item: InviteItem, now_ms: float) -> None:
+        """The same on the order of a recovery. No leader is left that could tell a blank node what it had."""
         shard = item.shard.shard
         record = self._held.records.get(shard)
-        if record is not None and item.replica <= record.highest:
-            return
-        if not self._lost_logs.may_create(shard) or self._held.split_will_create(item.shard):
+        if (record is not None and item.replica <= record.highest) or self._held.split_will_create(item.shard):
             return
         if record is not None and record.lost and shard not in self._replicas and shard not in self._held.erased_at:
             self._held.erase(shard)

@@ -1,7 +1,7 @@
 """This node's part in recovering shards that lost their majority for good. `cluster.placement.recovery` makes the plan.
 
 A node reports what it holds, bars the lost nodes, and makes its replica the only voter of a shard. Before that, the replica can
-get entries that the archive has: they come to it as if a lost leader had sent them.
+get what only the archive has (`cluster.pump.replicas.archived_replicas`).
 
 Each node stores by itself which nodes are barred, for the system shard may be among the lost ones. If a barred node comes back,
 every node that it contacts tells it that it was declared lost, and takes nothing else from it; then it stops.
@@ -16,11 +16,15 @@ Invariant: no earlier replica has the new id, and this node takes no message to 
 
 from __future__ import annotations
 
+from collections.abc import Callable, Collection, Iterator
+
 import msgspec
 
 from cluster.errors import InvalidRequest, NodeAlive, NoReplica, NothingSurvives, QuorumStands, StaleConfiguration
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
-from cluster.placement.recovery import ShardRecovery, ShardStart, Survey, SurvivingReplica, has_quorum
+from cluster.placement.recovery_plan import ShardRecovery
+from cluster.placement.recovery_sources import has_quorum
+from cluster.placement.surveys import Ceilings, ShardStart, Survey, SurvivingReplica
 from cluster.pump import node_metadata
 from cluster.pump.context import PumpContext
 from cluster.pump.outbox import Outbox
@@ -28,10 +32,10 @@ from cluster.pump.replicas.held import HeldReplicas
 from cluster.pump.replicas.lost_logs import LostLogs
 from cluster.raft.configuration import encode, highest_of, single_survivor
 from cluster.raft.effects import Persist
-from cluster.raft.events import Receive
-from cluster.raft.log import runs_after
-from cluster.raft.messages import AppendEntries, HardState, Run
+from cluster.raft.messages import Configuration, HardState, Run
+from cluster.shard.model.entries import SEMANTICS_MIN, SplitEntry, encode_split
 from cluster.shard.replica import ShardReplica
+from cluster.shardmap.map import Split
 
 NOBODY = ReplicaId(0)
 
@@ -66,21 +70,28 @@ class QuorumRecovery:
         silent = self._liveness.silent
         placed = {place.node for shard in shard_map.shards for place in shard.replicas}
         decided = self._directory.decisions
-        registered = {each.node: each for each in decided.nodes if each.node in lost}
+        registered = {each.node: each for each in decided.nodes}
+        removed = {node for node, known in registered.items() if not known.belongs}
         return Survey(
             self._node,
             frozenset(node for node in lost if node in self._connected and node not in silent),
-            lost & self._barred,
+            frozenset(self._barred),
             lost & (registered.keys() | placed | self._barred | {self._node, *self._peers}),
             tuple([surviving(replica) for _, replica in sorted(self._replicas.items()) if replica.raft.configuration.voters]),
             shard_map.version,
             {shard.shard: tuple([place.node for place in shard.replicas]) for shard in shard_map.shards},
-            frozenset(node for node, known in registered.items() if not known.belongs),
-            LogIndex(
-                max([row.last_index + 1 for each in decided.recoveries for row in each.shards if not row.shard], default=0)
-            ),
+            frozenset(removed.union(*[each.lost for each in decided.recoveries])),
+            LogIndex([0, *[row.last_index + 1 for each in decided.recoveries for row in each.shards if not row.shard]][-1]),
             self._starts(),
+            self._ceilings(),
         )
+
+    def _ceilings(self) -> Ceilings:
+        records, rafts = self._held.records.values(), [replica.raft for replica in self._replicas.values()]
+        ids = [self._router.map.state.next_replica - 1, *[each.highest for each in records]]
+        ids += [highest_of(raft.configuration) for raft in rafts]
+        terms = [each.term for each in records] + [raft.term for raft in rafts]
+        return Ceilings(ReplicaId(max(ids)), max(terms, default=Term(0)), self._directory.decisions.version)
 
     def _starts(self) -> tuple[ShardStart, ...]:
         decided = self._directory.decisions.shard_map
@@ -104,39 +115,40 @@ class QuorumRecovery:
             self._barred.add(node)
             node_metadata.remember_barred(self._turn.batch, node)
 
-    def append(self, shard: ShardId, recovered: LogIndex, run: Run, now_ms: float) -> ShardReplica:
-        """Append entries from the archive to this node's replica, and return that. They are committed. So those that it has
-        already do not change, and others in their places go.
-
-        recovered: the entry at which the shard was last recovered before these. Raises NoReplica, QuorumStands, and
-        StaleConfiguration if they do not follow what is here.
+    def lost_members(self, replica: ShardReplica, vacated: Collection[NodeId], now_ms: float) -> list[ReplicaId]:
+        """The members that are on barred or vacated nodes, or have lost their logs. Raises QuorumStands if the others are a
+        majority.
         """
-        replica = self._replicas.get(shard)
-        if replica is None:
-            raise NoReplica(f"node {self._node} has no replica of shard {shard}")
-        gone = self._check_lost(replica, now_ms)
-        raft, known = replica.raft, replica.raft.commit_index
-        if known < run.first_index <= raft.last_index and raft.term_of(run.first_index) == run.term:
-            known = run.first_index  # two logs that share an entry are equal up to there
-        if recovered != surviving(replica).recovered or run.first_index > known + 1:
-            raise StaleConfiguration(f"shard {shard} is known up to {known}: these entries do not follow", index=known)
-        if raft.commit_index < run.last_index:
-            term = Term(max(raft.term, run.term) + 1)
-            message = AppendEntries(term, known, raft.term_of(known), run.last_index, runs_after([run], known))
-            replica.handle(Receive(gone[0], message), now_ms, self._turn)
-            self._replica_changed(replica, now_ms)
-        return replica
-
-    def _check_lost(self, replica: ShardReplica, now_ms: float) -> list[ReplicaId]:
-        """The members that are on barred nodes, or have lost their logs. Raises QuorumStands if the others are a majority."""
         now, places = surviving(replica), replica.raft.configuration.places
         gone = [
-            each for each, node in places if node in self._barred or self._lost_logs.has_lost(node, replica.id, each, now_ms)
+            each
+            for each, node in places
+            if node in self._barred or node in vacated or self._lost_logs.has_lost(node, replica.id, each, now_ms)
         ]
         there = frozenset(node for each, node in places if each not in gone)
-        if has_quorum(there, now.voters, now.outgoing):
+        if not self._barred or has_quorum(there, now.voters, now.outgoing):
             raise QuorumStands(f"shard {replica.id} has a majority without those who are lost", shard=replica.id)
         return gone
+
+    def unfinished(self, has_leader: Callable[[ShardId], bool]) -> frozenset[NodeId]:
+        """The lost nodes of a recovery that still has to make this node the voter of some shard; empty if there is none."""
+        decided = self._directory.decisions
+        rows = {row.shard: (row, each.lost) for each in decided.recoveries for row in each.shards}
+        records = self._held.records
+        lost = {
+            node
+            for shard, (row, nodes) in rows.items()
+            if row.source == self._node
+            and (shard not in records or records[shard].highest < row.replica)
+            and not has_leader(shard)
+            for node in nodes
+        }
+        for shard, replica in self._replicas.items() if self._barred else ():
+            now = surviving(replica)
+            voters = frozenset((*now.voters, *now.outgoing))
+            if not has_quorum(voters - self._barred, now.voters, now.outgoing) and not has_leader(shard):
+                lost |= voters & self._barred
+        return frozenset(lost)
 
     def recover(self, order: ShardRecovery, now_ms: float) -> None:
         """Make this node's replica the only voter of its shard. Repeating the order changes nothing.
@@ -150,11 +162,11 @@ class QuorumRecovery:
         replica = self._replicas.get(order.shard)
         if replica is None or record is None:
             raise NoReplica(f"node {self._node} has no replica of shard {order.shard}")
-        self._check_lost(replica, now_ms)
+        self.lost_members(replica, order.vacated, now_ms)
         now = surviving(replica)
-        if now.unwell:
+        if now.unwell and not now.halted_at:
             raise NothingSurvives(f"this replica of shard {order.shard} could not serve: {now.unwell}", shards=order.shard)
-        if now.newness != (order.last_term, order.last_index):
+        if (now.last_term, now.last_index) != (order.last_term, order.last_index):
             raise StaleConfiguration(
                 f"the log of shard {order.shard} ends at {now.last_index} now, not at {order.last_index}: plan again",
                 index=now.last_index,
@@ -165,18 +177,25 @@ class QuorumRecovery:
         replica.stored.give_up(self._turn)  # a snapshot that a lost leader was sending has entries that are gone
         self._write(replica, order)
         self._held.save(msgspec.structs.replace(record, replica=order.replica, highest=order.replica, term=order.term))
-        self._held.reopening[order.shard] = self._outbox.written
+        self.open_again(order.shard)
         self._liveness.floor_term(order.shard, order.term)
 
+    def open_again(self, shard: ShardId) -> None:
+        """Open a stopped replica from the disk, when what this turn has changed is written."""
+        self._held.reopening[shard] = self._outbox.written
+
     def _write(self, replica: ShardReplica, order: ShardRecovery) -> None:
-        """Stop the replica, and append the configuration that makes its new id the only voter, in the order's term."""
+        """Stop the replica, and append the configuration that makes its new id the only voter, in the order's term. A split
+        follows for each cession.
+        """
         raft = replica.raft
         log = replica.log
         first, index = LogIndex(raft.last_index + 1), LogIndex(replica.stored.newest_entry + 1)
         configuration = single_survivor(raft.configuration, order.replica, self._node, index, order.line)
         self._held.stop(order.shard)
         configured = (*[at for at in log.hard_state.configured if at < index], index)
-        run = Run(first, order.term, [b""] * (index - first) + [encode(configuration)])
+        splits = _cessions(order, configuration, replica.cache.interval[1])
+        run = Run(first, order.term, [b""] * (index - first) + [encode(configuration), *splits])
         log.persist(self._turn.batch, Persist(order.term, 0, HardState(order.term, NOBODY, configured), None, [run], None))
 
     def reopen(self, now_ms: float) -> None:
@@ -189,11 +208,20 @@ class QuorumRecovery:
                 self._replica_changed(replica, now_ms)
 
 
+def _cessions(order: ShardRecovery, configuration: Configuration, end: int) -> Iterator[bytes]:
+    """The entries with which a survivor gives up what it has beyond its range. A split without voters creates no replica."""
+    for each in order.cessions:
+        first = configuration if each.creates else Configuration(())
+        yield encode_split(SplitEntry(SEMANTICS_MIN, Split(order.shard, each.at, each.child), end, first))
+        end = each.at
+
+
 def surviving(replica: ShardReplica) -> SurvivingReplica:
     """Describe a replica, so that the plan can choose the newest of those that survived."""
     raft = replica.raft
     now = raft.configuration
-    nodes = dict(now.places)
+    nodes, health = dict(now.places), replica.health
+    only_halted = health.may_vote and not (health.damaged or health.diverged)
     return SurvivingReplica(
         replica.id,
         raft.term,
@@ -203,8 +231,10 @@ def surviving(replica: ShardReplica) -> SurvivingReplica:
         tuple([nodes[voter] for voter in now.voters]),
         tuple([nodes[voter] for voter in now.outgoing]),
         highest_of(now),
-        "" if replica.health.may_lead else replica.health.cause,
+        "" if health.may_lead else health.cause,
         now.lineage.fork,
         replica.cache.interval[1],
         now.lineage.line,
+        silent=not health.may_vote,
+        halted_at=replica.next_index if health.suspected_offset is not None and only_halted else LogIndex(0),
     )

@@ -96,6 +96,8 @@ class Decisions(Struct, frozen=True, array_like=True):
     logins: tuple[Login, ...] = ()
     origins: tuple[str, ...] = ()
     """The ids of the clusters that this one was restored from, if their archives have large files."""
+    next_shard: int = 0
+    """No new shard gets a lower id: a lost majority of the system shard may have given those out."""
 
     @property
     def upgraded(self) -> bool:
@@ -132,7 +134,7 @@ class Decisions(Struct, frozen=True, array_like=True):
         """
         values = list(astuple(self))
         values[_SETTINGS] = tuple(each.encodable() for each in self.settings)
-        for unused in ((), (), (), (), 0, (), (), (), NOTHING_HELD, 1, NO_ACCESS):
+        for unused in (0, (), (), (), (), 0, (), (), (), NOTHING_HELD, 1, NO_ACCESS):
             if values[-1] != unused:
                 break
             values.pop()

@@ -21,7 +21,7 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from cluster.access import caller_of
-from cluster.config import REPLICATION_FACTOR_DEFAULT, SHARDS_MAX
+from cluster.config import REPLICATION_FACTOR_DEFAULT
 from cluster.documents.deploy.bundle import BUNDLE_BYTES_MAX, format_of
 from cluster.documents.runtime import (
     CONSTRUCT_CHANNEL,
@@ -48,7 +48,7 @@ from cluster.errors import (
     UnknownRoute,
     UnknownSpace,
 )
-from cluster.ids import DocumentId, LogIndex, Principal, ShardId, check_node, check_space
+from cluster.ids import SHARD_ID_MAX, DocumentId, LogIndex, Principal, ShardId, check_node, check_space
 from cluster.raft.configuration import MEMBERS_MAX
 from cluster.shard.model.deployments import Space
 from cluster.shard.model.directory import Bundles, Decisions, Isolated
@@ -95,7 +95,7 @@ class Require(Struct, forbid_unknown_fields=True):
 class Place(Struct, forbid_unknown_fields=True):
     """The voters of a shard since entry `configured` of its log, as its leader reports them."""
 
-    shard: Annotated[int, Meta(ge=0, le=SHARDS_MAX)]
+    shard: Annotated[int, Meta(ge=0, le=SHARD_ID_MAX)]
     configured: Annotated[int, Meta(ge=1, le=PLACE_MAX)]
     replicas: Annotated[tuple[Placement, ...], Meta(min_length=1, max_length=MEMBERS_MAX)]
 
@@ -103,16 +103,16 @@ class Place(Struct, forbid_unknown_fields=True):
 class SplitRequest(Struct, forbid_unknown_fields=True):
     """Plan to split a shard at a key hash. The answer has the id of the new shard."""
 
-    shard: Annotated[int, Meta(ge=0, le=SHARDS_MAX)]
+    shard: Annotated[int, Meta(ge=0, le=SHARD_ID_MAX)]
     at: Annotated[int, Meta(ge=0, lt=HASH_SPACE)]
 
 
 class Divided(Struct, forbid_unknown_fields=True):
     """A shard was split, as the leader of one of the two reports: see `cluster.shardmap.split.apply_split`."""
 
-    shard: Annotated[int, Meta(ge=1, le=SHARDS_MAX)]
+    shard: Annotated[int, Meta(ge=1, le=SHARD_ID_MAX)]
     at: Annotated[int, Meta(ge=1, lt=HASH_SPACE)]
-    child: Annotated[int, Meta(ge=1, le=SHARDS_MAX)]
+    child: Annotated[int, Meta(ge=1, le=SHARD_ID_MAX)]
     configured: Annotated[int, Meta(ge=1, le=PLACE_MAX)]
     replicas: Annotated[tuple[Placement, ...], Meta(min_length=1, max_length=MEMBERS_MAX)]
 
@@ -446,7 +446,7 @@ class SystemInstance(Instance):
         if now.shard_map is None:
             raise ValueError("there is no map yet")
         if isinstance(request, SplitRequest):
-            after, split = plan_split(now.shard_map, ShardId(request.shard), request.at)
+            after, split = plan_split(now.shard_map, ShardId(request.shard), request.at, now.next_shard)
         else:
             split = Split(ShardId(request.shard), request.at, ShardId(request.child))
             after = apply_split(now.shard_map, split, LogIndex(request.configured), request.replicas)

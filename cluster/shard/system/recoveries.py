@@ -13,7 +13,8 @@ from msgspec.structs import replace
 
 from cluster.config import SHARDS_MAX
 from cluster.errors import InvalidPayload
-from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, check_node
+from cluster.ids import SHARD_ID_MAX, SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, check_node
+from cluster.raft.lineage import LINES_PROTOCOL_VERSION
 from cluster.shard.model.directory import Decisions, Isolated
 from cluster.shardmap import nodes as registry
 from cluster.shardmap.map import MapState, Placement
@@ -30,7 +31,7 @@ Number = Annotated[int, Meta(ge=0, le=(1 << 53) - 1)]
 class Row(Struct, forbid_unknown_fields=True, frozen=True):
     """One shard: see RecoveredShard."""
 
-    shard: Annotated[int, Meta(ge=0, le=SHARDS_MAX)]
+    shard: Annotated[int, Meta(ge=0, le=SHARD_ID_MAX)]
     source: str
     replica: Number
     last_index: Number
@@ -48,13 +49,15 @@ class Row(Struct, forbid_unknown_fields=True, frozen=True):
 
 
 class Recover(Struct, forbid_unknown_fields=True, frozen=True):
-    """See Recovery."""
+    """See Recovery. next_shard, version: see `RecoveryPlan`. They are sent only while all surviving nodes know them."""
 
     by: Annotated[str, Meta(max_length=REASON_CHARACTERS_MAX)]
     reason: Annotated[str, Meta(min_length=1, max_length=REASON_CHARACTERS_MAX)]
     lost: Annotated[tuple[str, ...], Meta(min_length=1, max_length=registry.NODES_MAX)]
     shards: Annotated[tuple[Row, ...], Meta(max_length=SHARDS_MAX + 1)] = ()
     dead: Annotated[tuple[ShardId, ...], Meta(max_length=SHARDS_MAX + 1)] = ()
+    next_shard: Annotated[int, Meta(ge=0, le=SHARD_ID_MAX)] = 0
+    version: Number = 0
 
 
 def check(request: Recover) -> None:
@@ -70,6 +73,9 @@ def decide(request: Recover, now: Decisions, now_ms: int) -> Decisions:
     lost = tuple([NodeId(node) for node in sorted(set(request.lost))])
     rows = tuple([row.kept() for row in request.shards])
     skipped = VERSIONS_SKIPPED if any(row.shard == SYSTEM_SHARD for row in rows) else 1
+    if request.version:
+        now = _above(now, request)
+        lost = tuple([node for node in lost if registry.find(now.nodes, node) is not None or not now.nodes]) or lost
     kept = Recovery(now_ms, request.by, request.reason, lost, rows, request.dead)
     return replace(
         now,
@@ -79,6 +85,19 @@ def decide(request: Recover, now: Decisions, now_ms: int) -> Decisions:
         shard_map=_moved(now.shard_map, rows, skipped) if now.shard_map is not None else None,
         isolated=_still_there(now.isolated, rows),
         recoveries=(*now.recoveries, kept)[-RECOVERIES_KEPT_MAX:],
+    )
+
+
+def _above(now: Decisions, request: Recover) -> Decisions:
+    """Decisions that every survivor takes for newer than its copy, which may be from a history that is lost now."""
+    shard_map, behind = now.shard_map, max(0, request.version - 1 - now.version)
+    return replace(
+        now,
+        version=now.version + behind,
+        members_epoch=now.members_epoch + behind,
+        shard_map=None if shard_map is None else replace(shard_map, version=shard_map.version + behind),
+        next_shard=max(now.next_shard, request.next_shard),
+        protocol=max(now.protocol, LINES_PROTOCOL_VERSION),
     )
 
 

@@ -2,24 +2,14 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
-from typing import Any
-from unittest.mock import AsyncMock
-
 import pytest
 
 from cluster.errors import QuorumStands
-from cluster.gateway.admin import to_dict
 from cluster.ids import SYSTEM_SHARD
-from cluster.node.admin.recovery import record_recovery, survey_replicas
-from cluster.overview.recovery import Recovery
-from cluster.overview.recovery_messages import survey_of
-from cluster.placement.recovery import plan_recovery
 from cluster.session.operations import Kind
 from cluster.shard.messages.turn import DecisionsReply, InviteItem, RaftItem, SnapshotOpening
 from cluster.shard.split import is_unconfirmed
-from cluster.v1 import admin_pb2
-from tests.pump.recoveries import names, planned, recover
+from tests.pump.recoveries import planned, recover
 from tests.pump.replicas.test_splits import AT, CHILD, KEYS, LEAVES, PARENT, STAYS, ignore, split_at_one_node
 from tests.pump.world import SHORT_LOGS, SimulatedNode, World, tallies
 
@@ -157,26 +147,3 @@ def test_a_new_shard_that_a_survivor_has_or_will_create_is_not_dead() -> None:
     world.run(2_000)
     with pytest.raises(QuorumStands):
         planned(world, leader.name)
-
-
-async def test_the_command_and_the_node_tell_each_other_of_a_skipped_split() -> None:
-    world, survivor, lost = bereft_behind_a_split()
-
-    async def send(channel: str, payload: dict[str, object]) -> dict[str, int]:
-        world.tell_system(channel, payload)
-        return {"version": 0}
-
-    system = SimpleNamespace(send=send, wait_for_version=AsyncMock())
-    context: Any = SimpleNamespace(pump=survivor.pump, nodes=list, system_document=system)
-
-    async def step(address: object, method: str, what: str, **fields: Any) -> None:
-        if method == "RecordRecovery":
-            await record_recovery(context, to_dict(admin_pb2.RecordRecoveryRequest(**fields)), "alice@acme")
-
-    answer = admin_pb2.SurveyReplicasResponse(**await survey_replicas(context, {"lost": lost}))
-    plan = plan_recovery([survey_of(answer)], names(*lost))
-    recover(world, *lost, steps=2)  # the system shard goes on
-    command: Any = Recovery([], names(*lost), frozenset(), "they burnt down")
-    command._survivors, command._step = {survivor.name: None}, step
-    await command._carry_out(plan)
-    assert not is_unconfirmed(survivor.pump.replicas[PARENT])

@@ -1,0 +1,121 @@
+"""Runs `moot shards recover` against bare pumps: those of a lone node, or of a test. They have no gossip and no gateway.
+
+The procedure and the methods of AdminService that it calls are the real ones.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Callable, Coroutine, Mapping
+from dataclasses import dataclass, field
+from itertools import count
+from types import SimpleNamespace
+from typing import Any, Protocol, TypeVar, cast
+
+from google.protobuf.descriptor import MethodDescriptor
+from google.protobuf.message import Message
+from google.protobuf.message_factory import GetMessageClass
+
+from chaos.sim.event_loop import SimulatedLoop
+from cluster.errors import Unavailable
+from cluster.gateway.admin import from_dict, to_dict
+from cluster.ids import NodeId
+from cluster.node.admin.context import AdminContext, Row
+from cluster.node.admin.service import METHODS, METHODS_WITH_PRINCIPAL
+from cluster.node.system_document import SystemDocumentClient
+from cluster.overview.calls import Place, Way
+from cluster.pump.pump import Pump
+from cluster.session.operations import Operation, Reply
+
+OPERATOR = "alice@acme"
+Result = TypeVar("Result")
+
+
+class BareNode(Protocol):
+    """A running pump, with what its owner must do for it."""
+
+    pump: Pump
+    engine: Any
+
+    def turn(self) -> None:
+        """Run one turn now."""
+
+    def call(self, operation: Operation) -> Reply:
+        """Submit an operation, and let time pass until it is answered."""
+
+
+@dataclass(frozen=True, slots=True)
+class BareWay(Way):
+    """An address is the name of a node. nodes: those that run. now_ms: their monotonic clock. operator_ms: her wall clock."""
+
+    nodes: Mapping[NodeId, BareNode] = field(kw_only=True)
+    now_ms: Callable[[], float] = field(kw_only=True)
+    operator_ms: Callable[[], int] = field(kw_only=True)
+
+    def wall_ms(self) -> int:
+        return self.operator_ms()
+
+    async def call(self, place: Place, method: MethodDescriptor, request: Message, timeout_s: float) -> Any:
+        node = self.nodes.get(NodeId(place.node or place.address))
+        if node is None:
+            raise Unavailable(f"{place} does not answer")
+        return from_dict(GetMessageClass(method.output_type), await self._answer(node, method.name, to_dict(request)))
+
+    async def _answer(self, node: BareNode, method: str, request: Row) -> Row:
+        pump = node.pump
+        if method == "GetStatus":
+            archive: Row | None = None if pump.archiver is None else {}
+            return {"node_id": pump.node, "cluster_id": pump.directory.cluster_id.hex(), "archive": archive}
+        if method == "ListNodes":
+            return {"nodes": [{"node_id": name, "gateway_address": name} for name in self.nodes]}
+        if method in METHODS_WITH_PRINCIPAL:
+            return await METHODS_WITH_PRINCIPAL[method](self._context(node), request, OPERATOR)
+        return await METHODS[method](self._context(node), request)
+
+    def _context(self, node: BareNode) -> AdminContext:
+        loop = SimpleNamespace(turns=0)
+
+        def wake() -> None:
+            node.turn()
+            loop.turns += 1
+
+        async def ask(operation: Operation, timeout_ms: float) -> Reply:
+            return node.call(operation)
+
+        loop.wake = wake
+        system = SystemDocumentClient(node.pump, ask, entropy=lambda size: b"")
+        parts = {"pump": node.pump, "engine": node.engine, "loop": loop, "system_document": system}
+        return cast(AdminContext, SimpleNamespace(**parts, nodes=list, monotonic_ms=self.now_ms))
+
+
+def places_of(nodes: Mapping[NodeId, BareNode], now_ms: Callable[[], float], wall_ms: Callable[[], int]) -> list[Place]:
+    """The addresses of these nodes, for the operator's commands."""
+    return BareWay(list(nodes), lambda principal: {}, nodes=nodes, now_ms=now_ms, operator_ms=wall_ms).places
+
+
+class _Timers:
+    """The clock of a command. Only its own pauses move it."""
+
+    def __init__(self) -> None:
+        self.now_ms = 0.0
+        self.due: list[tuple[float, int, tuple[Any, ...]]] = []
+        self._order = count()
+
+    def after(self, delay_ms: float, kind: str, *arguments: object) -> None:
+        heapq.heappush(self.due, (self.now_ms + delay_ms, next(self._order), arguments))
+
+
+def run_command(command: Coroutine[Any, Any, Result], pass_time: Callable[[float], None]) -> Result:
+    """Run a command to its end. pass_time: lets the nodes work for some milliseconds. Raises what the command raises."""
+    timers = _Timers()
+    loop = SimulatedLoop(timers)
+    loop.handled = (Exception,)
+    task = loop.create_task(command)
+    while not task.done():
+        at_ms, _, (action, *arguments) = heapq.heappop(timers.due)
+        if at_ms > timers.now_ms:
+            pass_time(at_ms - timers.now_ms)
+            timers.now_ms = at_ms
+        action(*arguments)
+    loop.end_now()
+    return task.result()

@@ -1,0 +1,157 @@
+"""The plan of a quorum recovery: for each hash range without a quorum, where its documents come from."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import StrEnum
+
+from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, Term
+from cluster.placement.surveys import NOWHERE, ArchivedHistory, ShardStart
+from cluster.raft.configuration import MEMBERS_MAX
+from cluster.shardmap.map import MapState, Placement
+
+
+class Origin(StrEnum):
+    """Where the documents of a shard come from."""
+
+    SURVIVOR = "survivor"
+    """Its own replica on the source node. The archive may continue that log."""
+    PARENT = "parent"
+    """A replica from before the shard was split off. That replica splits it off again."""
+    ARCHIVE = "archive"
+    """A base and the entries after it."""
+    NOTHING = "nothing"
+    """No copy is left. The shard begins empty."""
+
+
+@dataclass(frozen=True, slots=True)
+class Cession:
+    """A survivor gives up the hashes from `at` on, because it is from before the split that created `child`.
+
+    creates: whether the child begins with these documents. Otherwise it has a better source, and they are deleted.
+    """
+
+    at: int
+    child: ShardId
+    creates: bool
+
+
+@dataclass(frozen=True, slots=True)
+class ShardRecovery:
+    """How one shard continues.
+
+    source: the node that will have its only replica. replica, term: the new id of that replica, and the term of the entry that
+        makes it the only voter. line: the line that begins there; 0 counts on, as nodes before release 0.4 do.
+    last_term, last_index: where the log of the source ends now. If that changes, a new plan is needed.
+    commit_index: up to where the replica knows its log to be committed; later entries are kept too.
+    recovered, from_line: its fork and its line.
+    voters: the nodes of the old voters. vacated: those of them that answer and have no usable replica.
+    rebuilt: the other survivors, whose replicas are deleted and rebuilt.
+    caution: a warning for the operator about this choice; empty if there is none.
+    start, end: the range with which it continues. cessions: what the source has beyond that, the highest hashes first.
+    archived: what the archive contributes; None if nothing. halted_at: see SurvivingReplica.
+    """
+
+    shard: ShardId
+    source: NodeId
+    replica: ReplicaId
+    term: Term
+    last_term: Term
+    last_index: LogIndex
+    commit_index: LogIndex
+    voters: tuple[NodeId, ...]
+    rebuilt: tuple[NodeId, ...]
+    caution: str = ""
+    recovered: LogIndex = NOWHERE
+    line: int = 0
+    from_line: int = 0
+    vacated: tuple[NodeId, ...] = ()
+    origin: Origin = Origin.SURVIVOR
+    start: int = 0
+    end: int = 0
+    cessions: tuple[Cession, ...] = ()
+    archived: ArchivedHistory | None = None
+    halted_at: LogIndex = NOWHERE
+
+    @property
+    def kept(self) -> tuple[int, LogIndex]:
+        """The line and the index of the last entry that is sure to be kept."""
+        if self.halted_at:
+            return self.from_line, LogIndex(self.halted_at - 1)
+        return (self.from_line, self.last_index) if self.archived is None else (self.archived.line, self.archived.last_index)
+
+    @property
+    def needs_loading(self) -> bool:
+        """Whether the source must be given a state or entries first."""
+        return self.archived is not None or self.origin is Origin.NOTHING
+
+
+@dataclass(frozen=True, slots=True)
+class RecoveryPlan:
+    """The plan that an operator confirms.
+
+    lost: the lost nodes, sorted. barred: whether a survivor has barred one of them already, in an earlier attempt.
+    removed: whether the system shard has removed them all. shards: the shards to recover, the system shard first.
+    dead: shards of which no copy is left. They are among `shards`, unless a survivor has a release before 0.4.
+    unrecorded: a recovery of the system shard in an earlier attempt that ended before it was recorded.
+    unreported: the shards without a quorum that the map does not show yet.
+    next_shard, version: the system shard continues above these shard ids and versions of its decisions, which the lost nodes
+        may have used. 0 if a survivor has a release before 0.4.
+    """
+
+    lost: tuple[NodeId, ...]
+    barred: bool
+    removed: bool
+    shards: tuple[ShardRecovery, ...]
+    dead: tuple[ShardId, ...] = ()
+    unrecorded: ShardRecovery | None = None
+    unreported: tuple[ShardStart, ...] = ()
+    next_shard: int = 0
+    version: int = 0
+
+    @property
+    def done(self) -> bool:
+        """Whether the recovery is complete."""
+        return self.removed and not self.shards and self.unrecorded is None and not self.unreported
+
+    @property
+    def next_shards(self) -> tuple[ShardRecovery, ...]:
+        """The shards whose turn it is; the others need a new plan afterwards.
+
+        The system shard comes alone, because its log may change the map. A shard that is loaded waits for the survivor that
+        still owns its range: that one may create a replica of it.
+        """
+        if self.shards and self.shards[0].shard == SYSTEM_SHARD:
+            return self.shards[:1]
+        ceded = {cession.child for each in self.shards for cession in each.cessions}
+        return tuple(
+            [each for each in self.shards if each.origin in (Origin.SURVIVOR, Origin.PARENT) or each.shard not in ceded]
+        )
+
+    def record(self, by: str, reason: str) -> dict[str, object]:
+        """The command for the system shard (channel `recover`). It comes before any other shard is recovered."""
+        shards = self.shards if self.unrecorded is None else (self.unrecorded, *self.shards)
+        rows = [
+            {
+                "shard": each.shard,
+                "source": each.source,
+                "replica": each.replica,
+                "last_index": each.last_index,
+                "commit_index": each.commit_index,
+            }
+            for each in shards
+        ]
+        ceilings = {"next_shard": self.next_shard, "version": self.version} if self.version else {}
+        return {"by": by, "reason": reason, "lost": self.lost, "shards": rows, "dead": self.dead, **ceilings}
+
+    def split_reports(self, decided: MapState) -> list[dict[str, object]]:
+        """The commands (channel `divided`) that follow the record. They put the unreported shards on the lost nodes. The upper
+        ones come first, so that each is split off the shard that `decided` names.
+        """
+        replicas = [Placement(ReplicaId(number), node) for number, node in enumerate(self.lost[:MEMBERS_MAX], 1)]
+        return [
+            {"shard": parent.shard, "at": each.start, "child": each.shard, "configured": 1, "replicas": replicas}
+            for each in sorted(self.unreported, key=lambda each: -each.start)
+            for parent in decided.shards
+            if parent.start < each.start < parent.end
+        ]

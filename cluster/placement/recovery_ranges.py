@@ -1,0 +1,141 @@
+"""Plans a recovery by hash range, so that afterwards every hash has exactly one owner.
+
+Sources are of different ages. A survivor may be from before a split whose child lives on, or from after a split whose child is
+lost. So the planner walks through the hashes from left to right. At each boundary it finds the shard that begins there, and
+gives it the first source that exists:
+
+    quorum      the shard needs nothing
+    survivor    its own replica, continued by the archive; or the archive alone, if that is newer and does not connect
+    parent      a survivor on the left that is from before the split
+    nothing     it begins empty, if the operator agrees
+
+The range ends where its source ends, or where the next shard begins that survives or is in the map.
+
+    map            |------ 1 ------|--- 2 ---|--- 3 ---|
+    replicas       |------ 1, from before both splits -|       2 has its quorum, 3 has no replica
+    plan           |------ 1 ------|         |--- 3 ---|       1 splits off 3 again, and then drops the range of 2
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterator
+from dataclasses import replace
+from itertools import count
+
+from cluster.errors import InvalidRequest
+from cluster.ids import SYSTEM_SHARD, ShardId
+from cluster.placement.recovery_plan import Cession, Origin, ShardRecovery
+from cluster.placement.recovery_sources import Sources
+from cluster.shardmap.hashing import HASH_SPACE
+
+
+def plan_ranges(sources: Sources, unused: ShardId, only: frozenset[ShardId]) -> list[ShardRecovery]:
+    """The shards without a quorum, in the order of their ranges.
+
+    unused: the first id for shards whose own id is lost. only: see `plan_recovery`. Raises what `Sources.best` raises, and
+    InvalidRequest if the plan needs more than a survivor's release can do.
+    """
+    if any(shard not in sources.starts for shard in sources.held if shard != SYSTEM_SHARD):
+        return _without_ranges(sources, only)
+    kept: set[ShardId] = set()
+    while True:
+        planned = _Walk(sources, unused, only, kept).plan()
+        # The archive must not replace a survivor that has the last copy of another range.
+        dead = [each.start for each in planned if each.origin is Origin.NOTHING]
+        stranding = {
+            each.shard
+            for each in planned
+            if each.origin is Origin.ARCHIVE
+            for replica in sources.replicas(each.shard).values()
+            if not replica.unwell and any(each.start < start < replica.end for start in dead)
+        }
+        if not stranding:
+            break
+        kept |= stranding
+    ceding = [each for each in planned if each.cessions]
+    if ceding and sources.ceilings is None:
+        raise InvalidRequest(
+            f"the survivor of shard {ceding[0].shard} on {ceding[0].source} is from before a split. To give it a smaller "
+            "range, restart all surviving nodes with release 0.4"
+        )
+    return planned
+
+
+def _without_ranges(sources: Sources, only: frozenset[ShardId]) -> list[ShardRecovery]:
+    """Nodes of release 0.2 do not report ranges. Each shard is planned alone then."""
+    shards = sorted((only or {*sources.holders, *sources.held}) - {SYSTEM_SHARD})
+    return [sources.best(shard, 0) or sources.empty(shard, 0) for shard in shards if not sources.has_quorum(shard)]
+
+
+class _Walk:
+    """One pass over all hashes. kept: shards whose survivor the archive must not replace."""
+
+    def __init__(self, sources: Sources, unused: ShardId, only: frozenset[ShardId], kept: set[ShardId]) -> None:
+        self._sources = sources
+        self._unused: Iterator[int] = count(unused)
+        self._only = only
+        self._kept = kept
+        starts = {shard: start for shard, start in sources.starts.items() if shard != SYSTEM_SHARD}
+        held = {starts[shard]: shard for shard in sorted(sources.held) if shard in starts}
+        mapped = {start: shard for shard, start in starts.items() if shard in sources.reported}
+        by_age = sorted((each for histories in sources.archived.values() for each in histories), key=lambda each: each.line)
+        archived = {each.start: each.shard for each in by_age if each.shard != SYSTEM_SHARD}
+        self._ids = archived | {start: shard for shard, start in starts.items()} | held | mapped
+        self._held = [*sorted(held), HASH_SPACE]
+        self._firm = [*sorted({*held, *mapped}), HASH_SPACE]
+        self._planned: dict[ShardId, ShardRecovery] = {}
+        self._reaching: list[tuple[ShardId, int]] = []
+        """The survivors on the left, each with the end of its range as it has it."""
+
+    def plan(self) -> list[ShardRecovery]:
+        at = 0
+        while at < HASH_SPACE:
+            shard = self._ids.get(at) or ShardId(next(self._unused))
+            self._reaching = [(each, end) for each, end in self._reaching if end > at]
+            end = self._skip(shard, at) if self._sources.has_quorum(shard) else self._recover(shard, at)
+            assert end > at, "every range has hashes"
+            at = end
+        return list(self._planned.values())
+
+    def _skip(self, shard: ShardId, at: int) -> int:
+        """Pass a shard that has its quorum. Returns where the next one begins that may need a source."""
+        self._cede(shard, at, creates=False)
+        replicas = self._sources.replicas(shard).values()
+        fork = max(replicas, key=lambda replica: replica.newness).recovered
+        # A replica that has not applied a split yet creates the child when it does.
+        end = min(max(replica.end for replica in replicas if replica.recovered == fork), _next(self._held, at))
+        if end not in self._firm and not self._sources.is_accounted_for(shard):
+            return _next(self._firm, end)  # the silent voter may have the child
+        return end
+
+    def _recover(self, shard: ShardId, at: int) -> int:
+        """Plan a shard without a quorum. Returns where its range ends."""
+        sources, limit = self._sources, _next(self._firm, at)
+        is_known = shard in sources.reported or sources.replicas(shard)
+        follows_named = any(each.end == at for each in self._planned.values()) and not is_known
+        if self._only and shard not in self._only and not self._reaching and not follows_named:
+            return limit
+        found = sources.best(shard, at, loads=shard not in self._kept)
+        parent = self._planned[self._reaching[-1][0]] if self._reaching else None
+        if parent is not None and (found is None or (found.origin is Origin.ARCHIVE and found.kept < parent.kept)):
+            found = replace(
+                parent, shard=shard, origin=Origin.PARENT, start=at, end=self._reaching[-1][1], cessions=(), rebuilt=()
+            )
+        found = found or replace(sources.empty(shard, at), end=limit)
+        self._cede(shard, at, creates=found.origin is Origin.PARENT)
+        if found.origin is Origin.SURVIVOR:
+            self._reaching.append((shard, found.end))
+        end = min(found.end, limit, HASH_SPACE if found.archived is None or found.archived.end <= at else found.archived.end)
+        self._planned[shard] = replace(found, end=end)
+        return end
+
+    def _cede(self, child: ShardId, at: int, *, creates: bool) -> None:
+        """The survivors that reach beyond a boundary give up the hashes from there. The nearest one may create the child."""
+        for shard, _ in self._reaching:
+            cession = Cession(at, child, creates and shard == self._reaching[-1][0])
+            self._planned[shard] = replace(self._planned[shard], cessions=(cession, *self._planned[shard].cessions))
+
+
+def _next(boundaries: list[int], at: int) -> int:
+    return boundaries[bisect_right(boundaries, at)] if at < HASH_SPACE else HASH_SPACE

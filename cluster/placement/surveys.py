@@ -1,0 +1,120 @@
+"""What a recovery is planned from: the replicas that survive, and the histories that the archive has."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
+
+NOWHERE = LogIndex(0)
+"""Stands for an entry that does not exist, such as the fork of a shard that was never recovered."""
+Newness = tuple[int, Term, LogIndex]
+"""Orders logs: by their line (`cluster.raft.lineage`), and within it as elections do (paper 5.4.1)."""
+
+
+@dataclass(frozen=True, slots=True)
+class SurvivingReplica:
+    """A replica on a node that answers.
+
+    last_term, last_index: of the newest entry in its log. voters, outgoing: the nodes of its newest configuration, committed or
+        not.
+    highest: the highest replica id that the shard has used, as far as it knows. unwell: why it cannot serve; empty if it can.
+    recovered: the entry at which its shard was last recovered; 0 if it never was.
+    end: where its range ends; 0 if its node does not report that.
+    line: the line that its log is in; 0 if its node does not report that.
+    silent: whether it has stopped voting until its node restarts.
+    halted_at: the entry with the command that has halted it, if nothing else is wrong with it; otherwise 0.
+    """
+
+    shard: ShardId
+    term: Term
+    last_term: Term
+    last_index: LogIndex
+    commit_index: LogIndex
+    voters: tuple[NodeId, ...]
+    outgoing: tuple[NodeId, ...]
+    highest: ReplicaId
+    unwell: str
+    recovered: LogIndex
+    end: int
+    line: int = 0
+    silent: bool = False
+    halted_at: LogIndex = NOWHERE
+
+    @property
+    def newness(self) -> Newness:
+        return self.line, self.last_term, self.last_index
+
+
+@dataclass(frozen=True, slots=True)
+class ShardStart:
+    """Where the range of a shard begins. reported: whether the map of the system shard shows it."""
+
+    shard: ShardId
+    start: int
+    reported: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Ceilings:
+    """The highest numbers that a node has seen of any shard, also of replicas that it no longer holds. A recovery continues
+    above them. version: of the cluster's decisions.
+    """
+
+    replica: ReplicaId
+    term: Term
+    version: int
+
+
+@dataclass(frozen=True, slots=True)
+class Survey:
+    """The report of one node about itself and the nodes that are said to be lost.
+
+    heard: those that it believes alive. known: those that it knows. barred: all nodes whose messages it refuses.
+    removed: all nodes that the system shard has removed, as far as this node knows.
+    holders: the nodes of every shard, by its shard map of `map_version`.
+    recorded: the entry at which the system shard was last recovered, according to its own record.
+    starts: of the shards that it holds, routes to, or knows a plan for.
+    ceilings: None for a node before release 0.4, which can only continue a shard as its replica has it.
+    """
+
+    node: NodeId
+    heard: frozenset[NodeId]
+    barred: frozenset[NodeId]
+    known: frozenset[NodeId]
+    replicas: tuple[SurvivingReplica, ...]
+    map_version: int
+    holders: Mapping[ShardId, tuple[NodeId, ...]]
+    removed: frozenset[NodeId]
+    recorded: LogIndex
+    starts: tuple[ShardStart, ...]
+    ceilings: Ceilings | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class ArchivedHistory:
+    """The newest entries that the archive has of one line of a shard.
+
+    start, end: the range of the shard after the last entry. first_index: the archive has every entry from here to `last_index`.
+    time_ms: of the last entry, in Unix milliseconds. complete: whether the archive alone can rebuild the shard. Otherwise the
+    entries can only continue a survivor's log.
+    """
+
+    shard: ShardId
+    start: int
+    end: int
+    line: int
+    first_index: LogIndex
+    last_term: Term
+    last_index: LogIndex
+    time_ms: int
+    complete: bool
+
+    @property
+    def newness(self) -> Newness:
+        return self.line, self.last_term, self.last_index
+
+    def continues(self, replica: SurvivingReplica) -> bool:
+        """Whether the entries overlap with a replica's log, or follow an entry that it knows to be committed."""
+        return self.line == replica.line and self.first_index <= max(replica.last_index, replica.commit_index + 1)
