@@ -10,6 +10,8 @@ from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wai
 from dataclasses import dataclass, field
 from itertools import islice
 
+from chaos.sim.coverage import DISASTER_MARKS, MARKS
+from chaos.sim.disasters.draw import draw_disasters
 from chaos.sim.run import Outcome, run
 from chaos.sim.scenario import Scenario, draw
 
@@ -19,6 +21,27 @@ CHUNK = 4
 """Seeds that a process gets at a time."""
 FAILURES_MAX = 20
 """A sweep stops after this many failing seeds: they usually have one or two causes."""
+
+
+@dataclass(frozen=True, slots=True)
+class Suite:
+    """A family of scenarios. option: selects it on the command line. marks: the rare events that its seeds should reach."""
+
+    draw: Drawn
+    option: str
+    marks: tuple[str, ...]
+
+    def replay_command(self, seed: int) -> str:
+        """The command that runs a seed again. On the same commit it is the same run."""
+        return f"moot chaos sim --seed {seed} {self.option}".rstrip()
+
+    def shrink_command(self, seed: int) -> str:
+        """The command that reduces a failing seed."""
+        return f"moot chaos shrink {seed} {self.option}".rstrip()
+
+
+ORDINARY = Suite(draw, "", tuple(MARKS))
+DISASTERS = Suite(draw_disasters, "--disasters", DISASTER_MARKS)
 
 
 @dataclass(slots=True)
@@ -51,11 +74,6 @@ class Totals:
         self.traces[outcome.seed] = outcome.trace
         if outcome.failed:
             self.failures.append(outcome)
-
-
-def replay_command(seed: int) -> str:
-    """The command that runs a seed again. On the same commit it is the same run."""
-    return f"moot chaos sim --seed {seed}"
 
 
 def run_seeds(seeds: list[int], drawn: Drawn = draw) -> list[Outcome]:

@@ -165,6 +165,20 @@ MARKS |= PATHS
 MARKS |= {f"site_{name}": f"done at an odd moment: {name.replace('_', ' ')}" for name in SITES}
 """What a sweep should meet: the name of each mark and its meaning. A run may also count other refusals: told_ and the reason.
 """
+DISASTER_MARKS = (
+    "majorities_lost",
+    "lost_nodes_returned",
+    "recoveries",
+    "ranges_ceded",
+    "commands_halting",
+    "isolations",
+    "isolations_unsafe",
+    "archives_exchanged",
+    "archives_verified",
+    "clusters_lost",
+    "restores",
+)
+"""The marks of runs with disasters. Their episodes, operator and checkers count them."""
 
 
 class Coverage(Checker):

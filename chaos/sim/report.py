@@ -6,8 +6,7 @@ import platform
 from dataclasses import asdict
 from typing import Any
 
-from chaos.sim.batch import Totals, replay_command
-from chaos.sim.coverage import MARKS
+from chaos.sim.batch import ORDINARY, Suite, Totals
 from chaos.sim.run import Outcome
 from chaos.sim.scenario import Scenario
 
@@ -27,6 +26,8 @@ def lines_of(scenario: Scenario, outcome: Outcome) -> list[str]:
     lines += [f"  {fault}" for fault in scenario.faults] or ["  none"]
     if scenario.story is not None:
         lines += ["", "story", f"  {scenario.story}"]
+    if scenario.disasters is not None:
+        lines += ["", "disasters"] + [f"  {disaster}" for disaster in scenario.disasters.disasters]
     lines += ["", "errands"] + ([f"  {errand}" for errand in scenario.errands] or ["  none"])
     lines += ["", "what happened"] + [f"  {line}" for line in outcome.log]
     lines += ["", f"calls ({len(outcome.calls)})"] + [f"  {line}" for line in outcome.calls[-CALLS_SHOWN:]]
@@ -35,14 +36,14 @@ def lines_of(scenario: Scenario, outcome: Outcome) -> list[str]:
     return lines
 
 
-def failure_lines(outcome: Outcome, replay: str = "") -> list[str]:
-    """A short report of a failing seed. replay: the command that runs it again, if it is not an ordinary seed."""
+def failure_lines(outcome: Outcome, replay: str = "", suite: Suite = ORDINARY) -> list[str]:
+    """A short report of a failing seed. replay: the command that runs it again, if it is not a seed of `suite`."""
     lines = [verdict(outcome), "  what happened last"]
     lines += [f"    {line}" for line in outcome.log[-15:]]
     lines += [f"  last {len(outcome.ring)} events"] + [f"    {line}" for line in outcome.ring]
     if replay:
         return [*lines, f"  replay: {replay}"]
-    return [*lines, f"  replay: {replay_command(outcome.seed)}", f"  shrink: moot chaos shrink {outcome.seed}"]
+    return [*lines, f"  replay: {suite.replay_command(outcome.seed)}", f"  shrink: {suite.shrink_command(outcome.seed)}"]
 
 
 def verdict(outcome: Outcome) -> str:
@@ -55,7 +56,7 @@ def verdict(outcome: Outcome) -> str:
     return f"seed {outcome.seed} passed: {amount}, quiet {outcome.heal_ms / 1000:.2f} s after the last fault{how}"
 
 
-def summary(totals: Totals, first: int, seconds: float) -> dict[str, Any]:
+def summary(totals: Totals, first: int, seconds: float, suite: Suite = ORDINARY) -> dict[str, Any]:
     """The result of a sweep as one value with stable keys."""
     return {
         "seeds": totals.seeds,
@@ -67,16 +68,17 @@ def summary(totals: Totals, first: int, seconds: float) -> dict[str, Any]:
         "heal_seconds_max": round(totals.heal_ms_max / 1000, 2),
         "faults": dict(sorted(totals.faults.items())),
         "marks": {
-            mark: {"count": totals.marks[mark], "seeds": totals.seeds_with[mark]} for mark in sorted({*MARKS, *totals.marks})
+            mark: {"count": totals.marks[mark], "seeds": totals.seeds_with[mark]}
+            for mark in sorted({*suite.marks, *totals.marks})
         },
-        "marks_unmet": sorted(mark for mark in MARKS if not totals.marks[mark]),
+        "marks_unmet": sorted(mark for mark in suite.marks if not totals.marks[mark]),
         "failures": [
             {
                 "seed": outcome.seed,
                 "checker": outcome.checker,
                 "what": outcome.violation,
                 "events": outcome.events,
-                "replay": replay_command(outcome.seed),
+                "replay": suite.replay_command(outcome.seed),
             }
             for outcome in totals.failures
         ],

@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from typing import TypeVar
 
 from chaos.authored.steps import Step
+from chaos.sim.disasters.plan import Disaster
 from chaos.sim.run import Outcome, run
 from chaos.sim.scenario import Scenario
 
@@ -55,6 +56,8 @@ class Shrinker:
         self._fails(replace(self.best.scenario, sites=False))
         size = -1
         while size != (size := self._size()) and self.best.runs < self._runs_max:
+            if self.best.scenario.disasters is not None:
+                self._shrink_list(self.best.scenario.disasters.disasters, self._with_disasters)
             self._shrink_list(self.best.scenario.faults, lambda kept: replace(self.best.scenario, faults=tuple(kept)))
             self._shrink_list(self.best.scenario.errands, lambda kept: replace(self.best.scenario, errands=tuple(kept)))
             self._shrink_list(self.best.scenario.upgrades_ms, lambda kept: replace(self.best.scenario, upgrades_ms=tuple(kept)))
@@ -73,6 +76,10 @@ class Shrinker:
         assert self.best.scenario.authored is not None
         return replace(self.best.scenario, authored=replace(self.best.scenario.authored, steps=tuple(kept)))
 
+    def _with_disasters(self, kept: Sequence[Disaster]) -> Scenario:
+        assert self.best.scenario.disasters is not None
+        return replace(self.best.scenario, disasters=replace(self.best.scenario.disasters, disasters=tuple(kept)))
+
     def _size(self) -> int:
         scenario = self.best.scenario
         events = (
@@ -82,6 +89,7 @@ class Shrinker:
             scenario.splits_ms,
             scenario.bounds,
             scenario.rollouts,
+            scenario.disasters.disasters if scenario.disasters is not None else (),
         )
         steps = scenario.authored.steps if scenario.authored is not None else ()
         return sum(map(len, events)) * 1_000 + len(scenario.work) + len(steps)

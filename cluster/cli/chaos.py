@@ -17,10 +17,14 @@ from cluster.overview.words import counted
 if TYPE_CHECKING:
     from chaos.mutants.hunt import Caught
     from chaos.mutants.results import Conditions, Results
+    from chaos.sim.batch import Suite
     from chaos.sim.run import Outcome
 
 
 Jobs = Annotated[int, typer.Option("--jobs", help="Processes to use.", min=1, max=256)]
+Disasters = Annotated[
+    bool, typer.Option("--disasters", help="Use the seeds with disasters, which a simulated operator repairs.")
+]
 
 
 @command
@@ -37,12 +41,16 @@ def sim(
         bool, typer.Option("--coverage", help="Also list how often the seeds reached each rare event.")
     ] = False,
     jobs: Jobs = 2,
+    disasters: Disasters = False,
 ) -> Exit:
     """Simulate clusters under faults, and check their promises.
 
     Each seed is one cluster in virtual time. The seed decides the limits, the work and the faults: network, disks, clocks and
     processes fail for some seconds. After the faults every accepted operation must be answered, viewers must be up to date, and
     replicas must be equal. The same seed on the same commit always gives the same run.
+
+    With --disasters a majority or the whole cluster is destroyed, a command halts replicas, or the archive is replaced. A
+    simulated operator follows `moot status`, and no repair may lose more than it announces.
 
     With FILE::CLASS the users and the checks are those of a chaos test of your own document. What fails is reduced to the few
     faults and steps that it needs, and the command that repeats only these is printed.
@@ -51,6 +59,8 @@ def sim(
 
     Example: moot chaos sim --seeds 200 --jobs 2; moot chaos sim --seed 42; moot chaos sim test_cards.py::Table
     """
+    if test and disasters:
+        raise WrongUsage("--disasters has its own workload and cannot run an author's test", next_step="leave one of them out")
     if test:
         from cluster.cli.chaos_authored import run_again, run_test
 
@@ -60,9 +70,10 @@ def sim(
             return run_test(test, range(first, first + seeds) if seed is None else range(seed, seed + 1), jobs)
     if only or debug:
         raise WrongUsage("--only and --pdb repeat one run of an author's test", next_step="add FILE::CLASS and --seed")
+    suite = _suite(disasters=disasters)
     if seed is not None:
-        return _one(seed)
-    from chaos.sim.batch import replay_command, sweep
+        return _one(seed, suite)
+    from chaos.sim.batch import sweep
     from chaos.sim.report import failure_lines, summary
     from cluster.cli.chaos_authored import tell_failure
 
@@ -71,33 +82,38 @@ def sim(
 
         def ended(outcome: Outcome) -> None:
             if outcome.failed:
-                tell_failure(outcome, replay_command(outcome.seed))
+                tell_failure(outcome, suite.replay_command(outcome.seed))
             advance()
 
-        totals = sweep(range(first, first + seeds), jobs, ended)
-    found = summary(totals, first, time.monotonic() - began)
+        totals = sweep(range(first, first + seeds), jobs, ended, suite.draw)
+    found = summary(totals, first, time.monotonic() - began, suite)
     if_json(found)
     if coverage:
         _show_coverage(found)
     _show_summary(found)
     for outcome in totals.failures[:3]:
-        for line in failure_lines(outcome):
+        for line in failure_lines(outcome, suite=suite):
             say(line)
     return Exit.NO if totals.failures else Exit.DONE
 
 
-def _one(seed: int) -> Exit:
+def _suite(*, disasters: bool) -> Suite:
+    from chaos.sim.batch import DISASTERS, ORDINARY
+
+    return DISASTERS if disasters else ORDINARY
+
+
+def _one(seed: int, suite: Suite) -> Exit:
     from chaos.sim.batch import Totals
     from chaos.sim.report import lines_of, summary
     from chaos.sim.run import run
-    from chaos.sim.scenario import draw
 
     began = time.monotonic()
-    scenario = draw(seed)
+    scenario = suite.draw(seed)
     outcome = run(scenario, detailed=True)
     totals = Totals()
     totals.add(outcome)
-    if_json({**summary(totals, seed, time.monotonic() - began), "trace": outcome.trace})
+    if_json({**summary(totals, seed, time.monotonic() - began, suite), "trace": outcome.trace})
     for line in lines_of(scenario, outcome):
         say(line)
     return Exit.NO if outcome.failed else Exit.DONE
@@ -115,7 +131,7 @@ def _show_coverage(found: dict[str, Any]) -> None:
 
 def _show_summary(found: dict[str, Any]) -> None:
     hurt = ", ".join(f"{count} {kind.replace('_', ' ')}" for kind, count in found["faults"].items())
-    say(f"faults   {hurt}", "dim")
+    say(f"faults   {hurt or 'none'}", "dim")
     reached = len(found["marks"]) - len(found["marks_unmet"])
     say(f"reached  {reached} of {len(found['marks'])} rare events (--coverage lists them)", "dim")
     rate = found["seeds"] / max(found["seconds"], 0.1)
@@ -133,10 +149,11 @@ def shrink(
     seed: Annotated[int, typer.Argument(help="A failing seed.", min=0)],
     runs: Annotated[int, typer.Option("--runs", help="How many runs to use at most.", min=1)] = 400,
     mutant: Annotated[str, typer.Option("--mutant", help="Add this known bug first; see moot chaos mutants.")] = "",
+    disasters: Disasters = False,
 ) -> None:
     """Reduce a failing seed to the few faults and calls that it needs to fail.
 
-    It removes faults and work, and shortens faults, as long as the seed fails in the same way.
+    It removes faults, disasters and work, and shortens faults, as long as the seed fails in the same way.
 
     Exit codes: 0 done, the reduced run is printed. 2 the seed does not fail, or no such mutant.
 
@@ -146,17 +163,17 @@ def shrink(
 
     from chaos.mutants.hunt import MUTANTS
     from chaos.sim.report import lines_of
-    from chaos.sim.scenario import draw
     from chaos.sim.shrink import Shrinker
 
     if mutant and mutant not in MUTANTS:
         raise WrongUsage(f"there is no mutant {mutant!r}", next_step="moot chaos mutants")
-    scenario = draw(seed)
+    suite = _suite(disasters=disasters)
+    scenario = suite.draw(seed)
     with MUTANTS[mutant].planted() if mutant else nullcontext(), progress("runs", runs) as advance:
         try:
             small = Shrinker(scenario, runs, lambda _: advance()).shrink()
         except ValueError as error:
-            raise WrongUsage(str(error), next_step=f"moot chaos sim --seed {seed}") from None
+            raise WrongUsage(str(error), next_step=suite.replay_command(seed)) from None
     before, after = scenario, small.scenario
     if_json(
         {
@@ -166,6 +183,7 @@ def shrink(
             "what": small.outcome.violation,
             "faults": [str(fault) for fault in after.faults],
             "work": [str(work) for work in after.work],
+            "disasters": [str(disaster) for disaster in after.disasters.disasters] if after.disasters else [],
             "before": {"faults": len(before.faults), "work": len(before.work)},
         }
     )

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from itertools import count
 from pathlib import Path
 
 import pytest
 
+from chaos.sim.coverage import DISASTER_MARKS
+from chaos.sim.disasters.draw import draw_disasters
+from chaos.sim.disasters.plan import CommandHalts
 from chaos.sim.run import Outcome
 from tests.cli.terminal import called
 
@@ -20,3 +24,41 @@ def test_rare_events_are_listed_only_on_request(
     assert "faults   2 leader crash\nreached  1 of " in shown
     assert "0 of 1 seed failed" in shown
     assert ("elections" in shown) == ("never met" in shown) == bool(options)
+
+
+@pytest.fixture
+def halts_fail(monkeypatch):
+    """Replaces the simulation: a run fails if a command halts in it. Returns the first seed that has other disasters too."""
+
+    def halts(scenario):
+        return scenario.disasters is not None and any(isinstance(each, CommandHalts) for each in scenario.disasters.disasters)
+
+    def run(scenario):
+        verdict = ("still halted", "repairs") if halts(scenario) else ("", "")
+        return Outcome(scenario.seed, *verdict, 100, 1000.0, 0.0, "trace", faults={}, marks={"isolations": 1})
+
+    monkeypatch.setattr("chaos.sim.batch.run", run)
+    monkeypatch.setattr("chaos.sim.shrink.run", run)
+    return next(each.seed for each in map(draw_disasters, count(1)) if halts(each) and len(each.disasters.disasters) > 1)
+
+
+def test_a_failing_disaster_seed_is_reported_with_the_commands_that_repeat_it(halts_fail, tmp_path):
+    arguments = ("chaos", "sim", "--disasters", "--first", str(halts_fail), "--seeds", "1", "--jobs", "1")
+    shown = called(*arguments, cwd=tmp_path)
+    assert shown.code == 1
+    assert f"replay: moot chaos sim --seed {halts_fail} --disasters\n" in shown.out
+    assert f"shrink: moot chaos shrink {halts_fail} --disasters\n" in shown.out
+    found = called(*arguments, "--json", cwd=tmp_path).json
+    assert [each["replay"] for each in found["failures"]] == [f"moot chaos sim --seed {halts_fail} --disasters"]
+    assert set(found["marks_unmet"]) == set(DISASTER_MARKS) - {"isolations"}
+
+
+def test_shrink_removes_the_disasters_that_a_failure_does_not_need(halts_fail, tmp_path):
+    small = called("chaos", "shrink", str(halts_fail), "--disasters", "--json", cwd=tmp_path).json
+    assert [each.partition("(")[0] for each in small["disasters"]] == ["CommandHalts"]
+
+
+def test_disasters_are_refused_for_the_test_of_an_author(tmp_path):
+    refused = called("chaos", "sim", "test_cards.py::Table", "--disasters", "--json", cwd=tmp_path)
+    assert refused.code == 2
+    assert "--disasters" in refused.json["error"]["message"]
