@@ -16,8 +16,8 @@ if TYPE_CHECKING:
     from chaos.sim.disasters.world import DisasterWorld
 
 CHECK_EVERY_MS = 4_000.0
-NOTICE_MS = 5_000.0
-"""How long the nodes may take to notice that their archive was emptied."""
+NOTICE_MS = 3_000.0
+"""How long after their periodic check the nodes may take to report that their archive was emptied."""
 _OWNER = RegisteredNode(NodeId("restored"), Standing.ACTIVE, b"", "0.0.0.0", 7401, 7402, 7400)
 
 
@@ -43,7 +43,9 @@ class Archives:
     def exchanged(self, *, emptied: bool) -> None:
         """The configured bucket is another one, or was emptied."""
         self.exchanging, self.complete_cluster, self._checked_ms = False, b"", -math.inf
-        self._trusted_from_ms = self._world.now_ms + (NOTICE_MS if emptied else 0.0)
+        archive = self._world.scenario.archive
+        assert archive is not None, "only an archive is exchanged"
+        self._trusted_from_ms = self._world.now_ms + (archive.config.check_every_ms + NOTICE_MS if emptied else 0.0)
 
     def reported(self, status: dict[str, Any], began_ms: float) -> None:
         """The operator has run `moot status`, which began at `began_ms`."""

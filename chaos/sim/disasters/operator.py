@@ -142,6 +142,8 @@ class DisasterOperator:
         for shard in plan.others:
             past = plan.pasts[shard.shard]
             world.journals.agreed((shard.start, shard.end), (past.lineage.line, past.last))
+        if plan.unverified:
+            world.journals.excuse_payments()
         world.marks["restores"] += 1
 
     async def _isolate(self, *place: str) -> bool:
