@@ -365,7 +365,7 @@ def _placement(data: dict[str, Any]) -> Iterator[Finding]:
     of = {name: [each for each in placement["shards"] if each["state"] == name] for name in ("blocked", "moving")}
     for each in of["blocked"][:MOVES_SHOWN_MAX]:
         text = f"shard {each['shard']} is blocked: {each['why']}"
-        yield _finding("warning", "placement", text, "add a node, start one, or undo a drain or decommission")
+        yield _finding("warning", "placement", text, "start a node, undo a drain or decommission, or add one: moot node invite")
     for each in of["moving"][:MOVES_SHOWN_MAX]:
         yield _finding("note", "move", _move(each))
     rest = [each for each in placement["shards"] if each["state"] not in of] + [

@@ -7,11 +7,12 @@ after an interruption the same command continues.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
 
-from cluster.errors import ClusterError, NothingSurvives, StaleConfiguration
+from cluster.errors import ArchiveDamaged, ClusterError, NothingSurvives, StaleConfiguration
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.overview.calls import Place, ask_all, ask_one
 from cluster.overview.gateways import gateways
@@ -19,7 +20,7 @@ from cluster.overview.recovery_messages import fields_of, loading_calls, record_
 from cluster.overview.words import numbers
 from cluster.placement.recovery import plan_recovery
 from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
-from cluster.placement.surveys import Survey
+from cluster.placement.surveys import ArchivedHistory, Survey
 from cluster.restore.catalog import Archive, Catalog, read_catalog
 from cluster.restore.past import Past, Stretch
 from cluster.restore.survivors import archived_histories, check_readable, missing_past
@@ -98,7 +99,10 @@ class Recovery:
     def _planned(self, surveys: Sequence[Survey]) -> RecoveryPlan:
         starts = {each.shard: each.start for survey in surveys for each in survey.starts}
         archived = () if self._archive is None else archived_histories(*self._archive, starts)
-        return plan_recovery(surveys, self._lost, self._only, archived, self._addresses[0].way.wall_ms())
+        plan = plan_recovery(surveys, self._lost, self._only, archived, self._addresses[0].way.wall_ms())
+        if self._archive is not None:
+            _check_reaches_end(plan, archived, self._archive[1].problems)
+        return plan
 
     def _missing(self, order: ShardRecovery) -> Past | list[Stretch]:
         assert self._archive is not None, "the plan uses the archive"
@@ -132,13 +136,21 @@ class Recovery:
                 recovered = ()
                 await asyncio.sleep(PAUSE_S)
             done = {each.shard: each for each in recovered} | done
-            before, plan = plan, self._planned(await self._survey())
+            before, plan = plan, await self._plan_again()
             if plan.done:
                 return replace(agreed, shards=tuple([done[shard] for shard in sorted(done)]))
             _check_agreed(plan, agreed)
             idle = idle + 1 if _state_of(plan) == _state_of(before) else 0
         lacking = numbers([each.shard for each in plan.shards])
         raise RecoveryInterrupted(f"shards still lack their majority: {lacking}", "the others go on", "NOT_DONE")
+
+    async def _plan_again(self) -> RecoveryPlan:
+        """The next plan. It waits for shards that have just been recovered to apply their splits."""
+        for _ in range(IDLE_ROUNDS_MAX):
+            with suppress(StaleConfiguration):
+                return self._planned(await self._survey())
+            await asyncio.sleep(PAUSE_S)
+        return self._planned(await self._survey())
 
     async def _run_round(self, plan: RecoveryPlan, reason: str) -> Sequence[ShardRecovery]:
         """Returns the shards that have a quorum now."""
@@ -174,6 +186,19 @@ class Recovery:
     async def _step(self, address: Place, method: str, what: str, **fields: Any) -> None:
         await ask_one(address, method, timeout_s=STEP_TIMEOUT_S, **fields)
         self._on_step(what)
+
+
+def _check_reaches_end(plan: RecoveryPlan, archived: Sequence[ArchivedHistory], problems: Mapping[str, str]) -> None:
+    """Raise ArchiveDamaged if the plan stops short of the archive's entries while an object is unreadable."""
+    kept = {each.shard: each.kept for each in plan.shards if each.origin is not Origin.PARENT and not each.halted_at}
+    for each in archived if problems else ():
+        if each.shard in kept and kept[each.shard] < (each.line, each.last_index):
+            name = min(problems)
+            raise ArchiveDamaged(
+                f"the archive has entries of shard {each.shard} up to {each.last_index}, and only those up to "
+                f"{kept[each.shard][1]} can be used: {problems[name]}",
+                object=name,
+            )
 
 
 def _state_of(plan: RecoveryPlan) -> object:

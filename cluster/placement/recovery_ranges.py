@@ -23,7 +23,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from itertools import count
 
-from cluster.errors import InvalidRequest
+from cluster.errors import InvalidRequest, StaleConfiguration
 from cluster.ids import SYSTEM_SHARD, ShardId
 from cluster.placement.recovery_plan import Cession, Origin, ShardRecovery
 from cluster.placement.recovery_sources import Sources
@@ -33,16 +33,18 @@ from cluster.shardmap.hashing import HASH_SPACE
 def plan_ranges(sources: Sources, unused: ShardId, only: frozenset[ShardId]) -> list[ShardRecovery]:
     """The shards without a quorum, in the order of their ranges.
 
-    unused: the first id for shards whose own id is lost. only: see `plan_recovery`. Raises what `Sources.best` raises, and
-    InvalidRequest if the plan needs more than a survivor's release can do.
+    unused: the first id for shards whose own id is lost. only: see `plan_recovery`. Raises what `Sources.best` raises,
+    InvalidRequest if the plan needs more than a survivor's release can do, and StaleConfiguration while a shard with a quorum
+    has yet to split off a range that has no survivor.
     """
     if any(shard not in sources.starts for shard in sources.held if shard != SYSTEM_SHARD):
         return _without_ranges(sources, only)
     kept: set[ShardId] = set()
     while True:
-        planned = _Walk(sources, unused, only, kept).plan()
+        walk = _Walk(sources, unused, only, kept)
+        planned = walk.plan()
         # The archive must not replace a survivor that has the last copy of another range.
-        dead = [each.start for each in planned if each.origin is Origin.NOTHING]
+        dead = [each.start for each in planned if each.origin is Origin.NOTHING] + walk.postponed
         stranding = {
             each.shard
             for each in planned
@@ -87,6 +89,10 @@ class _Walk:
         self._planned: dict[ShardId, ShardRecovery] = {}
         self._reaching: list[tuple[ShardId, int]] = []
         """The survivors on the left, each with the end of its range as it has it."""
+        self._splitting: list[tuple[ShardId, int]] = []
+        """The same for the shards with a quorum."""
+        self.postponed: list[int] = []
+        """The first hashes of the shards that need a source and are not in `only`."""
 
     def plan(self) -> list[ShardRecovery]:
         at = 0
@@ -103,6 +109,7 @@ class _Walk:
         self._cede(shard, at, creates=False)
         replicas = self._sources.replicas(shard).values()
         fork = max(replicas, key=lambda replica: replica.newness).recovered
+        self._splitting.append((shard, min(replica.end for replica in replicas if replica.recovered == fork)))
         # A replica that has not applied a split yet creates the child when it does.
         end = min(max(replica.end for replica in replicas if replica.recovered == fork), _next(self._held, at))
         if end not in self._firm and not self._sources.is_accounted_for(shard):
@@ -115,6 +122,7 @@ class _Walk:
         is_known = shard in sources.reported or sources.replicas(shard)
         follows_named = any(each.end == at for each in self._planned.values()) and not is_known
         if self._only and shard not in self._only and not self._reaching and not follows_named:
+            self.postponed.append(at)
             return limit
         found = sources.best(shard, at, loads=shard not in self._kept)
         parent = self._planned[self._reaching[-1][0]] if self._reaching else None
@@ -122,13 +130,25 @@ class _Walk:
             found = replace(
                 parent, shard=shard, origin=Origin.PARENT, start=at, end=self._reaching[-1][1], cessions=(), rebuilt=()
             )
-        found = found or replace(sources.empty(shard, at), end=limit)
+        found = found or replace(sources.empty(shard, at), end=limit, caution=self._archived_parent(at))
+        for owner, end in self._splitting if found.origin in (Origin.ARCHIVE, Origin.NOTHING) else ():
+            if end > at:
+                raise StaleConfiguration(f"shard {owner} has the documents of shard {shard}, and has yet to split them off")
         self._cede(shard, at, creates=found.origin is Origin.PARENT)
         if found.origin is Origin.SURVIVOR:
             self._reaching.append((shard, found.end))
         end = min(found.end, limit, HASH_SPACE if found.archived is None or found.archived.end <= at else found.archived.end)
         self._planned[shard] = replace(found, end=end)
         return end
+
+    def _archived_parent(self, at: int) -> str:
+        """A caution if the documents from this hash on are in the archive of another shard, from before their split."""
+        for shard, histories in self._sources.archived.items():
+            if any(each.complete and each.start < at < each.end for each in histories):
+                return (
+                    f"the archive has its documents in shard {shard}, from before a split; only moot backup restore reads them"
+                )
+        return ""
 
     def _cede(self, child: ShardId, at: int, *, creates: bool) -> None:
         """The survivors that reach beyond a boundary give up the hashes from there. The nearest one may create the child."""

@@ -117,6 +117,13 @@ class Sources:
         if source is not None and (history is None or history.continues(replicas[source])):
             return replace(self._from_survivor(shard, source), start=start, archived=history)
         if history is not None:
+            for node, replica in replicas.items():
+                if replica.newness > history.newness:
+                    raise NothingSurvives(
+                        f"{node} has more of shard {shard} than the archive, but cannot serve ({replica.unwell}): restart it; "
+                        "to give up that copy, stop the node and name it as lost",
+                        shards=shard,
+                    )
             return replace(self.empty(shard, start), origin=Origin.ARCHIVE, end=history.end, archived=history)
         if replicas:
             what = "; ".join(f"{node}: {replica.unwell}" for node, replica in replicas.items())

@@ -81,7 +81,7 @@ class ArchivedReplicas:
         lost = ReplicaId(max(record.highest, highest_of(replica.raft.configuration), order.replica) + 1)
         places = ((replica.replica, replica.node), (lost, min(self._context.barred)))
         configuration = Configuration((lost,), (replica.replica,), (), lost, places, base.lineage.forks, base.lineage.lines)
-        term = max(replica.raft.term, base.term)
+        term = Term(max(replica.raft.term, base.term) + 1)  # the replica may have voted in its term
         replica.stored.write([], base.through, turn)
         held.stop(order.shard)
         erase_history(order.shard, turn.batch)  # it may be of another line, or have documents that were erased since
