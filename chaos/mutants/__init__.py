@@ -2,6 +2,7 @@
 
 mutant.py          a planted bug, and the patch that plants it
 reach.py           the seeds in which a bug can show
+disaster_reach.py  the same for the seeds with disasters
 meant.py           the checkers that are meant to find it
 hunt.py            runs seeds with a bug planted until a checker reports it
 results.py         keeps results in a file, and prints them as a table
@@ -43,6 +44,7 @@ settings.py        what owners set for their spaces
 clients.py         the client's half of the session protocol
 letting_in.py      who is let in
 tracing.py         steps of traced commands
+disasters.py       halts and replaced archives, in the seeds with disasters
 
 Each bug was found in some other system, or is a known trap of Raft, or once was a bug of Moot. README.md beside this file says
 which is which, and which bugs cannot be planted.
@@ -59,6 +61,7 @@ from chaos.mutants import (
     clients,
     connections,
     consensus,
+    disasters,
     documents,
     elections,
     files,
@@ -137,4 +140,5 @@ CATALOGUE: tuple[Mutant, ...] = (
     *clients.MUTANTS,
     *letting_in.MUTANTS,
     *tracing.MUTANTS,
+    *disasters.MUTANTS,
 )

@@ -20,8 +20,9 @@ from typing import Any
 from chaos.mutants import CATALOGUE
 from chaos.mutants.meant import MEANT
 from chaos.mutants.mutant import Mutant
+from chaos.sim.batch import Suite
 from chaos.sim.run import Outcome, run
-from chaos.sim.scenario import Scenario, draw
+from chaos.sim.scenario import Scenario
 
 MUTANTS: dict[str, Mutant] = {mutant.name: mutant for mutant in CATALOGUE}
 assert len(MUTANTS) == len(CATALOGUE), "two planted bugs have the same name"
@@ -76,10 +77,10 @@ def hunt(name: str, first: int = 1, seeds_max: int = SEEDS_MAX) -> Caught:
         if not outcome.failed:
             continue
         seed = scenario.seed
-        if fails_by_itself(seed):
+        if fails_by_itself(seed, mutant.reach.suite):
             sick.append(seed)
             continue
-        if outcome.checker not in MEANT[mutant.layer]:
+        if outcome.checker not in ((mutant.checker,) if mutant.checker else MEANT[mutant.layer]):
             stumbled.append(seed)
             continue
         taken_s = time.process_time() - began
@@ -89,13 +90,13 @@ def hunt(name: str, first: int = 1, seeds_max: int = SEEDS_MAX) -> Caught:
 
 def _reaching(mutant: Mutant, first: int, seeds_max: int) -> Iterator[Scenario]:
     """The scenarios of the seeds from `first` on in which the bug can show."""
-    return filter(mutant.reach.reaches, map(draw, range(first, first + DRAWN_PER_SEED_MAX * seeds_max)))
+    return filter(mutant.reach.reaches, map(mutant.reach.suite.draw, range(first, first + DRAWN_PER_SEED_MAX * seeds_max)))
 
 
 @lru_cache(VERDICTS_KEPT)
-def fails_by_itself(seed: int) -> bool:
+def fails_by_itself(seed: int, suite: Suite) -> bool:
     """Whether a seed fails without a planted bug."""
-    return run(draw(seed)).failed
+    return run(suite.draw(seed)).failed
 
 
 def _raised_itself(mutant: Mutant, outcome: Outcome) -> bool:

@@ -56,4 +56,5 @@ MEANT: Final[dict[str, tuple[str, ...]]] = {
     "clients": ("exactly once", "order", "answers", "hanging", "liveness"),
     "letting_in": ("access",),
     "tracing": ("traces",),
+    "disasters": ("owners", "states", "meanings", "losses", "repairs", "archives"),
 }

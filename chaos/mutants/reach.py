@@ -15,6 +15,7 @@ from dataclasses import dataclass
 
 from chaos.checkers import own_writes
 from chaos.sim import faults, remains
+from chaos.sim.batch import ORDINARY, Suite
 from chaos.sim.days import Story
 from chaos.sim.fault_plan import COSTLY
 from chaos.sim.faults import Fault
@@ -31,10 +32,14 @@ READS_MANY = 150
 
 @dataclass(frozen=True, slots=True)
 class Reach:
-    """name: what the seeds have, as the table of results says it. reaches: whether a scenario has it."""
+    """name: what the seeds have, as the table of results says it. reaches: whether a scenario has it.
+
+    suite: draws the scenarios.
+    """
 
     name: str
     reaches: Callable[[Scenario], bool]
+    suite: Suite = ORDINARY
 
 
 def _faulty(name: str, *kinds: type[Fault]) -> Reach:

@@ -167,7 +167,7 @@ def shrink(
 
     if mutant and mutant not in MUTANTS:
         raise WrongUsage(f"there is no mutant {mutant!r}", next_step="moot chaos mutants")
-    suite = _suite(disasters=disasters)
+    suite = MUTANTS[mutant].reach.suite if mutant and not disasters else _suite(disasters=disasters)
     scenario = suite.draw(seed)
     with MUTANTS[mutant].planted() if mutant else nullcontext(), progress("runs", runs) as advance:
         try:
@@ -278,6 +278,8 @@ def _how_caught(one: Caught) -> str:
 
 
 def _show_mutants(found: list[Caught], seconds: float) -> None:
+    from chaos.mutants.hunt import MUTANTS
+
     shown = table("planted bug", "caught by", ">seeds", ">seconds", "story")
     for one in found:
         by = styled(one.checker, "green") if one.caught else styled("missed", "red")
@@ -290,5 +292,6 @@ def _show_mutants(found: list[Caught], seconds: float) -> None:
     if counts:
         slowest = max(caught, key=lambda one: one.seeds)
         say(f"seeds until then: median {counts[len(counts) // 2]}, at most {slowest.seeds} ({slowest.name})", "dim")
-    for seed in sorted({seed for one in found for seed in one.sick}):
-        say(styled(f"seed {seed} fails without any bug planted:", "red") + f" moot chaos sim --seed {seed}")
+    sick = {(seed, MUTANTS[one.name].reach.suite.replay_command(seed)) for one in found for seed in one.sick}
+    for seed, replay in sorted(sick):
+        say(styled(f"seed {seed} fails without any bug planted:", "red") + f" {replay}")

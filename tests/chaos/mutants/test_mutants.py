@@ -52,6 +52,19 @@ def test_a_planted_bug_is_found(layer: str) -> None:
     assert caught.checker
 
 
+def test_a_disaster_shows_a_planted_bug_to_its_checker():
+    """The hunt begins at the seed that last found the bug, and continues if the code has changed that run."""
+    caught = hunt("new_archive_counts_as_complete", 28, 10)
+    assert (caught.caught, caught.checker) == (True, "archives")
+
+
+def test_only_the_checker_that_a_bug_names_catches_it(monkeypatch):
+    monkeypatch.setattr(hunting, "run", judged("broken", "repairs"))
+    monkeypatch.setattr(hunting, "fails_by_itself", lambda seed, suite: False)
+    assert hunt("halt_without_a_remedy", 1, 1).caught
+    assert not hunt("new_archive_counts_as_complete", 1, 1).caught
+
+
 def judged(violation: str, checker: str) -> Callable[[Scenario], Outcome]:
     """Stands for `run`, and ends each run with this verdict."""
     return lambda scenario: Outcome(scenario.seed, violation, checker, 0, 0.0, 0.0, "", {}, {})
@@ -61,7 +74,7 @@ def judged(violation: str, checker: str) -> Callable[[Scenario], Outcome]:
 def caught_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """Every seed fails with a planted bug, and none without one. So tests about results need no simulation."""
     monkeypatch.setattr(hunting, "run", judged("broken", "equal replicas"))
-    monkeypatch.setattr(hunting, "fails_by_itself", lambda seed: False)
+    monkeypatch.setattr(hunting, "fails_by_itself", lambda seed, suite: False)
 
 
 def test_a_bug_that_no_checker_sees_is_reported_as_missed(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -87,7 +100,7 @@ def test_a_seed_that_fails_without_the_bug_does_not_catch_it(monkeypatch: pytest
 @pytest.mark.parametrize("checker", ["exceptions", "balances"])
 def test_a_checker_that_is_not_meant_for_a_bug_does_not_catch_it(checker: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(hunting, "run", judged("broken", checker))
-    monkeypatch.setattr(hunting, "fails_by_itself", lambda seed: False)
+    monkeypatch.setattr(hunting, "fails_by_itself", lambda seed, suite: False)
     told = hunt("time_read_at_apply", 1, 3)
     assert (told.caught, told.stumbled) == (False, (1, 2, 3))
 
@@ -179,7 +192,8 @@ def test_results_come_in_the_order_of_the_names(monkeypatch: pytest.MonkeyPatch)
 
 def test_the_command_fails_when_one_is_missed(tmp_path: Path) -> None:
     """This bug needs dozens of seeds, and the hunt may run one. It runs in a process of its own."""
-    missed = called("chaos", "mutants", "--only", "completion_of_a_replaced_write_counts", "--seeds-max", "1", cwd=tmp_path)
+    options = ("--only", "completion_of_a_replaced_write_counts", "--first", "2", "--seeds-max", "1")
+    missed = called("chaos", "mutants", *options, cwd=tmp_path)
     assert missed.code == 1
     assert "missed" in missed.out
     assert "0 of 1" in missed.out
