@@ -9,6 +9,7 @@ soak.py            these stories for minutes or hours beside many viewers: `--mi
 audience.py        the slow load of a soak
 full_disks.py      clients of a cluster whose disks are filled and emptied: `moot chaos disks`
 small_disks.py     these disks, and the program that fills them
+drill/             disasters and their repair: `moot chaos drill`
 viewers.py         the process with its viewers, each with a session of its own
 tally.py           the document type that they use
 pauses.py          which fault explains why somebody had to wait

@@ -140,6 +140,7 @@ COMMANDS: Final[dict[str, Listed | Group]] = {
             "chaos_days": "days",
             "chaos_live": "live",
             "chaos_disks": "disks",
+            "chaos_drill": "drill",
         },
     ),
     "authority": Group("Access", "Manage who vouches for the users of a secure cluster.", {"authority": "add remove"}),

@@ -1,0 +1,57 @@
+"""The terminal of a drill's operator: it runs `moot` commands as processes, and shows them with their output."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import signal
+import tempfile
+from collections.abc import Callable, Collection, Sequence
+from pathlib import Path
+
+from chaos.live.drill.writers import DrillFailed
+from chaos.live.processes import until
+from cluster.cli.launcher import LAUNCHER
+from cluster.cli.local import environment_of_children
+
+
+class Terminal:
+    """tell: shows one line. manual: whether a person types the repairs. addresses: the nodes that commands talk to."""
+
+    def __init__(self, folder: Path, tell: Callable[[str], None], *, manual: bool) -> None:
+        self._folder = folder
+        self._manual = manual
+        self.tell = tell
+        self.addresses: Sequence[str] = ()
+
+    async def repair(self, *commands: str) -> None:
+        """Run the commands of a repair, or ask the person to run them. Raises DrillFailed."""
+        if self._manual:
+            self.tell("Your turn. Type this in another terminal:")
+            for line in (f"export MOOT_ADDRESS={','.join(self.addresses)}", *commands):
+                self.tell(f"    {line}")
+            return
+        for command in commands:
+            await self.run(command)
+
+    async def run(self, command: str, codes: Collection[int] = (0,)) -> None:
+        """Run a command line that begins with `moot`. Raises DrillFailed for other exit codes, and NotReached if it hangs."""
+        self.tell(f"$ {command}")
+        environment = environment_of_children() | {"MOOT_ADDRESS": ",".join(self.addresses)}
+        with tempfile.TemporaryFile("w+") as output, tempfile.TemporaryFile() as no_input:
+            files = no_input.fileno(), output.fileno(), output.fileno()
+            child = LAUNCHER.start(shlex.split(command)[1:], self._folder, environment, *files)
+
+            async def has_ended() -> bool:
+                return child.poll() is not None
+
+            try:
+                await until(has_ended, f"`{command}` ends")
+            finally:
+                if (code := child.poll()) is None:
+                    os.kill(child.pid, signal.SIGKILL)
+                output.seek(0)
+                for line in output:
+                    self.tell(f"  {line}".rstrip())
+        if code not in codes:
+            raise DrillFailed(f"`{command}` failed with exit code {code}")

@@ -1,0 +1,57 @@
+"""`moot chaos drill`: rehearses disasters and their repair on a throwaway cluster."""
+
+from __future__ import annotations
+
+import asyncio
+import tempfile
+from dataclasses import asdict
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from cluster.cli.output import Exit, WrongUsage, command, if_json, say, styled, wants_json
+from cluster.overview.words import counted
+
+
+@command
+def drill(
+    disasters: Annotated[
+        list[str] | None,
+        typer.Argument(help="halt, archive, majority or everything. Default: all of them.", metavar="[DISASTER]..."),
+    ] = None,
+    manual: Annotated[bool, typer.Option("--manual", help="Type the repairs yourself, in another terminal.")] = False,
+    timeout: Annotated[float, typer.Option("--timeout", help="Seconds to wait for a repair.", min=1)] = 300,
+) -> Exit:
+    """Rehearse disasters and their repair on a throwaway cluster.
+
+    It starts three nodes with an archive in a temporary folder, and writes to every shard. For each disaster it shows `moot
+    status` and runs the repair. Then every shard must accept commands, and acknowledged commands may be missing only as
+    announced, in a higher epoch. It touches no other cluster. The disasters come in this order:
+
+    - halt: a command crashes every node that applies it.
+    - archive: the archive is emptied.
+    - majority: two of the three nodes are lost with their disks.
+    - everything: all nodes are lost with their disks.
+
+    Exit codes: 0 every repair was verified. 1 a repair failed, or did not happen in time. 2 the command line is wrong.
+
+    Example: moot chaos drill majority --manual
+    """
+    from chaos.live.drill.disasters import DISASTERS
+    from chaos.live.drill.run import run_drill
+
+    names = disasters or list(DISASTERS)
+    if unknown := [name for name in names if name not in DISASTERS]:
+        choices = f"choose from {', '.join(DISASTERS)}"
+        raise WrongUsage(f"there is no disaster {unknown[0]!r}", state="nothing was started", next_step=choices)
+    if manual and wants_json():
+        raise WrongUsage("--json hides the instructions of --manual", state="nothing was started", next_step="omit one of them")
+    with tempfile.TemporaryDirectory(prefix="moot-drill-") as folder:
+        report = asyncio.run(run_drill(Path(folder), names, say, manual=manual, patience_s=timeout))
+    if_json({"passed": not report.failure, **asdict(report)})
+    if report.failure:
+        say(styled("failed:", "red") + f" {report.failure}")
+        return Exit.NO
+    say(styled("passed:", "green") + f" {counted(len(report.survived), 'disaster')} repaired")
+    return Exit.DONE
