@@ -106,16 +106,24 @@ class Sources:
         replicas = self.replicas(shard)
         source = _best_survivor(replicas)
         survivor = None if source is None else replicas[source]
-        usable = [
+        newer = [
             each
             for each in self.archived.get(shard, ())
-            if each.start == start
-            and (survivor is None or each.newness > survivor.newness)
-            and ((survivor is not None and each.continues(survivor)) or (each.complete and loads and self.ceilings is not None))
+            if each.start == start and (survivor is None or each.exceeds(survivor))
+        ]
+        usable = [
+            each
+            for each in newer
+            if (survivor is not None and each.continues(survivor)) or (each.complete and loads and self.ceilings is not None)
         ]
         history = max(usable, key=lambda each: each.newness, default=None)
         if source is not None and (history is None or history.continues(replicas[source])):
-            return replace(self._from_survivor(shard, source), start=start, archived=history)
+            found = replace(self._from_survivor(shard, source), start=start, archived=history)
+            if history is None and newer and not found.caution:
+                last = max(newer, key=lambda each: each.newness).last_index
+                sure = f"{source} is only sure of those up to {found.commit_index}"
+                return replace(found, caution=f"the archive has entries up to {last}, but they cannot be used: {sure}")
+            return found
         if history is not None:
             for node, replica in replicas.items():
                 if replica.newness > history.newness:

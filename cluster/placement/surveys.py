@@ -115,6 +115,10 @@ class ArchivedHistory:
     def newness(self) -> Newness:
         return self.line, self.last_term, self.last_index
 
+    def exceeds(self, replica: SurvivingReplica) -> bool:
+        """Whether it may have an entry that a replica lacks. The last term of an idle shard can be unknown."""
+        return self.newness > replica.newness and (self.line, self.last_index) > (replica.line, replica.commit_index)
+
     def continues(self, replica: SurvivingReplica) -> bool:
         """Whether the entries overlap with a replica's log, or follow an entry that it knows to be committed."""
         return self.line == replica.line and self.first_index <= max(replica.last_index, replica.commit_index + 1)

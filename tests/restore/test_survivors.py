@@ -8,15 +8,20 @@ from typing import Any
 import pytest
 
 from cluster.errors import QuorumStands, StaleConfiguration
-from cluster.ids import LogIndex, NodeId, ShardId, Term
+from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
+from cluster.placement.recovery import plan_recovery
+from cluster.placement.recovery_plan import Origin, ShardRecovery
+from cluster.placement.surveys import Ceilings, ShardStart, Survey, SurvivingReplica
 from cluster.raft.messages import Run
 from cluster.restore.catalog import Archive, read_catalog
-from cluster.restore.survivors import PORTION_BYTES, portions
+from cluster.restore.survivors import PORTION_BYTES, archived_histories, missing_past, portions
 from cluster.session.operations import Kind
-from tests.pump.archiving.store import Store, add, shard_of, started
+from cluster.shardmap.hashing import HASH_SPACE
+from tests.pump.archiving.store import SHARD, Store, add, shard_of, started
 from tests.pump.recoveries import names, recover
 from tests.pump.world import World
 from tests.restore.restored import record
+from tests.restore.test_catalog import CLUSTER, Bucket
 
 
 def cut_off(world: World, survivor: NodeId) -> None:
@@ -66,6 +71,77 @@ def test_a_survivor_that_missed_much_gets_it_from_the_archive(had: str) -> None:
     assert catch_up(store, survivor, lost)[shard] >= 31
     assert catch_up(store, survivor, lost) == {}
     assert {key: record(world, key) for key in ("a", "later")} == before
+
+
+def planned_from(bucket: Bucket, last_index: int, commit_index: int = 0) -> ShardRecovery:
+    """The plan for shard 1, whose only survivor has a log that ends at `last_index`."""
+    voters, archive = tuple(sorted(names("n1", "n2", "n3"))), Archive(bucket, CLUSTER)
+    ends, known, zero = LogIndex(last_index), LogIndex(commit_index), LogIndex(0)
+    replica = SurvivingReplica(SHARD, Term(1), Term(1), ends, known, voters, (), ReplicaId(3), "", zero, HASH_SPACE)
+    starts, ceilings = (ShardStart(SHARD, 0, True),), Ceilings(ReplicaId(3), Term(1), 1)
+    survey = Survey(
+        voters[2], names(), names(), names(*voters), (replica,), 1, {SHARD: voters}, names(), zero, starts, ceilings
+    )
+    histories = archived_histories(archive, read_catalog(archive, whole=True), {SHARD: 0})
+    (order,) = plan_recovery([survey], names("n1", "n2"), archived=[each for each in histories if each.shard == SHARD]).shards
+    return order
+
+
+def missing(bucket: Bucket, order: ShardRecovery) -> Any:
+    archive = Archive(bucket, CLUSTER)
+    return missing_past(archive, read_catalog(archive, whole=True), order)
+
+
+def idle() -> Bucket:
+    """An archive in which shard 1 ends with entry 9, in an old object. The newest object only says how far the shard is."""
+    bucket = Bucket()
+    for day in range(6):
+        bucket.log(10 * day + 1, 10 * day + 10, 0, day=day)
+    bucket.base(50, 50, shard=0, day=5)
+    bucket.log(1, 9, node="n2")
+    bucket.base(9, 9)
+    bucket.log(10, 9, day=5)
+    return bucket
+
+
+def test_a_survivor_with_the_last_entry_of_an_idle_shard_needs_nothing_from_the_archive() -> None:
+    """Also after a restart, when the replica does not know what is committed."""
+    order = planned_from(idle(), 9)
+    assert (order.origin, order.archived) == (Origin.SURVIVOR, None)
+
+
+def test_older_objects_continue_the_survivor_of_an_idle_shard() -> None:
+    order = planned_from(idle(), 7, commit_index=5)
+    assert (order.origin, order.kept) == (Origin.SURVIVOR, (0, 9))
+    assert [(each.first, each.last) for each in missing(idle(), order)] == [(7, 9)]
+
+
+def test_a_survivor_that_knows_an_idle_shard_to_be_committed_needs_no_base_at_its_end() -> None:
+    bucket = Bucket()
+    bucket.base(5, 5)
+    bucket.log(10, 9)
+    order = planned_from(bucket, 9, commit_index=9)
+    assert (order.origin, order.kept) == (Origin.SURVIVOR, (0, 9))
+    assert (order.needs_loading, order.caution) == (False, "")
+    assert "n3 is only sure of those up to 8" in planned_from(bucket, 9, commit_index=8).caution
+
+
+def test_a_base_replaces_a_survivor_that_the_archived_entries_do_not_continue() -> None:
+    bucket = Bucket()
+    bucket.base(20, 20)
+    bucket.log(21, 30)
+    order = planned_from(bucket, 7, commit_index=7)
+    assert (order.origin, order.kept) == (Origin.ARCHIVE, (0, 30))
+    past = missing(bucket, order)
+    assert (past.point, [(each.first, each.last) for each in past.entries]) == (20, [(21, 30)])
+
+
+def test_a_gap_between_the_survivor_and_the_archive_is_named() -> None:
+    bucket = Bucket()
+    bucket.log(21, 30)
+    order = planned_from(bucket, 7, commit_index=7)
+    assert (order.origin, order.kept) == (Origin.SURVIVOR, (0, 7))
+    assert "the archive has entries up to 30" in order.caution
 
 
 def test_entries_are_sent_in_portions() -> None:
