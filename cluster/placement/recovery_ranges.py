@@ -37,7 +37,7 @@ def plan_ranges(sources: Sources, unused: ShardId, only: frozenset[ShardId]) -> 
     InvalidRequest if the plan needs more than a survivor's release can do, and StaleConfiguration while a shard with a quorum
     has yet to split off a range that has no survivor.
     """
-    if any(shard not in sources.starts for shard in sources.held if shard != SYSTEM_SHARD):
+    if not sources.starts or any(shard not in sources.starts for shard in sources.held if shard != SYSTEM_SHARD):
         return _without_ranges(sources, only)
     kept: set[ShardId] = set()
     while True:
