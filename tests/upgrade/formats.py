@@ -83,6 +83,9 @@ _SINCE_4 = {
     "divergence reports": "0.4.0: older releases neither read nor write them, and forget reports when they restart",
     "Archived.archive": "0.4.0: an older node drops it, so the next newer leader starts over with that shard",
     "Archived.files_checked": "0.4.0: likewise",
+    "Decisions.next_shard": "0.4.0: left out until the system shard is recovered; after that, older releases are refused",
+    "Recover.next_shard": "0.4.0: sent only while all surviving nodes know it; after that, older releases are refused",
+    "Recover.version": "0.4.0: likewise",
     "command require": "0.4.0: sent only while all nodes know it; after that, older releases are refused",
 }
 ADDED: Mapping[str, Mapping[str, str]] = {
@@ -167,6 +170,14 @@ def is_added(release: str, name: str) -> bool:
     """Whether this release does not know something that today's code has."""
     return any(fnmatchcase(name, pattern) for pattern in ADDED.get(release, ()))
 
+
+WIDENED: Mapping[str, Mapping[str, tuple[str, str]]] = {
+    release: dict.fromkeys(("Divided", "Place", "Row", "SplitRequest"), ("le 16384)", "le 4294967295)"))
+    for release in ("0.1.0", "0.2.0", "0.3.0")
+}
+"""By release and type, a bound as it was and as it is. Shard ids exceed the old bound only after a recovery of the system
+shard, and older releases are refused from then on.
+"""
 
 RENAMED: Mapping[str, Mapping[str, str]] = {
     "0.1.0": {
@@ -509,7 +520,7 @@ def _first_rows(entries: str) -> Iterator[Format]:
 
 def _isolations(entries: str) -> Iterator[Format]:
     """Isolations in a shard's log; not in releases before 0.4."""
-    with suppress(AttributeError):
+    with suppress(AttributeError, ImportError):
         entry, encode = at(f"{entries}:IsolatingEntry"), at(f"{entries}:encode_entry")
         yield Format("isolating entry", LOG, entry, encode, at(f"{entries}:decode_entry"))
         yield _packed("isolation note", STORE, "cluster.shard.isolations:IsolationNote")

@@ -31,7 +31,7 @@ from cluster.replay.verify import replay
 from cluster.storage.engine import Batch, Family
 from cluster.storage.memory import MemoryEngine
 from cluster.v1 import admin_pb2
-from tests.upgrade.formats import ENUMERATIONS, FAMILIES, INTERNAL, PEER, RENAMED, Format, at, formats, is_added
+from tests.upgrade.formats import ENUMERATIONS, FAMILIES, INTERNAL, PEER, RENAMED, WIDENED, Format, at, formats, is_added
 from tests.upgrade.record import (
     DOCUMENT,
     OWNER,
@@ -67,6 +67,8 @@ def still_read(release: str, known: Sequence[Format]) -> list[Format]:
 def changes(release: str, known: Sequence[Format]) -> list[str]:
     """What is encoded in another way than in a release, although its version is still read."""
     recorded = read_paragraphs((SAMPLES / release / "types.txt").read_text())
+    for title, (old, new) in WIDENED.get(release, {}).items():
+        recorded[title] = [line.replace(old, new) for line in recorded[title]]
     today = described(still_read(release, known), RENAMED.get(release, {}), functools.partial(is_added, release))
     found = [f"{title}: {release} has no such format" for title in today if title not in recorded]
     for title, lines in today.items():

@@ -61,6 +61,7 @@ ADDED: Final = {
     "ReadHistory": {"commands.asks_bytes_max": 2},
     "ListAccess": {"authorities.client_id": 2, "authorities.reach": 2, "grants.authority": 2},
     "ListDivergences": {"divergences.next_epoch": 3},
+    "ListRecoveries": {"recoveries.shards.line": 3, "recoveries.shards.vacated": 3, "recoveries.shards.cessions": 3},
     "SurveyReplicas": {
         "replicas.end": 2,
         "starts": 2,
