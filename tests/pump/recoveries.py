@@ -16,6 +16,7 @@ from cluster.placement.recovery_plan import RecoveryPlan, ShardRecovery
 from cluster.placement.surveys import Survey
 from cluster.restore.catalog import Archive
 from cluster.session.operations import Operation, Reply
+from cluster.shard.model.epochs import EPOCHS_SKIPPED
 from tests.pump.world import SimulatedNode, World
 
 REASON = "two machines burnt down"
@@ -77,6 +78,14 @@ def recover(world: World, *lost: str, steps: int = 0, store=None, **options) -> 
         run_command(work.carry_out(plan, REASON, on_step), pass_time)
     world.run(5)
     return plan
+
+
+def recovered_epoch(world: World, key: str) -> int:
+    """The first epoch of a document in the line that a recovery of its shard has begun."""
+    shard = survivors(world, names())[0].pump.router.shard_of("tally", key)
+    line = world.leader_of(shard).pump.replicas[shard].raft.configuration.lineage.line
+    assert line > 0, f"shard {shard} was not recovered"
+    return line * EPOCHS_SKIPPED + 1
 
 
 def go_on(world: World, each: ShardRecovery) -> None:

@@ -1,0 +1,122 @@
+"""The recovery planner, on generated histories of splits whose survivors and archive are of random ages."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from itertools import pairwise
+from random import Random
+
+import pytest
+
+from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, Term
+from cluster.placement.recovery import plan_recovery
+from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
+from cluster.placement.surveys import NOWHERE, ArchivedHistory, Ceilings, ShardStart, Survey, SurvivingReplica
+from cluster.shardmap.hashing import HASH_SPACE
+from tests.seeds import first_seed
+
+HISTORIES = 1_000
+LOST = (NodeId("lost1"), NodeId("lost2"), NodeId("lost3"), NodeId("lost4"), NodeId("lost5"))
+CURRENT = (NodeId("current1"), NodeId("current2"))
+"""The nodes with the shards that still have their quorum."""
+Layout = dict[ShardId, tuple[int, int]]
+
+
+@dataclass
+class Disaster:
+    """final: the ranges after the last split. standing: those with a quorum.
+
+    copies: node, shard and range of all other sources; the node is None for the archive.
+    """
+
+    final: Layout
+    standing: Layout
+    copies: list[tuple[NodeId | None, ShardId, int, int]]
+    plan: RecoveryPlan
+
+
+def layouts(random: Random) -> list[Layout]:
+    """The ranges of all shards after each split. The position in the list is an age."""
+    found: list[Layout] = [{ShardId(1): (0, HASH_SPACE)}]
+    for at in random.sample(range(1, HASH_SPACE), random.randint(1, 5)):
+        now = found[-1]
+        parent, (start, end) = next(each for each in now.items() if each[1][0] < at < each[1][1])
+        found.append({**now, parent: (start, at), ShardId(len(now) + 1): (at, end)})
+    return found
+
+
+def survey(
+    node: NodeId, history: list[Layout], age: int, map_age: int, held: list[ShardId], voters: tuple[NodeId, ...]
+) -> Survey:
+    def replica(shard: ShardId, index: int, end: int, nodes: tuple[NodeId, ...]) -> SurvivingReplica:
+        last = LogIndex(index + 1)
+        return SurvivingReplica(shard, Term(1), Term(1), last, last, nodes, (), ReplicaId(9), "", NOWHERE, end)
+
+    replicas = [replica(SYSTEM_SHARD, map_age, 0, (node, *LOST))]
+    replicas += [replica(shard, age, history[age][shard][1], voters) for shard in held]
+    mapped = {SYSTEM_SHARD: (0, 0), **history[map_age]}
+    starts = tuple(ShardStart(shard, (history[age] | mapped)[shard][0], shard in mapped) for shard in {*mapped, *held})
+    nobody, holders, ceilings = frozenset[NodeId](), dict.fromkeys(mapped, LOST[:3]), Ceilings(ReplicaId(9), Term(1), map_age)
+    return Survey(node, nobody, nobody, frozenset(LOST), tuple(replicas), map_age, holders, nobody, NOWHERE, starts, ceilings)
+
+
+def disaster(seed: int) -> Disaster:
+    random = Random(seed)
+    history = layouts(random)
+    newest = len(history) - 1
+    standing = {shard: owned for shard, owned in history[newest].items() if random.random() < 0.25}
+    surveys = [survey(node, history, newest, random.randint(0, newest), [*standing], (*CURRENT, LOST[0])) for node in CURRENT]
+    copies, archived = [], []
+    for number in range(random.randint(0, 3)):
+        node, age = NodeId(f"stale{number}"), random.randint(0, newest)
+        held = [shard for shard in history[age] if shard not in standing and random.random() < 0.5]
+        surveys.append(survey(node, history, age, random.randint(0, age), held, (node, *LOST[:2])))
+        copies += [(node, shard, *history[age][shard]) for shard in held]
+    if random.random() < 0.5:
+        age = random.randint(0, newest)
+        for shard, (start, end) in history[age].items():
+            archived.append(ArchivedHistory(shard, start, end, 0, LogIndex(1 << 62), Term(1), LogIndex(age + 1), 0, True))
+            copies.append((None, shard, start, end))
+    return Disaster(history[newest], standing, copies, plan_recovery(surveys, frozenset(LOST), archived=archived))
+
+
+def test_every_hash_gets_one_owner_under_an_id_of_its_own() -> None:
+    origins = set()
+    for seed in range(first_seed(), first_seed() + HISTORIES):
+        made = disaster(seed)
+        planned = [each for each in made.plan.shards if each.shard != SYSTEM_SHARD]
+        origins |= {each.origin for each in planned}
+        owners = [(each.start, each.end, each.shard) for each in planned]
+        owners = sorted(owners + [(*owned, shard) for shard, owned in made.standing.items()])
+        assert (owners[0][0], owners[-1][1]) == (0, HASH_SPACE), seed
+        assert all(left[0] < left[1] == right[0] for left, right in pairwise(owners)), seed
+        assert len({shard for *_, shard in owners}) == len(owners), seed
+        assert all(made.final[shard][0] == start for start, _, shard in owners if shard in made.final), seed
+    assert origins == set(Origin)
+
+
+def emptied() -> Iterator[tuple[int, Disaster, ShardRecovery]]:
+    """Every range that begins empty, with its seed and its disaster."""
+    for seed in range(first_seed(), first_seed() + HISTORIES):
+        made = disaster(seed)
+        empty = [each for each in made.plan.shards if each.origin is Origin.NOTHING]
+        assert made.plan.dead == tuple(sorted(each.shard for each in empty)), seed
+        yield from ((seed, made, each) for each in empty)
+
+
+def test_no_range_begins_empty_while_its_shard_or_a_chosen_survivor_has_it() -> None:
+    """The documents in the archive of an ancestor are not recovered, and the operator is told of them."""
+    for seed, made, empty in emptied():
+        chosen = {(each.source, each.shard) for each in made.plan.shards if each.origin is Origin.SURVIVOR}
+        for node, shard, start, end in made.copies:
+            if start < empty.end and empty.start < end:
+                assert shard != empty.shard, seed
+                assert (node, shard) not in chosen, seed
+                assert node is not None or "the archive has its documents" in empty.caution, seed
+
+
+@pytest.mark.xfail(reason="the planner reads only the newest survivor of an ancestor", raises=AssertionError)
+def test_no_range_begins_empty_while_any_survivor_has_it() -> None:
+    for seed, made, empty in emptied():
+        assert not any(node and start < empty.end and empty.start < end for node, _, start, end in made.copies), seed

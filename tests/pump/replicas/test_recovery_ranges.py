@@ -1,0 +1,137 @@
+"""Recoveries whose sources are of different ages: afterwards every hash has one owner, with its documents and its code."""
+
+from __future__ import annotations
+
+import base64
+from contextlib import suppress
+
+import pytest
+
+from cluster.errors import RetryableError
+from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
+from cluster.placement.move import Action
+from cluster.placement.recovery import SHARD_IDS_SKIPPED
+from cluster.pump.archiving.config import ArchiveConfig
+from cluster.pump.config import PumpConfig
+from cluster.session.operations import Kind
+from cluster.shardmap.hashing import HASH_SPACE, key_hash
+from tests.pump.archiving.store import Store, add, started
+from tests.pump.moving import move
+from tests.pump.recoveries import recover
+from tests.pump.replicas.test_quorum_recovery import listed, lose
+from tests.pump.world import World, tallies
+from tests.restore import test_restore
+from tests.restore.restored import restored
+
+pytestmark = pytest.mark.slow
+
+PARENT, CHILD = ShardId(1), ShardId(2)
+KEYS = sorted("abcdef", key=lambda key: key_hash("tally", key))
+AT = key_hash("tally", KEYS[3])
+
+
+def served_ranges(world: World) -> list[tuple[int, int]]:
+    replicas = [each for node in world.nodes.values() if node.up for each in node.pump.replicas.values()]
+    return sorted(each.cache.interval for each in replicas if each.serves and each.id != SYSTEM_SHARD)
+
+
+def move_child(world: World, leaving: str, joining: str) -> None:
+    for _ in range(1_000):
+        world.run(10)
+        for node in world.holders(CHILD):
+            with suppress(RetryableError):
+                leads, changes = node.pump.replicas[CHILD].leads, node.pump.changes
+                if leads and changes.move_step(CHILD, NodeId(leaving), NodeId(joining), world.now_ms).action is Action.DONE:
+                    return
+    raise AssertionError("the move does not end")
+
+
+def test_a_survivor_from_before_a_split_cedes_the_range_of_a_child_with_a_quorum() -> None:
+    world, _ = tallies(*KEYS, nodes=5, shards=1, registry=True)
+    world.run(200)
+    world.cut_off("n1")
+    world.run(3_000)
+    world.tell_system_at("n2", "split", {"shard": PARENT, "at": AT})
+    world.run_until(lambda: len(world.holders(CHILD)) == 2)
+    move_child(world, "n1", "n4")
+    move_child(world, "n2", "n5")
+    world.client("n4").result(Kind.SEND, KEYS[-1], "add", {"amount": 7})
+    lose(world, "n2", "n3")
+    world.reconnect()
+    world.run(3_000)
+    assert [each.shard for each in recover(world, "n2", "n3").shards] == [PARENT]
+    world.run(2_000)
+    assert served_ranges(world) == [(0, AT), (AT, HASH_SPACE)]
+    client = world.client("n1")
+    assert listed(client).keys() == set(KEYS)
+    assert client.insist(Kind.READ, KEYS[-1]).payload == b'{"numbers":[0,7]}'
+
+
+def test_archived_commands_come_with_code_that_the_system_shard_has_lost() -> None:
+    world, store, _ = started()
+    store.run(500)
+    world.cut_off("n1")
+    store.run(3_000)
+    before_deploy = max(store.entries(SYSTEM_SHARD))
+    world.tell_system_at("n2", "deploy", {"space": "tally", "bundle": base64.b64encode(b"tally 2").decode()})
+    store.run(1_000)
+    add(world.client("n2"), store, 3)
+    store.run(500)
+    test_restore.lose(store, SYSTEM_SHARD, before_deploy)
+    test_restore.forget_bases(store, SYSTEM_SHARD, before_deploy)
+    lose(world, "n2", "n3")
+    recover(world, "n2", "n3", store=store)
+    store.run(2_000)
+    client = world.client("n1")
+    assert client.insist(Kind.SEND, "a", "add", {"amount": 2}).failure is None
+    assert client.insist(Kind.READ, "a").payload == b'{"numbers":[0,1,1,1,2]}'
+
+
+def test_the_archive_restores_both_halves_of_a_shard_that_was_split_after_its_survivor_was_replaced() -> None:
+    world, _ = tallies(*KEYS, nodes=4, shards=1, registry=True, pump=PumpConfig(archive=ArchiveConfig(every_ms=100)))
+    store = Store(world)
+    store.run(500)
+    world.cut_off("n1")
+    store.run(3_000)
+    move(world, "n1", "n4")
+    world.tell_system_at("n2", "split", {"shard": PARENT, "at": AT})
+    store.run(2_000)
+    for key in KEYS:
+        assert world.client("n2").insist(Kind.SEND, key, "add", {"amount": 7}).failure is None
+    store.run(1_000)
+    lose(world, "n2", "n3", "n4")
+    assert recover(world, "n2", "n3", "n4", store=store).dead == ()
+    assert served_ranges(world) == [(0, AT), (AT, HASH_SPACE)]
+    for key in KEYS:
+        assert world.client("n1").insist(Kind.READ, key).payload == b'{"numbers":[0,7]}'
+
+
+def test_the_id_of_a_lost_child_is_not_given_to_another_range(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The archive still has the lost child, and a restore to an earlier moment needs it."""
+    world, store, client = started()
+
+    def split(node: str, shard: int, at: int) -> ShardId:
+        world.tell_system_at(node, "split", {"shard": shard, "at": at})
+        store.run(3_000)
+        return next(each.shard for each in world.nodes[NodeId(node)].pump.router.map.shards if each.start == at)
+
+    test_restore.fill(client, store, 1)
+    store.run(500)
+    survivor = world.nodes[NodeId("n1")]
+    client = world.go_on_without(survivor)
+    lost_child = split("n2", 1, HASH_SPACE // 4)
+    test_restore.fill(client, store, 2, first=2)
+    store.run(500)
+    before, at_ms = {key: client.result(Kind.READ, key) for key in test_restore.KEYS}, world.wall_ms
+    lose(world, "n2", "n3")
+    survivor.boot()
+    store.run(1_000)
+    recover(world, "n2", "n3", dated=True)
+    store.run(1_000)
+    new_child = split("n1", 2, HASH_SPACE // 4 * 3)
+    assert new_child > lost_child
+    assert new_child % SHARD_IDS_SKIPPED == 0
+    send = World.send  # the restored world has none of the old nodes
+    monkeypatch.setattr(World, "send", lambda self, one, to, *rest: to not in self.nodes or send(self, one, to, *rest))
+    after = restored(store, at_ms=at_ms).client()
+    assert {key: after.result(Kind.READ, key) for key in before} == before
