@@ -299,7 +299,7 @@ def cluster_of(**row: Any) -> dict[str, Any]:
     names += ("version", "python_version")
     node = {"node_id": "n1", "state": "alive", "gateway_address": "h:1", **dict.fromkeys(names), **row}
     lists = ("shards_without_quorum", "shards_leaderless", "shards_under_replicated", "halted", "unreachable")
-    lists += ("replicas_lagging", "peer_problems", "recent_work", "expiries")
+    lists += ("replicas_lagging", "peer_problems", "recent_work", "expiries", "voters_missing", "recovery_unfinished")
     placement: dict[str, Any] = {"standstill": None, "automatic": True, "shards": [], "remaining_ms": None}
     return {
         **{name: [] for name in lists},
@@ -399,3 +399,18 @@ def test_the_most_urgent_finding_comes_first() -> None:
 
 def test_sizes_are_readable() -> None:
     assert [size(each) for each in (0, 300 << 20, 5 * GB // 2, 3 << 40)] == ["0 bytes", "300 MiB", "2.5 GiB", "3.0 TiB"]
+
+
+@pytest.mark.parametrize(
+    ("missing", "command"), [(["n2", "n3"], "moot shards recover --lost n2,n3 --dry-run"), ([], "moot shards list")]
+)
+def test_a_lost_quorum_is_a_finding_with_the_command_that_plans_its_recovery(missing: list[str], command: str) -> None:
+    """A node of release 0.3 does not name the missing voters."""
+    (found,) = findings({**cluster_of(), "shards_without_quorum": [1], "voters_missing": missing}, 0)
+    assert (found["severity"], found["about"]) == ("error", "quorum")
+    assert found["next"].endswith(command)
+
+
+def test_an_unfinished_recovery_is_a_finding_with_the_command_that_continues_it() -> None:
+    (found,) = findings({**cluster_of(), "recovery_unfinished": ["n2", "n3"]}, 0)
+    assert (found["severity"], found["next"]) == ("error", "continue it: moot shards recover --lost n2,n3 --dry-run")

@@ -5,6 +5,7 @@ not heard comes from the archive.
 from __future__ import annotations
 
 import shutil
+import time
 from pathlib import Path
 
 from chaos.live.processes import LiveCluster, until
@@ -77,6 +78,7 @@ async def test_one_of_three_nodes_recovers_all_shards_and_gets_new_replicas(tmp_
             assert (refused.code, refused.json["error"]["reason"]) == (Exit.REFUSED, "LOSS_INCOMPLETE")
             planned = await run_moot(live, "shards", "recover", *LOST, "--dry-run")
             assert (planned.code, planned.json["done"]) == (Exit.DONE, False)
+            began_s = int(time.time())
             done = await run_moot(live, "shards", "recover", "--unsafe", *LOST, "--archive", str(archive))
             assert done.code == Exit.DONE, done.out
             assert {each["shard"]: each["source"] for each in done.json["shards"]} == dict.fromkeys(range(4), "n1")
@@ -89,7 +91,9 @@ async def test_one_of_three_nodes_recovers_all_shards_and_gets_new_replicas(tmp_
         for key in keys:
             held = await live.converged("counter", key, 3)
             assert len(held) == 3
-            assert {each.position.epoch for each in held.values()} == {EPOCHS_SKIPPED + 1}
+            (epoch,) = {each.position.epoch for each in held.values()}
+            line, within = divmod(epoch, EPOCHS_SKIPPED)
+            assert (line >= began_s, within) == (True, 1), "the clock numbers the new line"
 
 
 async def restart_lost_nodes(live: LiveCluster, *lost: LocalNode) -> None:

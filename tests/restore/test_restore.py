@@ -27,7 +27,7 @@ from cluster.storage.history import StoredCommands
 from cluster.storage.keys import document_of
 from tests.pump.archiving.store import Store, started
 from tests.pump.moving import move
-from tests.pump.recoveries import recover
+from tests.pump.recoveries import recover, recovered_epoch
 from tests.pump.tally import session_id
 from tests.pump.waiting import AnyLoader, Worker, answer, clocks, make, send, view
 from tests.pump.world import Client, World
@@ -68,7 +68,7 @@ def recover_from_the_first(world, store) -> None:
         world.nodes[name].crash()
     world.nodes[NODE].boot()
     store.run(1_000)
-    recover(world, "n2", "n3")
+    recover(world, "n2", "n3", dated=True)
     store.run(500)
 
 
@@ -378,7 +378,7 @@ def crash_and_recover(world: World, store: Store) -> None:
     for name in ("n2", "n3"):
         world.nodes[name].crash()
     store.run(3_000)
-    recover(world, "n2", "n3")
+    recover(world, "n2", "n3", dated=True)
 
 
 @pytest.mark.parametrize("based", [True, False], ids=["with a base of the new line", "without one"])
@@ -390,7 +390,7 @@ def test_a_shard_that_was_recovered_before_comes_back_in_a_later_epoch(based: bo
     client = world.client("n1")
     fill(client, store, 3, first=4)
     store.run(500)
-    new = [name for name in store.names(BASES) if "-0001/" in name]
+    new = [name for name in store.names(BASES) if "-0000/" not in name]
     assert new
     if not based:
         for name in new:
@@ -398,7 +398,8 @@ def test_a_shard_that_was_recovered_before_comes_back_in_a_later_epoch(based: bo
     after = restored(store)
     check_equal(after, world)
     epochs = [each.client("n1").insist(Kind.SEND, "a", "add", {"amount": 1}).epoch for each in (world, after)]
-    assert epochs == [1_000_001, restored_epochs(store) + 1]
+    assert epochs == [recovered_epoch(world, "a"), restored_epochs(store) + 1]
+    assert epochs[0] < epochs[1]
 
 
 def test_a_moment_before_a_recovery_has_what_the_survivor_lacked() -> None:

@@ -68,7 +68,12 @@ async def test_the_page_is_told_what_is_wrong_and_the_command_that_mends_it() ->
         async with dashboard(lambda: places_of(nodes[:1])) as page:
             status = await page.until("status", reachable)
     assert (status["state"], status["findings"][0]["text"]) == ("degraded", "n2 is dead")
-    assert status["findings"][0]["next"] == [{"text": "start it, or find out: "}, {"command": "moot nodes --why n2"}]
+    assert status["findings"][0]["next"] == [
+        {"text": "start it, or find out: "},
+        {"command": "moot nodes --why n2"},
+        {"text": "; if it is gone for good: "},
+        {"command": "moot node decommission n2"},
+    ]
 
 
 async def test_a_cluster_that_does_not_answer_is_a_finding_too() -> None:

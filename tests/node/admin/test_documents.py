@@ -36,7 +36,7 @@ def request(epoch: int = 0, index: int = 0, limit: int = 0) -> dict[str, Any]:
     return {"document": DOCUMENT, "epoch": epoch, "from_index": index, "limit": limit, "with_record": False, "archived": False}
 
 
-@pytest.mark.parametrize(("epoch", "index"), [(5_000_000_000, 0), (0, (1 << 64) - 1)])
+@pytest.mark.parametrize(("epoch", "index"), [((1 << 64) - 1, 0), (0, (1 << 64) - 1)])
 async def test_history_of_an_impossible_position_is_refused(epoch: int, index: int) -> None:
     world = World(shards=1)
     assert world.start().insist(Kind.CREATE, "a").failure is None

@@ -104,6 +104,8 @@ async def status(node: SimulatedNode, **more: Any) -> dict[str, Any]:
     told: dict[str, Any] = {
         "cluster_id": "",
         "started_ms": 0.0,
+        "monotonic_ms": lambda: node.world.now_ms,
+        "wall_ms": lambda: node.world.wall_ms,
         "nodes": lambda: nodes,
         "peer_refusals": dict,
         "expiries": dict,

@@ -304,9 +304,10 @@ def test_a_recovered_shard_gets_a_base_in_its_new_line() -> None:
     survivor = world.nodes[NodeId("n1")]
     assert survivor.pump.archiver.without_base == []
     for shard in SHARDS:
-        assert {base.line for base, _, _ in store.bases(shard)} == {0, 1}
+        line = survivor.pump.replicas[shard].raft.configuration.lineage.line
+        assert sorted({base.line for base, _, _ in store.bases(shard)}) == [0, line]
         base, end, _ = store.bases(shard)[-1]
-        assert (base.line, len(end.recovered)) == (1, 1)
+        assert (base.line, len(end.recovered)) == (line, 1)
 
 
 def test_bases_go_on_after_a_leader_whose_clock_was_ahead() -> None:

@@ -17,12 +17,14 @@ from cluster.errors import (
     NothingSurvives,
     QuorumStands,
     StaleConfiguration,
+    StorageDamaged,
     UnknownNode,
     UnknownShard,
 )
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.node.admin import recovery as admin_recovery
 from cluster.overview.recovery_messages import fields_of
+from cluster.placement.recovery_plan import Origin
 from cluster.placement.rules import PlacementRules
 from cluster.pump.config import PumpConfig
 from cluster.session.operations import Kind
@@ -36,7 +38,7 @@ from cluster.shard.system.program import OPERATOR
 from cluster.shardmap.hashing import HASH_SPACE, key_hash
 from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE, Shard
 from cluster.shardmap.nodes import Standing, find
-from tests.pump.recoveries import go_on, names, planned, recover, surveys
+from tests.pump.recoveries import go_on, names, planned, recover, recovered_epoch, surveys
 from tests.pump.replicas.test_lost_logs import lose_store
 from tests.pump.world import Client, World, failure_of, tallies
 
@@ -87,11 +89,11 @@ def test_a_cluster_of_three_goes_on_from_the_last_node() -> None:
     assert [each.shard for each in plan.shards] == [0, 1, 2]
     assert {each.source for each in plan.shards} == {"n1"}
     client = world.client("n1")
-    assert listed(client) == dict.fromkeys("abcdef", (EPOCHS_SKIPPED + 1, 3)), "nobody has loaded them since"
+    assert listed(client) == {key: (recovered_epoch(world, key), 3) for key in "abcdef"}, "nobody has loaded them since"
     for key in "abcdef":
         answer = client.insist(Kind.READ, key)
         assert answer.payload == b'{"numbers":[0,1,2]}'
-        assert (answer.epoch, answer.index) == (EPOCHS_SKIPPED + 1, 3)
+        assert (answer.epoch, answer.index) == (recovered_epoch(world, key), 3)
         assert client.insist(Kind.SEND, key, "add", {"amount": 3}).index == 4
 
 
@@ -113,9 +115,9 @@ def test_what_only_lost_nodes_had_is_gone_and_nobody_takes_the_new_history_for_t
     world.run_until(lambda: any(delta.watch == watch for delta in client.deltas))
     first = next(delta for delta in client.deltas if delta.watch == watch)
     assert first.reset
-    assert (first.epoch, first.index) == (EPOCHS_SKIPPED + 1, 3)
+    assert (first.epoch, first.index) == (recovered_epoch(world, "a"), 3)
     assert client.insist(Kind.READ, "unseen").failure.reason == "UNKNOWN_DOCUMENT"  # type: ignore[union-attr]
-    assert client.insist(Kind.CREATE, "unseen").epoch == EPOCHS_SKIPPED + 1
+    assert client.insist(Kind.CREATE, "unseen").epoch == recovered_epoch(world, "unseen")
 
 
 def test_a_session_goes_on_with_what_the_survivor_knows_of_it() -> None:
@@ -193,7 +195,8 @@ def test_an_operator_who_dies_in_between_runs_the_same_again(steps: int) -> None
     recover(world, "n2", "n3", steps=steps)
     recover(world, "n2", "n3")
     first = world.nodes[NodeId("n1")]
-    assert all(replica.serves for replica in first.pump.replicas.values())
+    # The interrupted run may have recovered a shard that has not elected its leader yet.
+    world.run_until(lambda: [shard for shard, each in sorted(first.pump.replicas.items()) if each.serves] == [0, 1, 2], 1_000)
     assert planned(world, "n2", "n3").done
     assert all(find(first.directory.decisions.nodes, name).standing is Standing.REMOVED for name in ("n2", "n3"))  # type: ignore[union-attr]
     kept = first.directory.decisions.recoveries
@@ -258,8 +261,8 @@ def test_a_survivor_finishes_a_split_and_keeps_the_documents_that_leave(survivor
     world, leaving = bereft_in_a_split(survivor)
     lost = [name for name in world.names if name != survivor]
     recover(world, *lost)
-    world.run(500)
-    assert [each.shard for each in recover(world, *lost).shards] == [2]
+    assert world.nodes[NodeId(survivor)].pump.replicas[ShardId(2)].serves
+    assert planned(world, *lost).done
     for key in leaving:
         assert world.client(survivor).insist(Kind.SEND, key, "add", {"amount": 1}).failure is None
 
@@ -417,6 +420,22 @@ def test_a_recovery_must_name_every_silent_node() -> None:
         planned(world, "n2")
 
 
+def test_a_voter_that_has_stopped_voting_is_named_and_not_counted() -> None:
+    world = written()
+    lose(world, "n3")
+    second = world.nodes[NodeId("n2")]
+    second.pump.replicas[SHARD].silence(StorageDamaged("its log contradicts the leader"), second.pump._turn)
+    world.run(1_000)
+    before = unchanged(world)
+    with pytest.raises(LossIncomplete, match=r"shard 1 has no majority .* contradicts the leader.*: restart n2"):
+        recover(world, "n3")
+    assert unchanged(world) == before
+    second.crash(lose_unsynced=False)
+    second.boot()
+    key = next(key for key in "abcdef" if world.shard_of(key) == SHARD)
+    assert world.client("n1").insist(Kind.SEND, key, "add", {"amount": 3}).index == 4
+
+
 def test_unknown_nodes_and_shards_are_refused() -> None:
     world = bereft()
     with pytest.raises(UnknownNode):
@@ -431,7 +450,8 @@ def test_a_shard_that_nobody_survives_is_said_to_be_dead() -> None:
     lose(world, "n1", "n2", "n3")
     plan = planned(world, "n1", "n2", "n3")
     assert plan.dead == (SHARD,)
-    assert [each.shard for each in plan.shards] == [SYSTEM_SHARD, 2]
+    origins = [(SYSTEM_SHARD, Origin.SURVIVOR), (SHARD, Origin.NOTHING), (2, Origin.SURVIVOR)]
+    assert [(each.shard, each.origin) for each in plan.shards] == origins
     with pytest.raises(NothingSurvives):
         planned(world, "n1", "n2", "n3", only=frozenset({SHARD}))
 

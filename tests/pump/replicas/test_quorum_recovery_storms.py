@@ -15,9 +15,8 @@ import pytest
 from cluster.ids import LogIndex, NodeId, ShardId
 from cluster.session.operations import Kind
 from cluster.shard.model.entries import decode_entry
-from cluster.shard.model.epochs import EPOCHS_SKIPPED
 from tests.pump.actors import Actor, Watcher, Writer, settle
-from tests.pump.recoveries import names, recover, survivors
+from tests.pump.recoveries import names, recover, recovered_epoch, survivors
 from tests.pump.test_storms import Storm
 from tests.pump.world import SimulatedNode, World, tallies
 from tests.seeds import seeds
@@ -133,6 +132,6 @@ def test_what_a_survivor_had_is_there_and_nothing_else(seed: int) -> None:
         settle(world, [watcher], lambda at=(found.epoch, found.index), watcher=watcher: watcher.at == at)
         assert watcher.numbers == view
     recovered = {row.shard for each in world.nodes[there].directory.decisions.recoveries for row in each.shards}
-    epochs = {shard: EPOCHS_SKIPPED * (shard in recovered) + 1 for shard in range(1, SHARDS + 1)}
     router = world.nodes[there].pump.router
-    assert all(watcher.at[0] == epochs[router.shard_of("tally", watcher.key)] for watcher in watchers)
+    epochs = {key: recovered_epoch(world, key) if router.shard_of("tally", key) in recovered else 1 for key in KEYS}
+    assert {watcher.key: watcher.at[0] for watcher in watchers} == epochs

@@ -6,12 +6,14 @@ import pytest
 
 from cluster.errors import QuorumStands
 from cluster.ids import SYSTEM_SHARD
+from cluster.placement.recovery import SHARD_IDS_SKIPPED
+from cluster.placement.recovery_plan import Origin
 from cluster.session.operations import Kind
 from cluster.shard.messages.turn import DecisionsReply, InviteItem, RaftItem, SnapshotOpening
 from cluster.shard.split import is_unconfirmed
-from tests.pump.recoveries import planned, recover
+from tests.pump.recoveries import planned, recover, recovered_epoch
 from tests.pump.replicas.test_splits import AT, CHILD, KEYS, LEAVES, PARENT, STAYS, ignore, split_at_one_node
-from tests.pump.world import SHORT_LOGS, SimulatedNode, World, tallies
+from tests.pump.world import SHORT_LOGS, SimulatedNode, World, failure_of, tallies
 
 pytestmark = pytest.mark.slow
 
@@ -107,14 +109,15 @@ def bereft_behind_a_split(*, planned_there: bool = True) -> tuple[World, Simulat
 def test_a_recovery_names_the_shard_that_its_survivor_has_skipped(planned_there: bool) -> None:
     """The operator was not told of the loss."""
     world, _, lost = bereft_behind_a_split(planned_there=planned_there)
-    assert planned(world, *lost).dead == (CHILD,)
+    assert planned(world, *lost).dead == (CHILD if planned_there else len(lost) * SHARD_IDS_SKIPPED,)
 
 
 def test_a_shard_that_has_skipped_a_split_can_be_recovered_alone() -> None:
     """It was refused even with --give-up, because of the new shard, which nobody had named."""
     world, _, lost = bereft_behind_a_split()
     plan = planned(world, *lost, only=frozenset({PARENT}))
-    assert ([each.shard for each in plan.shards], plan.dead) == ([PARENT], (CHILD,))
+    assert [(each.shard, each.origin) for each in plan.shards] == [(PARENT, Origin.SURVIVOR), (CHILD, Origin.NOTHING)]
+    assert plan.dead == (CHILD,)
 
 
 @pytest.mark.parametrize("planned_there", [True, False])
@@ -129,7 +132,10 @@ def test_the_log_is_cut_again_when_a_new_shard_is_given_up(planned_there: bool) 
     assert replica.raft.snapshot.index > recovered
     assert not survivor.directory.decisions.shard_map.splits
     again = planned(world, *lost)
-    assert (again.done, again.dead) == (True, (CHILD,))
+    assert (again.done, again.dead) == (True, ())
+    client = world.client(survivor.name)
+    assert failure_of(client.insist(Kind.READ, LEAVES)).reason == "UNKNOWN_DOCUMENT"
+    assert client.insist(Kind.CREATE, LEAVES).epoch == recovered_epoch(world, LEAVES)
 
 
 def test_a_new_shard_that_a_survivor_has_or_will_create_is_not_dead() -> None:

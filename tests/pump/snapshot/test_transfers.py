@@ -21,7 +21,6 @@ from cluster.session.operations import Kind
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.health import HealthEvent
 from cluster.shard.messages.turn import HistoryChunk, HistoryPull, RaftItem, SnapshotChunk, SnapshotClose, SnapshotOpening, Turn
-from cluster.shard.model.epochs import EPOCHS_SKIPPED
 from cluster.shard.persistence import cache
 from cluster.shard.replica import ShardReplica
 from cluster.shardmap.hashing import key_hash
@@ -29,7 +28,7 @@ from cluster.storage import keys
 from cluster.storage.engine import Family
 from tests.pump.archiving.store import add, shard_of
 from tests.pump.archiving.store import started as archived
-from tests.pump.recoveries import recover
+from tests.pump.recoveries import recover, recovered_epoch
 from tests.pump.tally import session_id
 from tests.pump.world import SimulatedNode, World, tallies
 
@@ -224,7 +223,7 @@ def test_a_shard_goes_on_behind_the_newest_record_of_a_snapshot(history_came: bo
     client = world.client(late.name)
     for key in KEYS:
         before = client.insist(Kind.READ, key)
-        assert before.epoch == EPOCHS_SKIPPED + 1
+        assert before.epoch == recovered_epoch(world, key)
         after = client.insist(Kind.SEND, key, "add", {"amount": 7})
         assert (after.failure, after.index) == (None, before.index + 1)
     assert 1029 in msgspec.json.decode(client.insist(Kind.READ, KEYS[-1]).payload)["numbers"]
