@@ -130,7 +130,7 @@ class _Walk:
             found = replace(
                 parent, shard=shard, origin=Origin.PARENT, start=at, end=self._reaching[-1][1], cessions=(), rebuilt=()
             )
-        found = found or replace(sources.empty(shard, at), end=limit, caution=self._archived_parent(at))
+        found = found or replace(sources.empty(shard, at), end=limit, caution=self._unusable_copy(at))
         for owner, end in self._splitting if found.origin in (Origin.ARCHIVE, Origin.NOTHING) else ():
             if end > at:
                 raise StaleConfiguration(f"shard {owner} has the documents of shard {shard}, and has yet to split them off")
@@ -141,8 +141,12 @@ class _Walk:
         self._planned[shard] = replace(found, end=end)
         return end
 
-    def _archived_parent(self, at: int) -> str:
-        """A caution if the documents from this hash on are in the archive of another shard, from before their split."""
+    def _unusable_copy(self, at: int) -> str:
+        """A caution if the documents from this hash on are in a copy of another shard that the plan cannot split again."""
+        for shard in sorted(self._sources.starts):
+            for node, replica in self._sources.replicas(shard).items():
+                if self._sources.starts[shard] < at < replica.end:
+                    return f"{node} has its documents in an outdated replica of shard {shard}; copy its data directory first"
         for shard, histories in self._sources.archived.items():
             if any(each.complete and each.start < at < each.end for each in histories):
                 return (

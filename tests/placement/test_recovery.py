@@ -106,14 +106,14 @@ def emptied() -> Iterator[tuple[int, Disaster, ShardRecovery]]:
 
 
 def test_no_range_begins_empty_while_its_shard_or_a_chosen_survivor_has_it() -> None:
-    """The documents in the archive of an ancestor are not recovered, and the operator is told of them."""
+    """Documents in the archive or in an outdated replica of an ancestor are not recovered, and the operator is told."""
     for seed, made, empty in emptied():
         chosen = {(each.source, each.shard) for each in made.plan.shards if each.origin is Origin.SURVIVOR}
         for node, shard, start, end in made.copies:
             if start < empty.end and empty.start < end:
                 assert shard != empty.shard, seed
                 assert (node, shard) not in chosen, seed
-                assert node is not None or "the archive has its documents" in empty.caution, seed
+                assert "has its documents" in empty.caution, seed
 
 
 @pytest.mark.xfail(reason="the planner reads only the newest survivor of an ancestor", raises=AssertionError)
