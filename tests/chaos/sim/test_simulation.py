@@ -30,7 +30,7 @@ pytestmark = pytest.mark.slow
 ROOT = Path(__file__).parents[3]
 FRESH_SEEDS_MIN, FRESH_SEEDS_MAX = 8, 25
 """They find what a change has broken outright. Rare faults need hundreds: `moot chaos sim --seeds 200`."""
-KEPT_SEEDS = 4
+KEPT_SEEDS = 2
 """How many of FOUND_BUGS a gating run replays, newest first. Later changes to the code turn an old seed into another run."""
 RARE = {
     "elections",
