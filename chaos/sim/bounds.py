@@ -49,7 +49,9 @@ ALWAYS: Final = (
     Bound("documents.views.measures", "RECENT_MAX", 2),
     Bound("shard.reads.totals", "FORGOTTEN_AFTER", 3),
     # The archive is asked again soon.
-    Bound("pump.archiving.uploads", "RETRY_MS", 20),
+    Bound(
+        "pump.archiving.uploads", "RETRY_MS", 20, ("pump.archiving.bases", "pump.archiving.files", "pump.archiving.identity")
+    ),
     Bound("pump.archiving.uploads", "RETRY_MS_MAX", 200),
     Bound("pump.archiving.logs", "ROLL_CALL_MS", 5_000),
     Bound("pump.archiving.lost_files", "RETRY_MS", 100.0),

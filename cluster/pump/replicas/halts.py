@@ -190,27 +190,27 @@ class Halts:
             if node != context.node and node in context.connected and self.knows_halts(node):
                 send(node, replace(halt.query, receiver=member, wants_promise=wants_promise))
 
-    def on_query(self, node: NodeId, query: HaltQuery, now_ms: float) -> None:
+    def on_query(self, node: NodeId, item: HaltQuery, now_ms: float) -> None:
         """Tell a halted replica how far the replica here is, after a promise if it wants one."""
-        replica = self._context.replicas.get(query.shard)
-        if replica is None or replica.replica != query.receiver:
+        replica = self._context.replicas.get(item.shard)
+        if replica is None or replica.replica != item.receiver:
             return
-        if query.wants_promise:
-            self._promise(replica, query)
-        reply = HaltReply(query.shard, replica.replica, query.index, query.offset, progress_of(replica, query))
+        if item.wants_promise:
+            self._promise(replica, item)
+        reply = HaltReply(item.shard, replica.replica, item.index, item.offset, progress_of(replica, item))
         if reply.progress is Progress.PROMISED:
             self._context.turn.send_when_durable(node, reply)
         else:
             self._context.turn.send_now(node, reply)
 
-    def on_reply(self, node: NodeId, reply: HaltReply, now_ms: float) -> None:
+    def on_reply(self, node: NodeId, item: HaltReply, now_ms: float) -> None:
         """Record how far another replica is."""
-        replica = self._context.replicas.get(reply.shard)
+        replica = self._context.replicas.get(item.shard)
         halt = None if replica is None else self._halt_of(replica)
-        if halt is None or (reply.index, reply.offset) != (halt.query.index, halt.query.offset):
+        if halt is None or (item.index, item.offset) != (halt.query.index, halt.query.offset):
             return
-        if halt.members.get(reply.sender) == node:
-            halt.replies[reply.sender] = (reply.progress, now_ms)
+        if halt.members.get(item.sender) == node:
+            halt.replies[item.sender] = (item.progress, now_ms)
             self.advance(halt.replica, now_ms)
             self._context.replica_changed(halt.replica, now_ms)
 

@@ -5,8 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from cluster.config import SHARDS_MAX
-from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
+from cluster.ids import SHARD_ID_MAX, LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.placement.move import Action
 from cluster.pump import node_metadata
 from cluster.pump.lanes import Lane
@@ -152,7 +151,7 @@ def test_impossible_invitations_are_garbage() -> None:
     pump = world.nodes[N4].pump
     before = pump.garbage_frames
     for shard, end, replica in (
-        (SHARDS_MAX + 1, 9, 9),
+        (SHARD_ID_MAX + 1, 9, 9),
         (0, 9, 9),
         (-1, 9, 9),
         (1, 0, 9),
