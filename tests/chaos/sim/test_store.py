@@ -38,7 +38,7 @@ def test_what_was_said_to_be_stored_is_there() -> None:
     world = SimpleNamespace(
         streams=Streams(1),
         scenario=SimpleNamespace(archive=ArchivePlan(ArchiveConfig(), 1.0, 0.7, ((0.0, 50.0),), False, False)),
-        archive=SimpleNamespace(stored=told.__setitem__),
+        archived=told.__setitem__,
         marks=Counter(),
         began_ms=1_000.0,
         now_ms=1_049.0,
