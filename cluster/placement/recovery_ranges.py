@@ -89,8 +89,8 @@ class _Walk:
         self._planned: dict[ShardId, ShardRecovery] = {}
         self._reaching: list[tuple[ShardId, int]] = []
         """The survivors on the left, each with the end of its range as it has it."""
-        self._splitting: list[tuple[ShardId, int]] = []
-        """The same for the shards with a quorum."""
+        self._furthest: tuple[int, ShardId] = 0, SYSTEM_SHARD
+        """The highest end of a range among the shards on the left that have a quorum, and that shard."""
         self.postponed: list[int] = []
         """The first hashes of the shards that need a source and are not in `only`."""
 
@@ -109,7 +109,7 @@ class _Walk:
         self._cede(shard, at, creates=False)
         replicas = self._sources.replicas(shard).values()
         fork = max(replicas, key=lambda replica: replica.newness).recovered
-        self._splitting.append((shard, min(replica.end for replica in replicas if replica.recovered == fork)))
+        self._furthest = max(self._furthest, (min(replica.end for replica in replicas if replica.recovered == fork), shard))
         # A replica that has not applied a split yet creates the child when it does.
         end = min(max(replica.end for replica in replicas if replica.recovered == fork), _next(self._held, at))
         if end not in self._firm and not self._sources.is_accounted_for(shard):
@@ -131,9 +131,9 @@ class _Walk:
                 parent, shard=shard, origin=Origin.PARENT, start=at, end=self._reaching[-1][1], cessions=(), rebuilt=()
             )
         found = found or replace(sources.empty(shard, at), end=limit, caution=self._unusable_copy(at))
-        for owner, end in self._splitting if found.origin in (Origin.ARCHIVE, Origin.NOTHING) else ():
-            if end > at:
-                raise StaleConfiguration(f"shard {owner} has the documents of shard {shard}, and has yet to split them off")
+        owned_until, owner = self._furthest
+        if owned_until > at and found.origin in (Origin.ARCHIVE, Origin.NOTHING):
+            raise StaleConfiguration(f"shard {owner} has the documents of shard {shard}, and has yet to split them off")
         self._cede(shard, at, creates=found.origin is Origin.PARENT)
         if found.origin is Origin.SURVIVOR:
             self._reaching.append((shard, found.end))
