@@ -108,7 +108,12 @@ def open_pump(around: PumpSurroundings) -> Pump:
     now_ms = around.clock()
     bundles = BundleStore(around.engine)
     files = Files(around.engine, around.generation, around.pump.uploads_kept_ms)
-    directory = Directory(bundles, around.loader, {SYSTEM_CODE: SystemProgram(around.loader, bundles)}, files)
+    barred = node_metadata.barred(around.engine)
+
+    def is_recovering() -> bool:
+        return any(each.belongs and each.node in barred for each in directory.decisions.nodes)
+
+    directory = Directory(bundles, around.loader, {SYSTEM_CODE: SystemProgram(around.loader, bundles, is_recovering)}, files)
     directory.connection_grace_ms = around.connection_grace_ms
     directory.cluster_id = around.cluster_id
     directory.named = bundles.named()
@@ -168,7 +173,7 @@ def open_pump(around: PumpSurroundings) -> Pump:
         blank=node_metadata.is_blank(around.engine),
         bundles=BundleFetch(bundles, directory),
         transfers=_transfers(around.pump, directory, liveness, now_ms),
-        barred=node_metadata.barred(around.engine),
+        barred=barred,
         stores=node_metadata.peer_stores(around.engine),
         config=around.pump,
         clock=around.clock,

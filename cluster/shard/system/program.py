@@ -12,7 +12,7 @@ Its gate admits only principals of the authority `moot`. Gateways never accept a
 from __future__ import annotations
 
 import base64
-from collections.abc import Hashable, Mapping
+from collections.abc import Callable, Hashable, Mapping
 from hashlib import blake2b
 from typing import Annotated, Any
 
@@ -43,6 +43,7 @@ from cluster.errors import (
     InvalidArguments,
     InvalidBundle,
     InvalidPayload,
+    InvalidSplit,
     StorageDamaged,
     UnknownChannel,
     UnknownRoute,
@@ -161,10 +162,11 @@ def bundle_hash(bundle: bytes) -> bytes:
 
 class SystemProgram:
     """Implements `cluster.documents.runtime.Program`. loader: compiles a bundle before it is logged. bundles: has the parts of
-    those that come in parts.
+    those that come in parts. is_recovering: whether this node has barred lost nodes whose recovery is not recorded yet.
     """
 
-    def __init__(self, loader: Loader, bundles: Bundles) -> None:
+    def __init__(self, loader: Loader, bundles: Bundles, is_recovering: Callable[[], bool] = lambda: False) -> None:
+        self._is_recovering = is_recovering
         self._loader = loader
         self._bundles = bundles
         self._checked: Program | None = None
@@ -225,6 +227,9 @@ class SystemProgram:
             nodes.first_nodes(request.nodes, 0)
         elif isinstance(request, nodes.Registration | nodes.SetStanding):
             nodes.check(request)
+        elif isinstance(request, SplitRequest) and self._is_recovering():
+            # Only the record of the recovery skips the shard ids that the lost nodes may have given out.
+            raise InvalidSplit("no shard is split during a recovery: let moot shards recover finish, or run it again")
         elif isinstance(request, Place | Divided):
             _check_places(request.replicas)
         elif isinstance(request, recoveries.Recover):
