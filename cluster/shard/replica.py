@@ -17,6 +17,7 @@ from collections.abc import Callable, Collection, Mapping
 from cluster.empty import NO_ENTRIES, NO_ITEMS
 from cluster.errors import ApplyHalted, CodeMissing, InvalidRequest, PositionRewound, StorageDamaged
 from cluster.ids import SYSTEM_SHARD, DocumentId, LogIndex, NodeId, ReplicaId, ShardId, Term
+from cluster.raft.configuration import members_of
 from cluster.raft.core import Raft
 from cluster.raft.effects import LEADER, Effects
 from cluster.raft.events import (
@@ -189,6 +190,16 @@ class ShardReplica:
     def serves(self) -> bool:
         """Whether this replica may answer reads and writes as the leader."""
         return self.leads and self.health.may_lead
+
+    @property
+    def is_member(self) -> bool:
+        """Whether this replica is a member of the shard in its present line. Until then, the leader answers its reads.
+
+        A recovery keeps entries that were never committed, and their positions may have another meaning in the lost history. So
+        no replica serves a state from before the fork. A new replica knows of every fork once its log names it as a member.
+        """
+        newest = self.raft.configuration
+        return self.applied >= newest.lineage.fork and self.replica in members_of(newest)
 
     @property
     def may_campaign(self) -> bool:

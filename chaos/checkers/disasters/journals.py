@@ -81,7 +81,7 @@ class Journals(Checker):
         """Any replica answers reads that need not be linearizable, so every state counts as served."""
         for shard, replica in node.pump.replicas.items():
             progress = node.lives, replica.applied
-            if self._looked_at.get((node.name, shard)) != progress and replica.health.may_read:
+            if self._looked_at.get((node.name, shard)) != progress and replica.health.may_read and replica.is_member:
                 self._looked_at[node.name, shard] = progress
                 for live in replica.cache.living():
                     if live.id.space == SPACE:

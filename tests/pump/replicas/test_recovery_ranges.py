@@ -3,23 +3,26 @@
 from __future__ import annotations
 
 import base64
+import json
 from contextlib import suppress
+from unittest import mock
 
 import pytest
 
-from cluster.errors import RetryableError
+from cluster.errors import InvalidSplit, RetryableError
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.placement.move import Action
 from cluster.placement.recovery import SHARD_IDS_SKIPPED
 from cluster.pump.archiving.config import ArchiveConfig
 from cluster.pump.config import PumpConfig
-from cluster.session.operations import Kind
+from cluster.session.operations import Consistency, Kind
+from cluster.shard.replica import ShardReplica
 from cluster.shardmap.hashing import HASH_SPACE, key_hash
 from tests.pump.archiving.store import Store, add, started
 from tests.pump.moving import move
-from tests.pump.recoveries import recover
+from tests.pump.recoveries import go_on, planned, recover, recovered_epoch
 from tests.pump.replicas.test_quorum_recovery import listed, lose
-from tests.pump.world import World, tallies
+from tests.pump.world import World, failure_of, tallies
 from tests.restore import test_restore
 from tests.restore.restored import restored
 
@@ -135,3 +138,38 @@ def test_the_id_of_a_lost_child_is_not_given_to_another_range(monkeypatch: pytes
     monkeypatch.setattr(World, "send", lambda self, one, to, *rest: to not in self.nodes or send(self, one, to, *rest))
     after = restored(store, at_ms=at_ms).client()
     assert {key: after.result(Kind.READ, key) for key in before} == before
+
+
+def test_no_split_is_planned_until_the_recovery_of_the_system_shard_is_recorded() -> None:
+    world, _ = tallies(*KEYS, shards=1, registry=True)
+    lose(world, "n2", "n3")
+    recover(world, "n2", "n3", steps=2)
+    world.run_until(lambda: SYSTEM_SHARD in (replicas := world.nodes["n1"].pump.replicas) and replicas[SYSTEM_SHARD].serves)
+    client = world.client("n1")
+    assert failure_of(client.decide("split", shard=PARENT, at=AT)).reason == InvalidSplit.reason
+    recover(world, "n2", "n3")
+    assert json.loads(client.decide("split", shard=PARENT, at=AT).payload)["child"] >= SHARD_IDS_SKIPPED
+
+
+def test_entries_that_were_never_committed_are_not_read_in_the_old_epoch() -> None:
+    world, _ = tallies("a", shards=1, registry=True)
+    survivor = world.leader("a")
+    lost, client = [node.name for node in world.others(survivor)], world.client(survivor.name)
+    world.cut_off(survivor.name)
+    client.submit(Kind.SEND, "a", "add", {"amount": 1})
+    lose(world, *lost)
+    recover(world, *lost, steps=3)
+    (order,) = planned(world, *lost).shards
+    apply_some = ShardReplica._apply_some
+
+    def stop_before_fork(replica, now_ms, turn, expired):
+        is_last = replica.id == PARENT and replica.applied == order.last_index
+        return not is_last and apply_some(replica, now_ms, turn, lambda: True)
+
+    with mock.patch.object(ShardReplica, "_apply_some", stop_before_fork):
+        go_on(world, order)
+        world.run_until(lambda: survivor.pump.replicas[PARENT].applied == order.last_index)
+        read = client.submit(Kind.READ, "a", consistency=Consistency.ANY)
+        world.run(5)
+    reply = client.reply_to(read)
+    assert (reply.epoch, reply.payload) == (recovered_epoch(world, "a"), b'{"numbers":[0,1]}')
