@@ -438,10 +438,22 @@ class NodeConfig:
         "commands takes as much again; 0 never splits for load",
         default=25,
     )
+    runaway_cpu_ms: int = _setting(
+        Range(100, 600_000),
+        "a command or read is interrupted if it uses so much more CPU time than its steps explain",
+        unit="ms",
+        default=1_000,
+    )
+    runaway_memory_bytes: int = _setting(
+        Range(16 * 1024 * 1024, 1 << 40),
+        "a command or read is interrupted if the node's memory grows by more while it runs",
+        unit="bytes",
+        default=512 * 1024 * 1024,
+    )
     watchdog_ms: int = _setting(
         Range(100, 600_000),
-        "the node exits if a command runs longer, because nothing else can end it; longer on machines so slow that a legal one "
-        "takes seconds",
+        "the node exits if a command runs longer and was not interrupted; longer on machines so slow that a legal one takes "
+        "seconds",
         unit="ms",
         default=10_000,
     )

@@ -126,6 +126,9 @@ class LoneNode:
         """Count alarms. No checker looks at the other commands that run here."""
         self.rung += command.principal == TIME_PRINCIPAL
 
+    def clear(self) -> None:
+        """See RunningMarker."""
+
     def suspected(self, shard: int, index: int) -> int | None:
         """See `chaos.sim.node`."""
         return None

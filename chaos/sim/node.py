@@ -365,6 +365,9 @@ class SimulatedNode:
         self._applying_ms += costs_ms
         self._working_ms += costs_ms
 
+    def clear(self) -> None:
+        """See RunningMarker."""
+
     def suspected(self, shard: int, index: int) -> int | None:
         """No command is suspected: no command of the simulation ends a process."""
         return None

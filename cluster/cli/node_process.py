@@ -79,7 +79,7 @@ def _with_invitation(configuration: NodeConfig) -> NodeConfig:
 async def _serve(configuration: NodeConfig, tied: bool) -> None:
     from cluster.node.node import Node
 
-    node = Node(configuration)
+    node = Node(configuration, owns_process=True)
     told = asyncio.Event()
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
@@ -137,6 +137,8 @@ def _begin_again(invitation: str = "") -> NoReturn:
     if invitation:
         os.environ[READ_INVITATION] = invitation
     logging.shutdown()
+    for timer in (signal.ITIMER_VIRTUAL, signal.ITIMER_PROF):  # those of the guard would survive, and end the new process
+        signal.setitimer(timer, 0)
     for name in os.listdir("/dev/fd"):
         if int(name) > 2:
             with contextlib.suppress(OSError):  # the one that listed them is closed

@@ -68,6 +68,8 @@ GROUPS: Final[dict[str, tuple[str, ...]]] = {
         "lease_reads",
         "lease_drift_ms",
         "apply_slice_ms",
+        "runaway_cpu_ms",
+        "runaway_memory_bytes",
         "watchdog_ms",
     ),
     "Traces": ("traces", "traces_permille", "traces_slow_ms", "traces_keys"),

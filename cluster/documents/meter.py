@@ -9,7 +9,8 @@ Invariant: once a limit is reached, every later step raises again until `end`. A
 go on, and its command is rolled back. The numbers follow from the author's source and the values alone, never from the
 interpreter, the clock or the machine.
 
-Time and memory are not measured. They are bounded, because one step pays for at most `ITEMS_PER_STEP` copied items.
+The meter does not measure time and memory. They are bounded, because one step pays for at most `ITEMS_PER_STEP` copied items.
+Where a price is wrong, the node's guard interrupts the code (`cluster.documents.runaways`).
 """
 
 from __future__ import annotations
@@ -86,6 +87,8 @@ class Meter:
     uploads: whether the values that are read may name uploaded files (`cluster.documents.state.blob`).
     emitted: the events that the command emitted (see handlers/events.py).
     decimals_fixed: whether the fixed decimal context is in force anyway (see `FixedDecimals`).
+    run: numbers the commands and reads, so that the guard can tell a long one from many short ones.
+    patience: multiplies the limits of the guard for the code that runs next; 0 turns the guard off.
     """
 
     steps_left: int = _UNMETERED
@@ -108,11 +111,23 @@ class Meter:
     stored: dict[int, Stored] = field(default_factory=dict)
     sends: bool = False
     kept: dict[tuple[int, Any], tuple[Any, Any]] = field(default_factory=dict)
+    run: int = 0
+    patience: float = 1.0
 
     @property
     def runs(self) -> bool:
         """Whether a command or a read is running."""
         return self.steps_allowed != _UNMETERED
+
+    @property
+    def is_uncounted(self) -> bool:
+        """Whether the running code is inside `uncounted`."""
+        return self.steps_left > _UNMETERED // 2
+
+    @property
+    def steps_charged(self) -> int:
+        """The steps that the running command or read has used so far."""
+        return self.steps_used if self.limit else self.steps_allowed - self.steps_left
 
     def begin(self, steps: int, depth: int, semantics: int = SEMANTICS) -> None:
         """Arm for one command or one read, and use the fixed decimal context."""
@@ -121,6 +136,7 @@ class Meter:
             decimal.setcontext(FIXED_DECIMALS)
         self.steps_left = self.steps_allowed = steps
         self.calls_left = depth
+        self.run += 1
         self._outer_semantics = self.semantics
         self.semantics = semantics
         self.limit = ""
@@ -150,6 +166,14 @@ class Meter:
         """Allow more steps, for work whose amount follows from the state and not from the command."""
         self.steps_allowed += steps
         self.steps_left += steps
+
+    def interrupt(self, fault: Fault) -> NoReturn:
+        """End the command or read with a fault. Every later step raises as well, so that no `finally` block goes on."""
+        self.fault = self.fault or fault
+        if not self.limit:
+            self.limit, self.steps_used = "steps", self.steps_charged
+        self.steps_left = _NEVER_AGAIN
+        raise fault
 
     def exhausted(self) -> NoReturn:
         """Raise for the counter that is below zero, and keep raising from now on."""

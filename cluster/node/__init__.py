@@ -17,6 +17,7 @@
 | `system_document.py` | sends commands of the node itself, most of them to the system document |
 | `leader_transfer.py` | transfers leaderships before the node stops and while it is drained |
 | `client_spread.py` | asks clients to go to other nodes when this one has clearly more |
+| `guard.py` | interrupts author code that uses too much time or memory |
 | `poison.py` | finds commands that end the process or do not end |
 | `public_pages.py` | which spaces may have pages for everybody |
 | `resource_usage.py` | measures disk and memory |

@@ -23,9 +23,9 @@ from cluster.ids import NodeId
 from cluster.logs import log_event
 from cluster.node.call_times import CallTimes
 from cluster.node.disk_space import DiskSpace
+from cluster.node.guard import Guard
 from cluster.node.long_steps import LongSteps
 from cluster.node.long_turns import LongTurns
-from cluster.node.poison import PageMarker
 from cluster.pump.alone import run_alone
 from cluster.pump.lanes import Lane
 from cluster.pump.outbox import Output
@@ -103,11 +103,11 @@ class NodeLoop:
         pump: Pump,
         engine: Engine,
         transport: PeerTransport,
-        marker: PageMarker,
         fsync_mode: str,
         disk: DiskSpace,
         fatal: Callable[[BaseException], None],
         long_steps: LongSteps,
+        guard: Guard,
     ) -> None:
         self.pump = pump
         self.long_steps = long_steps
@@ -128,7 +128,7 @@ class NodeLoop:
         self._timer_due_ms = 0.0
         self._engine = engine
         self._transport = transport
-        self._marker = marker
+        self._guard = guard
         self._fsync_mode = fsync_mode
         self._fatal = fatal
         self._loop = asyncio.get_running_loop()
@@ -370,11 +370,11 @@ class NodeLoop:
         """Run a step. If it takes long, another thread sends heartbeats meanwhile."""
         began_ms = monotonic_ms()
         self.long_steps.begin(began_ms, self.pump.liveness.repeatable)
+        self._guard.begin_step()
         try:
-            result = step(began_ms)
-            self._marker.clear()  # no command is to blame for a disk that hangs afterwards
-            return result
+            return step(began_ms)
         finally:
+            self._guard.end_step()
             self.long_steps.end()
             self._note_standstill(monotonic_ms())
 

@@ -46,6 +46,7 @@ from cluster.node.code_analysis import CodeAnalysis
 from cluster.node.disk_space import DiskSpace
 from cluster.node.divergence_hook import loader_for
 from cluster.node.figures import Figures, Sources
+from cluster.node.guard import Guard
 from cluster.node.handler_failures import HandlerFailures
 from cluster.node.leader_transfer import keep_drained, transfer_all
 from cluster.node.long_steps import LongSteps
@@ -122,10 +123,15 @@ _log = logging.getLogger(__name__)
 
 
 class Node:
-    """Build with a configuration, `start`, then `wait` until it is stopped or cannot go on."""
+    """Build with a configuration, `start`, then `wait` until it is stopped or cannot go on.
 
-    def __init__(self, config: NodeConfig) -> None:
+    owns_process: the node may use the signals and timers of its process to interrupt author code.
+    """
+
+    def __init__(self, config: NodeConfig, *, owns_process: bool = False) -> None:
         require_supported_python()
+        self.guard = Guard(config.runaway_cpu_ms, config.runaway_memory_bytes, config.watchdog_ms)
+        self._owns_process = owns_process
         self.config = config
         self.node = NodeId(config.node_id)
         self._source = random.Random()
@@ -170,6 +176,8 @@ class Node:
         self._own_access = NodeAccess(self.node, own_key, config.advertise_clients)
         self._marker = PageMarker(directory_path, config.poison_hook)
         self._watchdog = Watchdog(self._marker, config.watchdog_ms)
+        if self._owns_process:
+            self.guard.install(self._marker.stack_file)
         self.pump = self._build_pump()
         self._pages = PublicPages(self.pump.directory, self.pump.bundle)
         self._held_links = DelayedLinks()
@@ -195,7 +203,7 @@ class Node:
             self.node, self._engine.room, config.disk_free_bytes_min, self._engine.reclaim, self._engine.scrub
         )
         self.loop = NodeLoop(
-            self.pump, self._engine, self.transport, self._marker, config.fsync_mode, self._disk, self._fail, long_steps
+            self.pump, self._engine, self.transport, config.fsync_mode, self._disk, self._fail, long_steps, self.guard
         )
         self._code = CodeAnalysis(self.loop, self._loader, NativeCode(directory_path / "native"))
         self._archiving = self._build_archiving(store)
@@ -362,6 +370,7 @@ class Node:
                 log_event("records_not_saved", why=error),
             )
         self._engine.close()
+        self.guard.uninstall()
         self._marker.close()
         gc.enable()
         if self._ended is not None and not self._ended.done():

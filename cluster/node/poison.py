@@ -5,14 +5,16 @@ one do it all the same. So a marker of the running command is written to a memor
 kernel keeps the page when the process dies. The next start counts it. A command that ended the process twice is suspected, and
 the replica halts there until it is rebuilt from one that has applied the command, or an operator isolates the command.
 
-A command that does not end at all holds the event loop. The watchdog, a thread, then ends the process, which counts like any
-other end.
+A command that the guard cannot interrupt holds the event loop. The watchdog, a thread, then ends the process; or the kernel
+does, if the command never returns from C (`cluster.node.guard`). Both leave the stack in a file. That proves that the command
+was the cause, so it is suspected at once.
 
 Writing the page takes well under a microsecond and no system call. If a power failure loses it, one count is missing.
 """
 
 from __future__ import annotations
 
+import faulthandler
 import json
 import logging
 import mmap
@@ -27,6 +29,7 @@ from cluster.logs import log_event
 from cluster.shard.model.entries import Command
 
 ENDINGS_TO_SUSPECT = 2
+STACK_CHARACTERS_MAX = 16_384
 HOOK_EXIT_CODE = 86
 WATCHDOG_EXIT_CODE = 87
 _MARKER = struct.Struct("<QQQQ")
@@ -51,6 +54,8 @@ class PageMarker:
             self._page = mmap.mmap(descriptor, mmap.PAGESIZE)
         finally:
             os.close(descriptor)
+        self.stack_file = (directory / "stuck.txt").open("a+")
+        """Receives the stacks of all threads when the process ends because it is stuck."""
         self._count_last_ending()
 
     def note(self, shard: int, index: int, offset: int, command: Command) -> None:
@@ -88,13 +93,19 @@ class PageMarker:
     def close(self) -> None:
         self.clear()
         self._page.close()
+        self.stack_file.close()
 
     def _count_last_ending(self) -> None:
         active, shard, index, offset = _MARKER.unpack_from(self._page, 0)
+        self.stack_file.seek(0)
+        stack = self.stack_file.read(STACK_CHARACTERS_MAX)
+        if stack:
+            _log.error("the last process was stuck, and was ended:\n%(stack)s", log_event("process_was_stuck", stack=stack))
+        self.stack_file.truncate(0)
         if active != _ACTIVE:
             return
         place = (shard, index, offset)
-        self._counts[place] = self._counts.get(place, 0) + 1
+        self._counts[place] = self._counts.get(place, 0) + (ENDINGS_TO_SUSPECT if stack else 1)
         rows = [[*at, count] for at, count in sorted(self._counts.items())]
         replace_file(self._counts_path, json.dumps(rows).encode())
         self.clear()
@@ -140,4 +151,5 @@ class Watchdog:
                     "command %(offset)d of entry %(entry)d of shard %(shard)d ran longer than %(limit_ms)d ms",
                     log_event("command_too_long", shard=shard, entry=index, offset=offset, limit_ms=self._limit_ms),
                 )
+                faulthandler.dump_traceback(self._marker.stack_file)
                 os._exit(WATCHDOG_EXIT_CODE)

@@ -48,6 +48,9 @@ class _Unmarked:
     def note(self, shard: int, index: int, offset: int, command: Command) -> None:
         """See RunningMarker."""
 
+    def clear(self) -> None:
+        """See RunningMarker."""
+
     def suspected(self, shard: int, index: int) -> int | None:
         """See RunningMarker."""
         return None

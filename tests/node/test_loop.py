@@ -20,7 +20,6 @@ from cluster.node.loop import NodeLoop
 from cluster.node.membership.gossip import NodeGossip
 from cluster.node.membership.membership import Membership
 from cluster.node.node import Node
-from cluster.node.poison import PageMarker
 from cluster.pump.lanes import Lane
 from cluster.pump.outbox import Output
 from cluster.session.operations import Consistency, Kind, Reply
@@ -63,7 +62,7 @@ async def test_clients_get_their_answers_before_the_next_turn() -> None:
         await wanted.wait()
         asyncio.get_running_loop().call_soon(happened.append, "answer")
 
-    loop = NodeLoop(pump, MagicMock(), MagicMock(), MagicMock(), "inline", ROOMY, MagicMock(), MagicMock())
+    loop = NodeLoop(pump, MagicMock(), MagicMock(), "inline", ROOMY, MagicMock(), MagicMock(), MagicMock())
     loop.open_stream(lambda _events: wanted.set())
     writing = asyncio.create_task(client())
     await asyncio.sleep(0)
@@ -83,7 +82,7 @@ async def test_a_frame_that_is_too_large_is_lost_and_the_node_goes_on() -> None:
     transport = TcpPeerTransport(
         cluster_id="c", node=NodeId("n1"), boot_generation=1, host="", port=0, events=MagicMock(), source=random.Random(1)
     )
-    loop = NodeLoop(pump, MagicMock(), transport, MagicMock(), "inline", ROOMY, failed, MagicMock())
+    loop = NodeLoop(pump, MagicMock(), transport, "inline", ROOMY, failed, MagicMock(), MagicMock())
     loop.on_turn.append(over.set)
     loop.wake()
     async with asyncio.timeout(10):
@@ -129,7 +128,7 @@ async def test_the_pump_knows_at_once_that_a_write_has_filled_the_disk() -> None
     pump.apply.side_effect = lambda _now_ms: over.set() or Output()
     engine = MagicMock()
     engine.write.side_effect = lambda _batch: left.append(0)
-    loop = NodeLoop(pump, engine, MagicMock(), MagicMock(), "inline", disk, MagicMock(), MagicMock())
+    loop = NodeLoop(pump, engine, MagicMock(), "inline", disk, MagicMock(), MagicMock(), MagicMock())
     loop.wake()
     async with asyncio.timeout(10):
         await over.wait()
@@ -146,7 +145,7 @@ async def test_what_was_saved_between_two_turns_is_written_before_the_step() -> 
     pump.has_unwritten, pump.flush.return_value = True, Output(write=1, batch=batch)
     pump.step.side_effect = lambda *_: written.append(engine.write.call_count) or Output()
     pump.apply.side_effect = lambda _now_ms: over.set() or Output()
-    loop = NodeLoop(pump, engine, MagicMock(), MagicMock(), "inline", ROOMY, MagicMock(), MagicMock())
+    loop = NodeLoop(pump, engine, MagicMock(), "inline", ROOMY, MagicMock(), MagicMock(), MagicMock())
     loop.wake()
     async with asyncio.timeout(10):
         await over.wait()
@@ -168,37 +167,12 @@ async def test_a_sync_in_the_thread_is_measured_too(monkeypatch: pytest.MonkeyPa
     pump.needs_sync, pump.persisted = True, persisted
     pump.step.return_value = pump.apply.return_value = Output()
     engine.sync.side_effect = lambda: now_ms.append(256.0)
-    loop = NodeLoop(pump, engine, MagicMock(), MagicMock(), "thread", ROOMY, MagicMock(), MagicMock())
+    loop = NodeLoop(pump, engine, MagicMock(), "thread", ROOMY, MagicMock(), MagicMock(), MagicMock())
     loop.wake()
     async with asyncio.timeout(10):
         await over.wait()
     loop.stop()
     assert loop.sync_times.percentile(0.5, now_ms[-1]) == (1, 256.0)
-
-
-async def test_no_command_is_marked_while_a_lone_node_waits_for_its_disk(tmp_path: Path) -> None:
-    """The last one stayed marked. A node that was ended twice in a sync that hung halted its shard there."""
-    marker, marked, over = PageMarker(tmp_path), [], asyncio.Event()
-
-    def apply(_now_ms: float) -> Output:
-        marker.note(3, 7, 0, MagicMock())
-        pump.needs_sync = True
-        return Output()
-
-    def sync() -> None:
-        marked.append(marker.active)
-        pump.needs_sync = False
-        over.set()
-
-    pump = quiet_pump(peers=[], goes_on=False, apply=apply)
-    pump.step.return_value = pump.persisted.return_value = Output()
-    loop = NodeLoop(pump, MagicMock(sync=sync), MagicMock(), marker, "inline", ROOMY, MagicMock(), MagicMock())
-    loop.wake()
-    async with asyncio.timeout(10):
-        await over.wait()
-    loop.stop()
-    marker.close()
-    assert marked == [False]
 
 
 async def test_no_frame_of_an_output_passes_one_that_its_lane_has_refused() -> None:
@@ -209,7 +183,7 @@ async def test_no_frame_of_an_output_passes_one_that_its_lane_has_refused() -> N
     pump.step.return_value = Output(frames=[(n2, Lane.RAFT, b"large deltas"), (n2, Lane.RAFT, b"answer"), *others])
     pump.apply.return_value = Output()
     transport.send.side_effect = lambda _node, _lane, frame: len(frame) < 10
-    loop = NodeLoop(pump, MagicMock(), transport, MagicMock(), "inline", ROOMY, MagicMock(), MagicMock())
+    loop = NodeLoop(pump, MagicMock(), transport, "inline", ROOMY, MagicMock(), MagicMock(), MagicMock())
     loop.make_durable()
     loop.stop()
     assert [call.args for call in transport.send.call_args_list[1:]] == others
@@ -244,7 +218,7 @@ async def test_an_engine_that_fails_while_operations_are_routed_ends_the_node(mo
     _, client = tallies("a", nodes=1, shards=1)
     error, failed = StorageError("input/output error"), MagicMock()
     monkeypatch.setattr(MemoryEngine, "get", MagicMock(side_effect=error))
-    loop = NodeLoop(client.node.pump, MagicMock(), MagicMock(), MagicMock(), "inline", ROOMY, failed, MagicMock())
+    loop = NodeLoop(client.node.pump, MagicMock(), MagicMock(), "inline", ROOMY, failed, MagicMock(), MagicMock())
     NodeStream(loop, MagicMock()).submit([client.operation(Kind.READ, "b", consistency=Consistency.ANY)])
     loop.stop()
     failed.assert_called_once_with(error)

@@ -51,9 +51,14 @@ class Marker:
     def __init__(self) -> None:
         self.suspects: dict[tuple[int, int], int] = {}
         self.ran: list[tuple[int, int, int]] = []
+        self.active = False
 
     def note(self, shard: int, index: int, offset: int, command: Command) -> None:
         self.ran.append((shard, index, offset))
+        self.active = True
+
+    def clear(self) -> None:
+        self.active = False
 
     def suspected(self, shard: int, index: int) -> int | None:
         return self.suspects.get((shard, index))

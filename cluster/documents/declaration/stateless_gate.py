@@ -7,7 +7,7 @@ from typing import Final
 
 from cluster.documents.declaration.document import anyone
 from cluster.documents.meter import METER, Exhausted, Fault
-from cluster.errors import ApplyHalted
+from cluster.documents.runaways import FAULTS, halt_for
 from cluster.ids import Principal
 
 GATE_STEPS_MAX: Final = 10_000
@@ -31,12 +31,14 @@ class StatelessGate:
             return True
         METER.begin(GATE_STEPS_MAX, GATE_DEPTH_MAX, self._semantics)
         try:
-            admitted = self._function(self._owner, who) is True
-            if METER.fault is not None:
-                raise Fault(str(METER.fault))
+            try:
+                admitted = self._function(self._owner, who) is True
+            finally:
+                if METER.fault is not None:
+                    raise Fault(str(METER.fault))
             return admitted and not METER.limit and METER.refusal is None
-        except (MemoryError, RecursionError, SystemError, Fault) as error:
-            raise ApplyHalted(f"a gate ended with {type(error).__name__}") from error
+        except FAULTS as error:
+            raise halt_for(error, "a gate") from error
         except (Exception, Exhausted):
             return False
         finally:

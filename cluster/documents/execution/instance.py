@@ -50,7 +50,8 @@ from cluster.documents.handlers.outbox import (
     shows_fault,
 )
 from cluster.documents.http.get_requests import respond
-from cluster.documents.meter import METER, Exhausted, Fault, charge
+from cluster.documents.meter import METER, Exhausted, charge
+from cluster.documents.runaways import FAULTS, halt_for
 from cluster.documents.runtime import (
     ADDED_CHANNEL,
     ALARM_CHANNEL,
@@ -77,7 +78,6 @@ from cluster.documents.views.exports import exported, shown
 from cluster.documents.views.projection import DocumentProjection
 from cluster.empty import NO_ENTRIES
 from cluster.errors import (
-    ApplyHalted,
     AskClosed,
     ConnectionUnchanged,
     NotArmed,
@@ -563,7 +563,7 @@ class DocumentInstance:
             except Exhausted as error:
                 check_no_fault()
                 return self._undo(self._exhausted(error, invocation))
-            except (MemoryError, RecursionError, SystemError, Fault):
+            except FAULTS:
                 raise
             except _NotAdmitted as error:
                 return self._undo(error.denied)
@@ -587,8 +587,8 @@ class DocumentInstance:
             meter.end()
             if journal.active:
                 journal.rollback()
-            if isinstance(error, MemoryError | RecursionError | SystemError | Fault):
-                raise ApplyHalted(f"{self._id} at {invocation.index}: {type(error).__name__}: {error}") from error
+            if isinstance(error, FAULTS):
+                raise halt_for(error, f"{self._id} at {invocation.index}") from error
             raise
 
     def _settings_of(self, invocation: Invocation) -> Settings:
@@ -645,6 +645,7 @@ class DocumentInstance:
             self._journal.read_only = False
 
     def _undo(self, outcome: Outcome) -> Outcome:
+        check_no_fault()
         self._journal.rollback()
         METER.emitted = []
         outcome.steps = METER.end()
@@ -718,8 +719,8 @@ class DocumentInstance:
         denied = None
         try:
             denied = self._denial(channel, invocation, who)
-        except (MemoryError, RecursionError, SystemError, Fault) as error:
-            raise ApplyHalted(f"the gate of {self._id} ended with {type(error).__name__}: {error}") from error
+        except FAULTS as error:
+            raise halt_for(error, f"the gate of {self._id}") from error
         finally:
             steps = METER.end()
         return denied, steps

@@ -19,11 +19,12 @@ from cluster.documents import canonical_json
 from cluster.documents.execution.blobs import DocumentBlobs
 from cluster.documents.handlers.alarms import FLOWS_FIELD
 from cluster.documents.handlers.context import RowIds
-from cluster.documents.meter import METER, Exhausted, Fault, charge, charge_items
+from cluster.documents.meter import METER, Exhausted, charge, charge_items
+from cluster.documents.runaways import FAULTS, halt_for
 from cluster.documents.runtime import Invocation, Settings
 from cluster.documents.state import Changes, Journal, StateRoot
 from cluster.documents.state.operator_patch import check_operations, write_operations
-from cluster.errors import ApplyHalted, InvalidPatch, InvalidRequest, TooLarge
+from cluster.errors import InvalidPatch, InvalidRequest, TooLarge
 
 REASON_BYTES_MAX: Final = 1024
 OPERATION_STEPS: Final = 16
@@ -123,9 +124,11 @@ def write(parts: Parts, settings: Settings, invocation: Invocation, *, semantics
     except ValueError as error:
         raise InvalidPatch(str(error)) from None
     except Exhausted as error:
+        if METER.fault is not None:
+            raise halt_for(METER.fault, f"a repair at {invocation.index}") from error
         raise TooLarge(f"the repair exceeds the space's limit of {error.limit}", limit=error.limit) from None
-    except (MemoryError, RecursionError, SystemError, Fault) as error:
-        raise ApplyHalted(f"a repair at {invocation.index}: {type(error).__name__}: {error}") from error
+    except FAULTS as error:
+        raise halt_for(error, f"a repair at {invocation.index}") from error
     finally:
         METER.end()
         if journal.active:

@@ -20,7 +20,8 @@ from typing import TYPE_CHECKING, Any, Final
 from cluster.documents import canonical_json
 from cluster.documents.declaration.document import Document, anyone
 from cluster.documents.execution.author_errors import budget_error, check_no_fault, traceback_of
-from cluster.documents.meter import METER, Exhausted, Fault
+from cluster.documents.meter import METER, Exhausted
+from cluster.documents.runaways import FAULTS, halt_for
 from cluster.documents.runtime import ReadFailure, Settings
 from cluster.documents.state import Changes, Journal, Record, StateRoot, encode, operations
 from cluster.documents.state.node import hand_out
@@ -30,7 +31,6 @@ from cluster.documents.views.parts import Part, Patch, Reads, members
 from cluster.documents.views.record_redaction import Policy, Redactor, deny_all
 from cluster.documents.views.seen_rows import Rows, SeenRows, Viewers
 from cluster.documents.views.tables import TableSource
-from cluster.errors import ApplyHalted
 from cluster.ids import Principal
 
 if TYPE_CHECKING:
@@ -377,8 +377,8 @@ class Evaluator:
                 check_no_fault()
             if METER.limit or METER.refusal is not None:
                 failed = METER.refusal or Exhausted(METER.limit)
-        except (MemoryError, RecursionError, SystemError, Fault) as error:
-            raise ApplyHalted(f"a gate, policy or view ended with {type(error).__name__}") from error
+        except FAULTS as error:
+            raise halt_for(error, "a gate, policy or view") from error
         except (Exception, Exhausted) as error:
             failed = error
         finally:

@@ -45,7 +45,18 @@ SECRETS = "secrets"
 DAMAGED = "store.damaged"
 CORRUPT_FILE = "CORRUPT"
 IDENTITY_FILE = "IDENTITY"
-NAMES = (STORE, SECRETS, DAMAGED, IDENTITY_FILE, CLUSTER_FILE, "native", "running.page", "suspects.json", "*.draft")
+NAMES = (
+    STORE,
+    SECRETS,
+    DAMAGED,
+    IDENTITY_FILE,
+    CLUSTER_FILE,
+    "native",
+    "running.page",
+    "stuck.txt",
+    "suspects.json",
+    "*.draft",
+)
 """All that a node has in its directory."""
 _log = logging.getLogger(__name__)
 

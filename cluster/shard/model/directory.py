@@ -14,6 +14,7 @@ from msgspec import Struct
 from msgspec.structs import astuple
 
 from cluster.access import NO_ACCESS, Access, Authority, Login
+from cluster.documents.runaways import unguarded
 from cluster.documents.runtime import Loader, Program
 from cluster.empty import NO_ENTRIES
 from cluster.errors import ApplyHalted, CodeMissing, InvalidBundle, StorageDamaged, UnknownSpace
@@ -286,7 +287,8 @@ class Directory:
             self.missing.add(code_hash)
             raise CodeMissing(f"the bundle {code_hash.hex()[:12]} is not on this node yet", retry_after_ms=50)
         try:
-            program = self._loader.load(bundle)
+            with unguarded():
+                program = self._loader.load(bundle)
         except InvalidBundle as error:
             # An earlier release accepted it when it was deployed. So this is no fault of the client.
             raise ApplyHalted(f"this release cannot run the bundle {code_hash.hex()[:12]}: {error.message}") from error

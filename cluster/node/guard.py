@@ -1,0 +1,116 @@
+"""Interrupts author code that uses far more CPU time or memory than its steps explain.
+
+The meter bounds a command only if every price is right. The guard does not depend on prices: a timer of the process's CPU time
+looks at the running code every `LOOK_MS`, and raises `Interrupt` inside it. An idle node gets no signal, and a command that
+ends between two looks is never measured.
+
+Python runs a signal handler only between two bytecodes. For a single call into C that does not return, a second timer has the
+kernel end the process, after it has written the stack to a file (`cluster.node.poison`).
+"""
+
+from __future__ import annotations
+
+import faulthandler
+import signal
+import time
+from collections.abc import Callable
+from types import FrameType
+from typing import IO, Final
+
+import psutil
+
+from cluster.documents.meter import METER
+from cluster.documents.runaways import Interrupt, is_authors
+
+LOOK_MS: Final = 50
+STEP_MS: Final = 0.008
+"""The time that each charged step adds to the limit. It is several times the price of the slowest step, so code that fits its
+budget is not interrupted, even on a slow machine."""
+STUCK_SIGNAL: Final = signal.SIGPROF
+"""The signal that ends a process which is stuck in C."""
+
+
+class Guard:
+    """The guard of one process. It does nothing until it is installed.
+
+    time_ms, memory_bytes: what one command or read may use beyond its steps, times `METER.patience`.
+    stuck_ms: the CPU time after which a step of the pump that never returns to Python ends the process.
+    """
+
+    def __init__(
+        self,
+        time_ms: float,
+        memory_bytes: int,
+        stuck_ms: float,
+        cpu_s: Callable[[], float] = time.thread_time,
+        resident_bytes: Callable[[], int] | None = None,
+    ) -> None:
+        process = psutil.Process()
+        self._time_ms = time_ms
+        self._memory_bytes = memory_bytes
+        self._stuck_s = stuck_ms / 1000
+        self._cpu_s = cpu_s
+        self._resident_bytes = resident_bytes or (lambda: process.memory_info().rss)
+        self._installed = False
+        self._in_step = False
+        self._first_look = (0, 0.0, 0)
+        """The run of the meter that was seen last, with the CPU time and the memory when it was first seen."""
+
+    def install(self, stack_file: IO[str]) -> None:
+        """Start the timer. Only the main thread can, and it must be the one that runs documents."""
+        faulthandler.register(STUCK_SIGNAL, stack_file, all_threads=True, chain=True)
+        signal.signal(signal.SIGVTALRM, lambda _, frame: self.look(frame))
+        signal.siginterrupt(signal.SIGVTALRM, False)  # any thread may get the signal, and libraries do not expect EINTR
+        signal.setitimer(signal.ITIMER_VIRTUAL, LOOK_MS / 1000, LOOK_MS / 1000)
+        self._installed = True
+
+    def uninstall(self) -> None:
+        """Stop the timers."""
+        if self._installed:
+            self._installed = False
+            signal.setitimer(signal.ITIMER_VIRTUAL, 0)
+            signal.setitimer(signal.ITIMER_PROF, 0)
+            faulthandler.unregister(STUCK_SIGNAL)
+
+    def begin_step(self) -> None:
+        """The loop enters a step that may run author code."""
+        if self._installed:
+            self._in_step = True
+            signal.setitimer(signal.ITIMER_PROF, self._stuck_s)
+
+    def end_step(self) -> None:
+        """The loop leaves the step."""
+        if self._in_step:
+            self._in_step = False
+            signal.setitimer(signal.ITIMER_PROF, 0)
+            METER.end()  # an interrupt may have skipped that
+
+    def look(self, frame: FrameType | None) -> None:
+        """Raise Interrupt if the running code has exceeded a limit. frame: the innermost one."""
+        if self._in_step:
+            signal.setitimer(signal.ITIMER_PROF, self._stuck_s)
+        if not METER.runs or not METER.patience or METER.is_uncounted:
+            return
+        cpu_s, resident = self._cpu_s(), self._resident()
+        run, began_s, before = self._first_look
+        if run != METER.run:
+            self._first_look = METER.run, cpu_s, resident
+            return
+        # Moot's own code around a handler gets twice as much: it must not be interrupted while it cleans up.
+        patience = METER.patience if _runs_authors_code(frame) else 2 * METER.patience
+        if resident - before > self._memory_bytes * patience:
+            METER.interrupt(Interrupt("memory"))
+        if (cpu_s - began_s) * 1000 + LOOK_MS > self._time_ms * patience + METER.steps_charged * STEP_MS:
+            METER.interrupt(Interrupt("time"))
+
+    def _resident(self) -> int:
+        try:
+            return self._resident_bytes()
+        except (OSError, psutil.Error):  # a node without a free file descriptor can still serve
+            return self._first_look[2]
+
+
+def _runs_authors_code(frame: FrameType | None) -> bool:
+    while frame is not None and not is_authors(frame):
+        frame = frame.f_back
+    return frame is not None
