@@ -15,7 +15,7 @@ import signal
 import time
 from collections.abc import Callable
 from types import FrameType
-from typing import IO, Final
+from typing import Final
 
 import psutil
 
@@ -56,8 +56,8 @@ class Guard:
         self._first_look = (0, 0.0, 0)
         """The run of the meter that was seen last, with the CPU time and the memory when it was first seen."""
 
-    def install(self, stack_file: IO[str]) -> None:
-        """Start the timer. Only the main thread can, and it must be the one that runs documents."""
+    def install(self, stack_file: int) -> None:
+        """Start the timer. Only the main thread can, and it must run the documents. stack_file: a descriptor."""
         faulthandler.register(STUCK_SIGNAL, stack_file, all_threads=True, chain=True)
         signal.signal(signal.SIGVTALRM, lambda _, frame: self.look(frame))
         signal.siginterrupt(signal.SIGVTALRM, False)  # any thread may get the signal, and libraries do not expect EINTR

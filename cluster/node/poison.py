@@ -29,7 +29,7 @@ from cluster.logs import log_event
 from cluster.shard.model.entries import Command
 
 ENDINGS_TO_SUSPECT = 2
-STACK_CHARACTERS_MAX = 16_384
+STACK_BYTES_MAX = 16_384
 HOOK_EXIT_CODE = 86
 WATCHDOG_EXIT_CODE = 87
 _MARKER = struct.Struct("<QQQQ")
@@ -54,8 +54,8 @@ class PageMarker:
             self._page = mmap.mmap(descriptor, mmap.PAGESIZE)
         finally:
             os.close(descriptor)
-        self.stack_file = (directory / "stuck.txt").open("a+")
-        """Receives the stacks of all threads when the process ends because it is stuck."""
+        self.stack_file = os.open(directory / "stuck.txt", os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o600)
+        """The descriptor that receives the stacks of all threads when the process ends because it is stuck."""
         self._count_last_ending()
 
     def note(self, shard: int, index: int, offset: int, command: Command) -> None:
@@ -93,15 +93,14 @@ class PageMarker:
     def close(self) -> None:
         self.clear()
         self._page.close()
-        self.stack_file.close()
+        os.close(self.stack_file)
 
     def _count_last_ending(self) -> None:
         active, shard, index, offset = _MARKER.unpack_from(self._page, 0)
-        self.stack_file.seek(0)
-        stack = self.stack_file.read(STACK_CHARACTERS_MAX)
+        stack = os.pread(self.stack_file, STACK_BYTES_MAX, 0).decode(errors="replace")
         if stack:
             _log.error("the last process was stuck, and was ended:\n%(stack)s", log_event("process_was_stuck", stack=stack))
-        self.stack_file.truncate(0)
+        os.ftruncate(self.stack_file, 0)
         if active != _ACTIVE:
             return
         place = (shard, index, offset)

@@ -84,7 +84,7 @@ from cluster.documents.runaways import Interrupt
 from cluster.node.guard import Guard
 
 guard = Guard(100, 1 << 30, 300)
-guard.install(sys.stderr)
+guard.install(2)
 guard.begin_step()
 METER.begin(10, 10)
 try:
