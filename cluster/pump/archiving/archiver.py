@@ -23,11 +23,12 @@ from cluster.archive.logs import LogPart
 from cluster.archive.names import node_name
 from cluster.archive.objects import Download, Upload, seal
 from cluster.errors import StorageDamaged
-from cluster.ids import LogIndex, NodeId, ShardId
+from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ShardId
 from cluster.placement.recovery_sources import has_quorum
 from cluster.pump.archiving.bases import Base, BaseWriter
 from cluster.pump.archiving.code import CodeShipper
 from cluster.pump.archiving.config import ArchiveConfig
+from cluster.pump.archiving.decisions import NeededDecisions
 from cluster.pump.archiving.downloads import Downloads
 from cluster.pump.archiving.fetching import Fetcher
 from cluster.pump.archiving.files import FileShipper
@@ -78,6 +79,7 @@ class Archiver:
         self._unseen: list[ShardId] = []
         """Shards that have not been looked at since the archive was identified."""
         self._lost_packs = LostPacks(self.downloads)
+        self._decisions = NeededDecisions(context.directory)
         code = self._code = CodeShipper(cluster, bundle, context.directory.missing, self.uploads)
         self._logs = LogShipper(
             context.node,
@@ -124,6 +126,8 @@ class Archiver:
                 self._start_over(replica, hold, now_ms)
             if hold.since_ms == math.inf and hold.archived.through < replica.applied:
                 hold.since_ms = self._oldest_ms(replica, hold, now_ms)
+            if replica.id == SYSTEM_SHARD:
+                self._decisions.look_at(replica)
             self._logs.look_at(replica, now_ms)
             self._bases.look_at(replica, now_ms)
             self.files.look_at(replica)
@@ -275,8 +279,9 @@ class Archiver:
         """
         if not self.identity.id or not self._code.has(self._logs.overdue):
             return []
-        replicas = self._context.replicas.values()
-        return [replica for replica in replicas if replica.serves and self._has_base(replica) and _has_shipped(replica)]
+        replicas, decisions = self._context.replicas.values(), self._decisions
+        shipped = [each for each in replicas if each.serves and self._has_base(each) and _has_shipped(each)]
+        return [each for each in decisions.mapped(shipped) if each.id != SYSTEM_SHARD or decisions.are_archived(each)]
 
     @property
     def trouble(self) -> str:
