@@ -81,6 +81,7 @@ class SimulatedNode:
         self.name = name
         self.disk = Disk(world.observe_write(name))
         self.generation = 0
+        self.power_lost_before = 0
         self.generations_met: dict[NodeId, int] = {}
         self.lives = 0
         self.lost = ""
@@ -212,6 +213,7 @@ class SimulatedNode:
             node=self.name,
             engine=self.disk,
             generation=self.generation,
+            power_lost_before=self.power_lost_before,
             first_nodes=self.first_nodes,
             shard_count=limits.shards,
             replication_factor=limits.replication_factor,
@@ -261,14 +263,17 @@ class SimulatedNode:
         self.up = False
         self.lives += 1
         self.host_up = not host_down
-        self.disk = self.disk.after_crash(round(keep * self.disk.unsynced_batches), power_cut=host_down)
+        kept = round(keep * self.disk.unsynced_batches)
+        if host_down or kept < self.disk.unsynced_batches:
+            self.power_lost_before = self.generation + 1
+        self.disk = self.disk.after_crash(kept, power_cut=host_down)
         self.world.process_gone(self, host_down)
 
     def wipe(self) -> None:
         """End the process and empty its data directory."""
         self.kill(1.0)
         self.disk = Disk(self.disk.seen)
-        self.generation = 0
+        self.generation = self.power_lost_before = 0
         self.wiped = True
 
     def restart(self) -> None:

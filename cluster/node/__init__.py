@@ -18,6 +18,7 @@
 | `leader_transfer.py` | transfers leaderships before the node stops and while it is drained |
 | `client_spread.py` | asks clients to go to other nodes when this one has clearly more |
 | `poison.py` | finds commands that end the process or do not end |
+| `power_loss.py` | finds out whether the machine went down while the node ran |
 | `public_pages.py` | which spaces may have pages for everybody |
 | `resource_usage.py` | measures disk and memory |
 | `disk_space.py` | says when the disk is too full for commands |

@@ -74,6 +74,7 @@ from cluster.node.open_files import Shortage, open_files, raise_limit
 from cluster.node.own_clock import OwnClock
 from cluster.node.peer_packets import PeerPackets
 from cluster.node.poison import PageMarker, Watchdog
+from cluster.node.power_loss import PowerLossDetector, kernel_boot_id
 from cluster.node.public_pages import PublicPages
 from cluster.node.resource_usage import MEBIBYTE, ResourceUsage, coarse, measure
 from cluster.node.system_document import SystemDocumentClient
@@ -168,6 +169,7 @@ class Node:
         self._security = self._build_security(opened.credentials)
         own_key = self._security.key if self._security is not None else b""
         self._own_access = NodeAccess(self.node, own_key, config.advertise_clients)
+        self._power = PowerLossDetector(directory_path, self.generation, kernel_boot_id())
         self._marker = PageMarker(directory_path, config.poison_hook)
         self._watchdog = Watchdog(self._marker, config.watchdog_ms)
         self.pump = self._build_pump()
@@ -356,6 +358,7 @@ class Node:
         try:
             self.loop.write(turn.batch)
             self._engine.sync()
+            self._power.stopped()
         except StorageFull as error:
             _log.warning(
                 "the disk is full, and the next start reads from the log what could not be saved: %(why)s",
@@ -553,6 +556,7 @@ class Node:
                 node=self.node,
                 engine=self._engine,
                 generation=self.generation,
+                power_lost_before=self._power.lost_before,
                 first_nodes=[peer.node_id for peer in self._cluster_file.first],
                 shard_count=self._cluster_file.shard_count,
                 replication_factor=self._cluster_file.replication_factor,

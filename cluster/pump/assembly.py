@@ -49,6 +49,7 @@ class PumpSurroundings:
     """Everything that a pump gets from outside.
 
     generation: the number of this boot. It must be durable before any message is sent.
+    power_lost_before: the newest generation before which unsynced writes may have been lost; 0 if there is none.
     first_nodes, shard_count, replication_factor: define the first shard map, which is valid until the system shard decides
         another one. first_nodes is empty if the decisions are on the disk.
     peers: the other nodes, until the decisions name them. Default: the other first nodes.
@@ -79,6 +80,7 @@ class PumpSurroundings:
     peers: list[NodeId] | None = None
     crowds: CrowdLimits = USUAL_CROWDS
     cluster_id: bytes = b""
+    power_lost_before: int = 0
 
 
 class _SystemShardListener:
@@ -141,6 +143,7 @@ def open_pump(around: PumpSurroundings) -> Pump:
         compaction=around.compaction,
         commands_max=around.commands_max,
         crowds=around.crowds,
+        power_lost_before=around.power_lost_before,
     )
     promise_ms = int(around.raft.election_timeout_ms_min) if around.raft.lease_reads else 0
     own_store = node_metadata.own_store(around.engine, around.entropy)

@@ -7,6 +7,7 @@ Read in this order:
     health               what can be wrong with a replica, what it may still do, and what ends it
     halted               what a replica can tell about a command that has halted its shard
     isolations           the isolated commands in the log, and promises not to run a command
+    amnesia              the entries that a replica may have applied before a power loss
     intake               operations of clients, from their arrival until they are answered
     refusals             answers to operations that do not run
     slewed_clock         the time of the shard: it never goes back and never stands still

@@ -11,6 +11,7 @@ from cluster.raft.config import RaftConfig
 from cluster.raft.core import Raft
 from cluster.raft.events import Liveness
 from cluster.raft.messages import Configuration
+from cluster.shard.amnesia import Amnesia
 from cluster.shard.apply.applier import Applier, HandlerFailure, RunningMarker
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.isolations import Isolations
@@ -45,7 +46,7 @@ class Surroundings:
 
     entropy: returns n bytes from the operating system. cache_bytes_max: per shard. checkpoints: False leaves records unwritten,
     so that everything is replayed after a restart; measurements use that. commands_max: in one entry of the log. crowds: when
-    viewers are served together.
+    viewers are served together. power_lost_before: the newest boot generation that followed a power loss; 0 if none has.
     """
 
     node: NodeId
@@ -61,6 +62,7 @@ class Surroundings:
     compaction: CompactionConfig = field(default_factory=CompactionConfig)
     commands_max: int = COMMANDS_MAX
     crowds: CrowdLimits = USUAL_CROWDS
+    power_lost_before: int = 0
 
 
 class _Voters:
@@ -169,6 +171,7 @@ def open_replica(
         log=log,
         stored=stored,
         isolations=Isolations(records, log),
+        amnesia=Amnesia(records, around.power_lost_before) if around.power_lost_before else None,
         cache=cache,
         batcher=Batcher(
             cache,

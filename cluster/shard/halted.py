@@ -55,7 +55,10 @@ def progress_of(replica: ShardReplica, query: HaltQuery) -> Progress:
         promised = (query.index, query.term, query.offset) in [
             (each.index, each.term, each.offset) for each in replica.isolations.promises
         ]
-        return Progress.PROMISED if promised else Progress.NOT_APPLIED
+        if promised:
+            return Progress.PROMISED
+        forgotten = replica.amnesia is not None and replica.amnesia.may_have_applied(query.index)
+        return Progress.UNUSABLE if forgotten else Progress.NOT_APPLIED
     # A replica that has halted at a later command leads again once that one is isolated.
     halted_later = health.suspected_offset is not None and health.may_replay and replica.next_index > query.index
     votes = replica.replica in replica.raft.configuration.voters

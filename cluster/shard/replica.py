@@ -32,6 +32,7 @@ from cluster.raft.events import (
 )
 from cluster.raft.messages import AppendEntries, AppendEntriesReply, Message, RequestVote, SnapshotMeta, TimeoutNow
 from cluster.session.operations import Operation
+from cluster.shard.amnesia import Amnesia
 from cluster.shard.apply.applier import Applier
 from cluster.shard.archived import LogHold
 from cluster.shard.compaction import NOTHING_RETAINED, CompactionConfig, safe_floor
@@ -82,6 +83,7 @@ class ShardReplica:
         "_on_decisions",
         "_removed",
         "_replay_to",
+        "amnesia",
         "announced_leader",
         "applied",
         "archive",
@@ -119,6 +121,7 @@ class ShardReplica:
         log: ShardLog,
         stored: StoredShard,
         isolations: Isolations,
+        amnesia: Amnesia | None,
         cache: DocumentCache,
         batcher: Batcher,
         applier: Applier,
@@ -154,6 +157,7 @@ class ShardReplica:
         self._replay_to = self.applied
         """The last entry before the one at which apply halted. A halted replica replays its log up to here."""
         self.isolations = isolations
+        self.amnesia = amnesia
         self.isolation_ready = False
         """Whether the command at which it has halted may be isolated, as soon as this replica leads. The pump sets it."""
         self.stored = stored
@@ -392,6 +396,8 @@ class ShardReplica:
             own_log = (self.raft.term_of(self.raft.last_index), self.raft.last_index)
             self._must_campaign = (message.last_term, message.last_index) < own_log
         self.handle(Receive(sender, message), now_ms, turn)
+        if self.amnesia is not None and isinstance(message, AppendEntries):
+            self.amnesia.followed(self.raft, message)
 
     def handle(self, event: Event, now_ms: float, turn: Turn) -> Effects:
         """Pass an event to Raft and add its effects to the turn."""
@@ -413,6 +419,8 @@ class ShardReplica:
         if persist is not None:
             self.log.persist(turn.batch, persist)
             turn.persisted.append((self.id, persist.term, persist.sequence))
+            if self.amnesia is not None:
+                self.amnesia.log_changed(turn.batch)
             try:
                 isolations.log_changed(persist.runs, turn.batch)
             except StorageDamaged as error:
@@ -488,6 +496,8 @@ class ShardReplica:
         self.retention = self.retention.forget_interrupted()
         if self.leads:
             self._must_campaign = False
+            if self.amnesia is not None:
+                self.amnesia.elected(self.raft)
         if self.leads and self.intake.led_term in (None, self.raft.term):
             return
         self.intake.stop_leading()

@@ -62,6 +62,7 @@ SHARD_WRITTEN = 9
 SHARD_ARCHIVED = 10
 SHARD_CUT = 11
 SHARD_ISOLATIONS = 20
+SHARD_AMNESIA = 21
 
 _FAMILY_SEED = {family: crc32(family.value.encode()) for family in Family}
 _SHARD_INDEX = struct.Struct(">IQ")

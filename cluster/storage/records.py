@@ -42,6 +42,7 @@ _KINDS = (
     keys.SHARD_ARCHIVED,
     keys.SHARD_CUT,
     keys.SHARD_ISOLATIONS,
+    keys.SHARD_AMNESIA,
 )
 
 
@@ -122,7 +123,8 @@ class RecordStore:
     def transfer_note(self, kind: int) -> bytes | None:
         """A note of the shard, in its own encoding: about a snapshot that is being received (SHARD_PARTIAL), missing history
         (SHARD_LACKING), damage (SHARD_DAMAGED), documents that leave it (SHARD_LEAVING), the archive (SHARD_ARCHIVED),
-        histories without a beginning (SHARD_CUT), or isolated commands (SHARD_ISOLATIONS). Raises StorageDamaged.
+        histories without a beginning (SHARD_CUT), isolated commands (SHARD_ISOLATIONS), or a power loss (SHARD_AMNESIA).
+        Raises StorageDamaged.
         """
         return self._load(kind)
 

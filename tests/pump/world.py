@@ -146,6 +146,7 @@ class SimulatedNode:
         self.name = name
         self.engine = MemoryEngine()
         self.generation = 0
+        self.power_lost_before = 0
         self.up = False
         self.syncs = True
         """False while the disk hangs and no sync returns."""
@@ -169,6 +170,7 @@ class SimulatedNode:
                 node=self.name,
                 engine=self.engine,
                 generation=self.generation,
+                power_lost_before=self.power_lost_before,
                 first_nodes=world.first if self.name in world.first else [],
                 shard_count=world.shards,
                 replication_factor=world.replication_factor,
@@ -210,6 +212,8 @@ class SimulatedNode:
         self.up = False
         self.inbox.clear()
         self.clients.clear()
+        if lose_unsynced:
+            self.power_lost_before = self.generation + 1
         self.engine = self.engine.crash(keep_batches if lose_unsynced else self.unsynced_batches)
         for other in self.world.nodes.values():
             if other.up:

@@ -73,6 +73,7 @@ _SINCE_4 = {
     "BaseEnd.lines": "0.4.0: likewise",
     **dict.fromkeys(("HaltQuery", "HaltReply"), "0.4.0: sent only to nodes that speak version 4 of the peer protocol"),
     **dict.fromkeys(("isolat* *", "SHARD_ISOLATIONS"), "0.4.0: only with log semantics 4, which older releases refuse"),
+    **dict.fromkeys(("amnesia note", "SHARD_AMNESIA"), "0.4.0: older releases neither read nor write it"),
     "Entry.causes": "0.4.0: only a restore reads it, and reports that it cannot verify the entries of an older leader",
     **dict.fromkeys(("Operation.cause", "Reply.cause", "Delta.cause"), "0.4.0: the cause from an older node is unknown"),
     "CommandKind.HEAL": "0.4.0: only in entries of semantics 4, which older releases refuse",
@@ -524,6 +525,7 @@ def _isolations(entries: str) -> Iterator[Format]:
         entry, encode = at(f"{entries}:IsolatingEntry"), at(f"{entries}:encode_entry")
         yield Format("isolating entry", LOG, entry, encode, at(f"{entries}:decode_entry"))
         yield _packed("isolation note", STORE, "cluster.shard.isolations:IsolationNote")
+        yield _packed("amnesia note", STORE, "cluster.shard.amnesia:AmnesiaNote")
 
 
 def _archive() -> Iterator[Format]:

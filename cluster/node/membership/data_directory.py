@@ -4,6 +4,7 @@
     store/CORRUPT   damage in a table file has ended the node: the next start replaces the store, if others have copies
     IDENTITY        the node and its boot generation: a copy outside the store, written at each boot before anything is sent
     CLUSTER         how the cluster began and which nodes it had last: see `cluster.node.membership.cluster_file`
+    power.json      whether the machine went down while the node ran: see `cluster.node.power_loss`
     secrets/        in a secure cluster, what the node proves itself with: see `cluster.security.secrets`
     store.damaged/  the damaged store that was replaced; kept for people, at most one
 
@@ -31,6 +32,7 @@ from cluster.errors import StorageDamaged, WrongCluster
 from cluster.ids import NodeId
 from cluster.logs import log_event
 from cluster.node.membership.cluster_file import CLUSTER_FILE
+from cluster.node.power_loss import POWER_FILE
 from cluster.own_folders import keep_private
 from cluster.pump import node_metadata
 from cluster.pump.deploy.decisions import read_decisions
@@ -45,7 +47,7 @@ SECRETS = "secrets"
 DAMAGED = "store.damaged"
 CORRUPT_FILE = "CORRUPT"
 IDENTITY_FILE = "IDENTITY"
-NAMES = (STORE, SECRETS, DAMAGED, IDENTITY_FILE, CLUSTER_FILE, "native", "running.page", "suspects.json", "*.draft")
+NAMES = (STORE, SECRETS, DAMAGED, IDENTITY_FILE, CLUSTER_FILE, POWER_FILE, "native", "running.page", "suspects.json", "*.draft")
 """All that a node has in its directory."""
 _log = logging.getLogger(__name__)
 

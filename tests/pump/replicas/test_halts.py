@@ -315,6 +315,51 @@ def test_a_command_that_was_acknowledged_before_it_halted_all_replicas_needs_agr
     assert assert_isolated(world).epoch > acknowledged.epoch
 
 
+@pytest.mark.parametrize("again", [False, True], ids=["at once", "after another restart"])
+@pytest.mark.parametrize("logged", [True, False], ids=["history lost", "entry lost too"])
+def test_a_command_that_was_acknowledged_before_a_power_loss_needs_agreement(logged, again):
+    world, client = tallies("a", "b", shards=1, checkpoints=False)
+    client.result(Kind.SEND, "b", "add", {"amount": 100})
+    strong = world.leader("a")
+    world.run(100)
+    strong.syncs = logged
+    for node in world.others(strong):
+        node.halts = True
+    index = replica_of(strong).raft.last_index + 1
+    acknowledged = world.client(strong.name).call(Kind.SEND, "a", "halt")
+    assert acknowledged.failure is None
+    world.run_until(lambda: all(replica_of(node).health.halted for node in world.others(strong)))
+    strong.crash()
+    strong.halts = strong.syncs = True
+    strong.boot()
+    assert (replica_of(strong).raft.last_index >= index) is logged
+    asked = world.others(strong)[0]
+    await_kind(strong, "command")
+    if again:
+        strong.crash(lose_unsynced=False)
+        strong.boot()
+        await_kind(strong, "command")
+    world.run(1_500)
+    with pytest.raises(IsolationUnsafe, match=f"{strong.name} may have applied"):
+        order(asked, index, 0)
+    order(asked, index, 0, unsafe=True)
+    assert assert_isolated(world).epoch > acknowledged.epoch
+
+
+def test_a_power_loss_before_the_command_needs_no_agreement():
+    world, _ = tallies("a", "b", shards=1)
+    world.restart_all()
+    world.client().result(Kind.SEND, "b", "add", {"amount": 1})
+    index = halt(world, world.others())
+    crashed = world.others()[0]
+    crashed.crash(lose_unsynced=False)
+    crashed.boot()
+    await_kind(world.others(crashed)[0], "command")
+    world.run(1_500)
+    order(world.others(crashed)[0], index)
+    assert assert_isolated(world).epoch == 1
+
+
 # -- halts within an entry ---------------------------------------------------------------------------------------------
 
 
