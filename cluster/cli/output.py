@@ -170,14 +170,13 @@ class Refused(CommandFailed):
         super().__init__(what, state="nothing changed", next_step=next_step, code=Exit.REFUSED, reason=reason)
 
 
+START_NODES = "start nodes: moot up, moot restart N; or name one: --address host:port"
+
+
 class Unreachable(CommandFailed):
     """No node answered."""
 
-    def __init__(
-        self,
-        what: str = "no node answered",
-        next_step: str = "start nodes: moot up, moot restart N; or name one: --address host:port",
-    ) -> None:
+    def __init__(self, what: str = "no node answered", next_step: str = START_NODES) -> None:
         super().__init__(what, state="nothing changed", next_step=next_step, code=Exit.UNREACHABLE, reason=Unavailable.reason)
 
 

@@ -7,7 +7,7 @@ from typing import Any, Final
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from cluster.cli.output import CommandFailed, Exit, Unreachable, sign, state, styled, table
+from cluster.cli.output import START_NODES, CommandFailed, Exit, Unreachable, sign, state, styled, table
 from cluster.overview.words import counted, duration, numbers, size
 
 STATE_STYLES: Final = {"healthy": "green", "unknown": "yellow", "degraded": "yellow"}
@@ -21,7 +21,7 @@ def not_shown(data: dict[str, Any]) -> CommandFailed:
     if data["state"] == "refused":
         why = next(iter(data["errors"].values()))
         return CommandFailed(f"the cluster refused: {why}", next_step=data["next"], code=Exit.REFUSED, reason=data["reason"])
-    return Unreachable()
+    return Unreachable(next_step=f"{START_NODES}; if their disks are gone: moot backup restore ARCHIVE DIRECTORY")
 
 
 def overview(data: dict[str, Any], hint: str = "") -> RenderableType:
@@ -36,8 +36,7 @@ def overview(data: dict[str, Any], hint: str = "") -> RenderableType:
     alive, total = data["nodes_alive"], data["nodes_total"]
     head.append(f"   {alive} of {counted(total, 'node')}   {counted(data['shards_total'], 'shard')}   {_tolerance(data)}")
     if data["archive"] is not None:
-        lag_ms = data["archive"]["lag_ms"]
-        head.append(f"   archive lacks {f'the last {duration(lag_ms)}' if lag_ms else 'nothing'}")
+        head.append(f"   archive {_archive(data['archive'])}")
     head.append(f"   {data['cluster_id'][:8]}\n", style="dim")
     parts: list[RenderableType] = [head, _nodes_table(data["nodes"])]
     if data["failure_domains"]:
@@ -47,6 +46,13 @@ def overview(data: dict[str, Any], hint: str = "") -> RenderableType:
     if hint:
         parts.append(Text(f"\n{hint}", style="dim"))
     return Group(*parts)
+
+
+def _archive(archive: dict[str, Any]) -> str:
+    lag = f"lacks the last {duration(archive['lag_ms'])}" if archive["lag_ms"] else ""
+    if archive["complete"]:
+        return lag or "lacks nothing"
+    return f"incomplete, {lag}" if lag else "incomplete"
 
 
 def _tolerance(data: dict[str, Any]) -> str:

@@ -197,6 +197,11 @@ def _archive(archive: dict[str, Any] | None) -> Iterator[Finding]:
         yield _finding("warning", "archive", text, "set the same archive on all nodes")
 
 
+def is_archive_complete(rows: list[dict[str, Any]], nodes_without: list[str]) -> bool:
+    """Whether the archive lacks at most the newest commands. rows: of the nodes that have an archive."""
+    return not (nodes_without or any(row["lacks_files"] for row in rows) or any(_incomplete_archive(rows)))
+
+
 def _incomplete_archive(rows: list[dict[str, Any]]) -> Iterator[Finding]:
     """Why a restore would fail now. rows: of the nodes that have an archive."""
     cut, without_base, without_packs = (

@@ -10,7 +10,7 @@ from cluster.client import HandshakeFailed
 from cluster.errors import ClusterError, OutcomeUnknown
 from cluster.overview.calls import REFUSALS, Place, ask_one
 from cluster.overview.divergences import STATUS_KEYS, merged_reports
-from cluster.overview.findings import SLEWED, SLOW, findings, lacks_copies
+from cluster.overview.findings import SLEWED, SLOW, findings, is_archive_complete, lacks_copies
 from cluster.overview.next_steps import next_step
 from cluster.overview.releases import release_heard, release_of
 from cluster.overview.rows import row_of, value_of
@@ -188,7 +188,8 @@ def _archive_row(answers: Sequence[Any]) -> dict[str, Any] | None:
     if not nodes:
         return None
     without = [answer.node_id for answer in answers if not answer.HasField("archive")]
-    return {"lag_ms": max(row["lag_ms"] for row in nodes), "nodes": nodes, "nodes_without": without}
+    lag_ms = max(row["lag_ms"] for row in nodes)
+    return {"lag_ms": lag_ms, "complete": is_archive_complete(nodes, without), "nodes": nodes, "nodes_without": without}
 
 
 def _secrets_row(answers: Sequence[Any]) -> dict[str, Any] | None:

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from cluster.cli.output import Exit
+from cluster.cli.overview import not_shown
 from cluster.client import HandshakeFailed
 from cluster.errors import NotLeader, PermissionDenied, Unavailable
 from cluster.overview.calls import Place, ask_one
@@ -199,10 +200,30 @@ async def test_the_archive_is_shown_with_what_it_lacks_and_what_is_wrong(tmp_pat
             ("note", "files of more than 256 KiB are still on their way to the archive"),
             ("note", "12 files of more than 256 KiB are still only in the archive"),
         ]
-        assert "archive lacks the last 90.0 s" in (await typed(nodes, tmp_path)).out
+        assert "archive incomplete, lacks the last 90.0 s" in (await typed(nodes, tmp_path)).out
         said(nodes[1], "GetStatus")["archive"] = said(nodes[2], "GetStatus")["archive"] = {}
         (found,) = (await typed(nodes, tmp_path, "--json")).json["findings"]
         assert (found["severity"], found["text"][:12]) == ("note", "shards 1, 2:")
+
+
+@pytest.mark.parametrize(
+    ("told", "headline"),
+    [
+        ({}, "archive lacks nothing"),
+        ({"keeps_versions": True, "lag_ms": 4_000}, "archive lacks the last 4.0 s"),
+        ({"archive_id": "ab"}, "archive incomplete"),
+        ({"lacks_files": True}, "archive incomplete"),
+        (None, "archive incomplete"),
+    ],
+    ids=["complete", "lagging", "unconfirmed", "files", "a node without an archive"],
+)
+async def test_the_headline_agrees_with_the_findings_about_the_archive(tmp_path: Path, told, headline) -> None:
+    async with scripted("n1", "n2") as nodes:
+        well(nodes)
+        for node in nodes if told is not None else nodes[:1]:
+            said(node, "GetStatus")["archive"] = told or {}
+        assert headline in (await typed(nodes, tmp_path)).out
+        assert (await typed(nodes, tmp_path, "--json")).json["archive"]["complete"] is ("lacks" in headline)
 
 
 async def test_a_zone_whose_loss_would_stop_shards_names_them(tmp_path: Path) -> None:
@@ -272,6 +293,10 @@ async def test_a_cluster_of_one_release_has_no_line_about_releases(tmp_path: Pat
 async def test_status_without_any_answer_gives_exit_code_3(tmp_path: Path) -> None:
     found = await asyncio.to_thread(called, "status", "--json", "--address", "127.0.0.1:9", cwd=tmp_path)
     assert (found.code, found.json["state"], found.json["healthy"]) == (Exit.UNREACHABLE, "unreachable", False)
+
+
+def test_without_any_answer_the_next_step_names_the_restore() -> None:
+    assert "moot backup restore" in not_shown({"state": "unreachable"}).next_step
 
 
 def test_certificates_that_expire_are_named_in_time() -> None:
