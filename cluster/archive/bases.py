@@ -36,7 +36,8 @@ class BaseEnd(Struct, frozen=True, array_like=True):
 
     term: of the entry at the point. through: no record contains a later entry. now_ms: the shard's time there.
     start, end: the interval of key hashes that the shard owned. recovered, lines: its lineage, as in its configuration.
-    packs: those that have the state of its documents (`cluster.archive.packs`).
+    packs: those that have the state of its documents (`cluster.archive.packs`). began_ms: when it was begun, by the
+    shard's time; 0 before release 0.4. It contains all earlier commands, also if the shard was idle since `now_ms`.
     """
 
     objects: int
@@ -48,6 +49,7 @@ class BaseEnd(Struct, frozen=True, array_like=True):
     recovered: tuple[LogIndex, ...]
     packs: tuple[str, ...] = ()
     lines: tuple[int, ...] = ()
+    began_ms: int = 0
 
     @property
     def lineage(self) -> Lineage:

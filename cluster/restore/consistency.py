@@ -251,6 +251,10 @@ def _complete_ms(catalog: Catalog, layout: Layout, left_out: Collection[LeftOut]
     for row in left_out:
         if row.shard in known:
             known[row.shard] = min(known[row.shard], row.since_ms) if row.commands else 0
+    for shard in known:
+        if (base := layout.pasts[shard].base) is not None and base.end.began_ms:
+            # No allowance for skew here: the shards of a refilled archive begin their bases right after its oldest entries.
+            known[shard] = max(known[shard], base.end.began_ms + CLOCK_SKEW_MS)
     return known
 
 

@@ -71,6 +71,7 @@ _SINCE_4 = {
     "Configuration.lines": "0.4.0: empty until a recovery or restore numbers its line; after that, older releases are refused",
     "LogPart.lines": "0.4.0: likewise, and the object then has archive format 2",
     "BaseEnd.lines": "0.4.0: likewise",
+    "BaseEnd.began_ms": "0.4.0: older releases do not look at it; without it a restore may warn of a cut that is consistent",
     **dict.fromkeys(("HaltQuery", "HaltReply"), "0.4.0: sent only to nodes that speak version 4 of the peer protocol"),
     **dict.fromkeys(("isolat* *", "SHARD_ISOLATIONS"), "0.4.0: only with log semantics 4, which older releases refuse"),
     **dict.fromkeys(("amnesia note", "SHARD_AMNESIA"), "0.4.0: older releases neither read nor write it"),

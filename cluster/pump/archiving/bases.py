@@ -312,6 +312,7 @@ class BaseWriter:
                 lineage.forks,
                 tuple(sorted(base.packs)),
                 lineage.lines,
+                base.began_ms,
             )
             base.on_its_way = 1
             self._due_ms = math.inf

@@ -12,7 +12,7 @@ from cluster.pump.archiving.config import ArchiveConfig
 from cluster.pump.archiving.uploads import Uploads
 from cluster.restore.catalog import Archive
 from cluster.restore.restore import plan_restore
-from cluster.restore.verify import verify
+from cluster.restore.verify import verify, verify_with_plan
 from cluster.shard.archived import Archived, Backlog, LogHold
 from cluster.v1.admin_pb2 import GetStatusResponse
 from tests.pump.archiving.films import CLUSTER, archived, hung
@@ -87,6 +87,15 @@ def test_an_idle_cluster_fills_an_archive_that_was_emptied() -> None:
     until_complete(store)
     assert store.names(NODES) + store.names(CODE) == before
     assert record(restored(store), "a") == record(world, "a")
+
+
+def test_a_refilled_archive_verifies_without_a_warning() -> None:
+    world, store = used()
+    emptied(store)
+    until_complete(store)
+    assert min(store.entries(shard_of(world))) > 1, "the base contains entries that the archived log lacks"
+    catalog, plan = verify_with_plan(Archive(store, world.cluster_id.hex()))
+    assert (catalog.problems, catalog.gaps, plan.unverified) == ({}, [], [])
 
 
 def test_a_follower_that_leads_later_does_not_trust_what_it_heard_of_the_previous_archive() -> None:
