@@ -1,8 +1,8 @@
 """Finds out whether the machine went down while the node ran. Then writes that were not synced may be lost.
 
 The kernel keeps such writes when only the process ends. So the node stores the kernel's boot id at its start, and removes it
-after the last sync of an orderly stop. Another boot id at the next start means a power loss. On a system without boot ids, every
-crash counts as one.
+after the last sync of an orderly stop. Another boot id at the next start means a power loss. On a system without boot ids,
+every crash counts as one.
 """
 
 from __future__ import annotations

@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import lru_cache
-from itertools import groupby, pairwise
+from itertools import groupby, pairwise, zip_longest
 from typing import Any, NamedTuple, TypeVar
 
 from cluster.archive.bases import BaseEnd, LastRow, Records, decode_code, decode_end, decode_files, decode_with_rows
@@ -31,6 +31,7 @@ from cluster.errors import ArchiveDamaged
 from cluster.ids import LogIndex, ShardId
 from cluster.raft.lineage import Lineage
 from cluster.raft.messages import Run
+from cluster.restore.abandoned import abandoned_runs, is_same_entry
 from cluster.restore.past import Base, Division, Line, Past, Stretch, has_happened, past_of
 from cluster.shard.model.causes import causes_in, newest
 from cluster.shard.model.entries import SEMANTICS, SPLIT_MARK, decode_split, entry_time_ms
@@ -397,6 +398,13 @@ def _note_log(catalog: Catalog, name: str, pieces: list[Piece]) -> None:
         line.newest_ms = max(line.newest_ms, time_ms)
         for run in runs:
             _note_divisions(catalog, part, run)
+            _drop_tainted_bases(catalog, part, run)
+
+
+def _drop_tainted_bases(catalog: Catalog, part: LogPart, run: Run) -> None:
+    for abandoned in abandoned_runs(part, run):
+        for line in catalog.lines.values() if abandoned.time_ms <= catalog.at_ms else ():
+            line.bases = [base for base in line.bases if not abandoned.taints(*base)]
 
 
 def _time_ms(runs: list[Run]) -> int:
@@ -439,7 +447,8 @@ def _compare_doubles(archive: Archive, catalog: Catalog) -> None:
         for one, other in line.doubles():
             first, last = other.first, min(one.last, other.last)
             with suppress(ObjectGone):
-                if list(_each(archive, one, first, last)) != list(_each(archive, other, first, last)):
+                pairs = zip_longest(_each(archive, one, first, last), _each(archive, other, first, last), fillvalue=(0, b""))
+                if not all(left[0] == right[0] and is_same_entry(left[1], right[1]) for left, right in pairs):
                     what = f"{one.name} and {other.name} have different entries {first} to {last} of shard {one.shard}"
                     catalog.problems[one.name] = catalog.problems[other.name] = what
                     line.stretches = [each for each in line.stretches if each not in (one, other)]

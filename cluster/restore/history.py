@@ -80,7 +80,8 @@ def read_older(
     for name, behind in zip(there, [*[each.start for each in there[1:]], until], strict=False):
         if wanted < end and read < OBJECTS_MAX and (epoch, wanted) < min(name.until, behind):
             content = decode_history(str(name), objects.read(str(name)), cluster)
-            rows += [row for row in content if row[0] + row[1] > wanted and (epoch, row[0]) < until]
+            # Where objects overlap, the later one counts: the earlier one may end with commands that were abandoned.
+            rows += [row for row in content if row[0] + row[1] > wanted and (epoch, row[0]) < behind]
             wanted = rows[-1][0] + rows[-1][1] if rows else end
             read += 1
     begins = bool(rows) and chain[0].start == (epoch, rows[0][0])

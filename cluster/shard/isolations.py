@@ -73,10 +73,11 @@ def store_note(records: RecordStore, note: IsolationNote, batch: Batch) -> None:
 class Isolations:
     """The isolations and promises of one replica. Raises StorageDamaged if the stored note cannot be read.
 
-    newest: the isolation whose entry was applied last since the start.
+    newest: the isolation whose entry was applied last since the start. unsafe_at: the last entry with an unsafe isolation that
+    was applied since then; 0 if there is none.
     """
 
-    __slots__ = ("_log", "_records", "logged", "newest", "promises")
+    __slots__ = ("_log", "_records", "logged", "newest", "promises", "unsafe_at")
 
     def __init__(self, records: RecordStore, log: ShardLog) -> None:
         self._records = records
@@ -86,6 +87,7 @@ class Isolations:
         self.logged = tuple(filter(self._is_in_log, note.logged))
         self.promises = note.promises
         self.newest: Isolation | None = None
+        self.unsafe_at = LogIndex(0)
 
     def log_changed(self, appended: Iterable[Run], batch: Batch) -> None:
         """Note the isolations that were appended, and forget what was truncated or compacted. Raises StorageDamaged."""
@@ -101,10 +103,12 @@ class Isolations:
 
     def snapshot_installed(self, index: LogIndex, batch: Batch) -> None:
         """Forget the promises up to `index`: the snapshot contains the outcomes of these commands."""
+        self.unsafe_at = LogIndex(0)  # the snapshot may be of another line
         self._store(self.logged, tuple(each for each in self.promises if each.index > index), batch)
 
     def forget(self, batch: Batch) -> None:
         """Forget everything, because the log is replaced."""
+        self.unsafe_at = LogIndex(0)
         self._store((), (), batch)
 
     def has(self, index: LogIndex, offset: int) -> bool:

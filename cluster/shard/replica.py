@@ -619,6 +619,8 @@ class ShardReplica:
             if isolation.index < index and self.raft.configuration.lineage.fork < index:
                 discard_if_overruled(self, isolation, turn)
             self.isolations.newest = isolation
+            if isolation.epoch:
+                self.isolations.unsafe_at = index
         return self.isolations.of_entry(index, term, payload, self.raft.commit_index)
 
     def _stop_apply(self, error: ApplyHalted | CodeMissing | StorageDamaged, now_ms: float, turn: Turn) -> None:

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import pytest
 
-from cluster.archive.history import HistoryName, parse_history_name
-from cluster.ids import NodeId
+from cluster.archive.history import HistoryName, encode_history, parse_history_name
+from cluster.ids import DocumentId, NodeId
+from cluster.restore import history
 from cluster.restore.history import joined
+from cluster.storage.history import StoredCommands
 
 
 def name(start: int, until: int, *, node: str = "n-1") -> HistoryName:
@@ -30,6 +34,19 @@ FIRST, OTHER, THIRD = name(1, 50), name(1, 60, node="n2"), name(60, 120)
 )
 def test_objects_that_join_up_to_a_position(names: list[HistoryName], until: int, expected: list[HistoryName]) -> None:
     assert joined(names, (1, until)) == expected
+
+
+def test_commands_of_an_abandoned_run_are_not_served(monkeypatch: pytest.MonkeyPatch) -> None:
+    """n-1 ran commands 6 to 8 of epoch 1. On the others, command 6 was isolated and began epoch 10,002."""
+    abandoned, kept = name(1, 9), name(4, 0, node="n2")._replace(until=(10_002, 6))
+    rows = {str(abandoned): range(1, 9), str(kept): range(4, 6)}
+    store = SimpleNamespace(
+        names=lambda prefix: rows, read=lambda each: encode_history("", 4, each, [(index, 1, b"") for index in rows[each]])
+    )
+    monkeypatch.setattr(history, "is_cut", lambda body: True)
+    own = StoredCommands(10_002, 6, 1, b"")
+    page = history.read_older("", DocumentId("tally", "a"), own, 1, 2, 100, store)
+    assert [index for index, _, _ in page.rows] == [2, 3, 4, 5]
 
 
 def test_names_say_what_they_are_of() -> None:

@@ -117,6 +117,8 @@ class Archiver:
         if before.line < lineage.line:
             anew = Archived(lineage.line, archive=before.archive, files_checked=before.files_checked)
             hold.arrived(anew, replica.applied, now_ms)
+        if 0 < hold.archived.base < replica.isolations.unsafe_at:
+            self._note(replica, hold, hold.archived, math.inf)
         if not replica.health.may_propose:
             self._fetcher.give_up(replica)
         if replica.cache.wanted:
@@ -365,6 +367,8 @@ class Archiver:
             self._context.turn.send_now(node, ArchivedItem(shards))
 
     def _note(self, replica: ShardReplica, hold: LogHold, archived: Archived, at_ms: float) -> None:
+        if archived.base < replica.isolations.unsafe_at:  # it may contain the abandoned run: see `cluster.restore.abandoned`
+            archived = replace(archived, base=LogIndex(0))
         if archived.base != hold.archived.base:
             hold.commands_based = replica.commands_run
         hold.arrived(archived, replica.applied, at_ms)

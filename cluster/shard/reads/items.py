@@ -13,7 +13,7 @@ def answer(live: LiveDocument | None, operation: Operation) -> Reply:
     """The answer from a document's applied state. live: None if it never existed. Raises UnknownDocument, DocumentFrozen or
     InvalidRequest.
     """
-    if live is not None and live.frozen:
+    if live is not None and live.frozen and live.alive:  # an isolation in the system document freezes a missing one too
         raise DocumentFrozen(f"{live.id} is frozen: {live.frozen}", why=live.frozen)
     if operation.channel == HEARD_CHANNEL:
         return Reply(operation.id, payload=encode(_memory(live, operation)))

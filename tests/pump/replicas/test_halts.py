@@ -7,6 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from cluster.archive.names import BASES
 from cluster.errors import ClusterError, CommandApplied, InvalidRequest, IsolationUnsafe, Unavailable
 from cluster.ids import DocumentId, ShardId
 from cluster.node.admin import faults
@@ -17,9 +18,12 @@ from cluster.pump.replicas.halts import Remedy
 from cluster.raft.config import RaftConfig
 from cluster.session.operations import Kind
 from cluster.shard.health import HealthEvent
+from cluster.shard.messages.items import HEARD_CHANNEL
 from cluster.shard.model.entries import isolations_in
+from cluster.shard.reads import items
 from cluster.shardmap.hashing import key_hash
 from tests.pump.archiving.store import Store
+from tests.pump.archiving.test_identity import until_complete
 from tests.pump.moving import move
 from tests.pump.world import SHORT_LOGS, failure_of, tallies
 from tests.restore.restored import restored
@@ -296,6 +300,59 @@ def test_a_restore_obeys_an_isolation_although_the_command_was_archived_before()
     cut_off_after(world, lambda strong: store.run(500)).crash()
     store.run(2_000)
     assert_isolated(restored(store))
+
+
+def abandoned_base(told=True):
+    """The leader archives a base with a command that the others then isolate. told: they hear how far the archive is."""
+    world, _ = tallies("a", "b", shards=1, pump=PumpConfig(archive=ArchiveConfig(every_ms=100, base_commands=5)))
+    store = Store(world)
+    store.run(500)
+    if not told:
+        world.leader("a").pump.archiver.knows_archive = lambda node: False
+
+    def archive_more(strong):
+        index, client = replica_of(strong).applied, world.client(strong.name)
+        while store.bases()[-1][0].point <= index:
+            client.result(Kind.SEND, "a", "add", {"amount": 7})
+            store.run(100)
+        store.run(300)
+
+    cut_off_after(world, archive_more).crash()
+    return world, store
+
+
+@pytest.mark.parametrize("told", [True, False], ids=["shipped once", "shipped twice"])
+def test_a_restore_uses_no_base_of_the_abandoned_run(told):
+    world, store = abandoned_base(told)
+    store.refuses = lambda name: name.startswith(BASES)
+    store.run(1_000)
+    assert b"7" not in assert_isolated(restored(store)).payload
+    assert b"7" not in assert_isolated(world).payload
+
+
+def test_a_base_of_the_abandoned_run_is_replaced():
+    world, store = abandoned_base()
+    abandoned = store.bases()[-1][0]
+    assert world.leader("a").pump.archiver.without_base == [SHARD]
+    until_complete(store)
+    assert store.bases()[-1][0].point > abandoned.point
+
+
+def test_an_isolated_creation_leaves_its_key_usable():
+    world, client = tallies("a", shards=1)
+    index = replica_of(world.leader("a")).raft.last_index + 1
+    for node in world.others():
+        node.marker.suspects[SHARD, index] = 0
+    client.submit(Kind.CREATE, "new")
+    asked = world.others()[0]
+    await_kind(asked, "command")
+    order(asked, index, 0)
+    client = all_well(world)
+    live = replica_of(world.leader("a")).cache.get("tally", "new")
+    heard = client.operation(Kind.READ, "new", HEARD_CHANNEL, b"")
+    assert items.answer(live, heard).failure is None, "documents that send to this key wait while it is frozen"
+    client.create("new")
+    client.result(Kind.SEND, "new", "add", {"amount": 1})
 
 
 def test_a_command_that_was_acknowledged_before_it_halted_all_replicas_needs_agreement():
