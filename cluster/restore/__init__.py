@@ -5,6 +5,7 @@ past        what one shard is restored from: a base, and the entries behind it
 cut         the newest consistent cut through the logs of all shards
 consistency ends a restore at that cut, and reports what it omits
 decisions   the system document: replayed, and changed for a cluster of one node
+abandoned   which objects an unsafe isolation has outdated
 erased      what no restore may bring back
 code        what records and entries need of it
 restore     writes records, logs, code and decisions

@@ -74,7 +74,7 @@ _SINCE_4 = {
     "BaseEnd.began_ms": "0.4.0: older releases do not look at it; without it a restore may warn of a cut that is consistent",
     **dict.fromkeys(("HaltQuery", "HaltReply"), "0.4.0: sent only to nodes that speak version 4 of the peer protocol"),
     **dict.fromkeys(("isolat* *", "SHARD_ISOLATIONS"), "0.4.0: only with log semantics 4, which older releases refuse"),
-    **dict.fromkeys(("amnesia note", "SHARD_AMNESIA"), "0.4.0: older releases neither read nor write it"),
+    **dict.fromkeys(("amnesia note", "SHARD_AMNESIA", "power record"), "0.4.0: older releases neither read nor write them"),
     "Entry.causes": "0.4.0: only a restore reads it, and reports that it cannot verify the entries of an older leader",
     **dict.fromkeys(("Operation.cause", "Reply.cause", "Delta.cause"), "0.4.0: the cause from an older node is unknown"),
     "CommandKind.HEAL": "0.4.0: only in entries of semantics 4, which older releases refuse",
@@ -521,12 +521,13 @@ def _first_rows(entries: str) -> Iterator[Format]:
 
 
 def _isolations(entries: str) -> Iterator[Format]:
-    """Isolations in a shard's log; not in releases before 0.4."""
+    """Isolations in a shard's log, and what they need to know of power losses; not in releases before 0.4."""
     with suppress(AttributeError, ImportError):
         entry, encode = at(f"{entries}:IsolatingEntry"), at(f"{entries}:encode_entry")
         yield Format("isolating entry", LOG, entry, encode, at(f"{entries}:decode_entry"))
         yield _packed("isolation note", STORE, "cluster.shard.isolations:IsolationNote")
         yield _packed("amnesia note", STORE, "cluster.shard.amnesia:AmnesiaNote")
+        yield _json("power record", STORE, at("cluster.node.power_loss:PowerRecord"))
 
 
 def _archive() -> Iterator[Format]:
