@@ -19,6 +19,7 @@
 | `client_spread.py` | asks clients to go to other nodes when this one has clearly more |
 | `guard.py` | interrupts author code that uses too much time or memory |
 | `poison.py` | finds commands that end the process or do not end |
+| `power_loss.py` | finds out whether the machine went down while the node ran |
 | `public_pages.py` | which spaces may have pages for everybody |
 | `resource_usage.py` | measures disk and memory |
 | `disk_space.py` | says when the disk is too full for commands |
