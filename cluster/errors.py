@@ -476,9 +476,10 @@ class HandlerFailed(AnsweredError):
 
 
 class BudgetExceeded(AnsweredError):
-    """The handler used up its budget of steps, call depth or sizes.
+    """The handler used up its budget of steps, call depth or sizes, or the node has interrupted it.
 
-    limit: which of them.
+    limit: which of them; `time`, `memory`, `recursion` or `crash` after an interruption.
+    where: the file and line at which it was interrupted, if that is known.
     kept: as in HandlerFailed.
     """
 
@@ -491,8 +492,12 @@ class BudgetExceeded(AnsweredError):
     }
 
     @classmethod
-    def of(cls, limit: str) -> BudgetExceeded:
+    def of(cls, limit: str, where: str = "") -> BudgetExceeded:
         """The error for a limit, with what the author can do about it."""
+        if limit == "crash":
+            return cls("the handler ended the node's process, and was aborted", limit=limit)
+        if where:
+            return cls(f"the handler exceeded its budget of {limit} at {where}", limit=limit, where=where)
         way_out = f": {cls.WAYS_OUT[limit]}" if limit in cls.WAYS_OUT else ""
         return cls(f"the handler exceeded its budget of {limit}{way_out}", limit=limit)
 

@@ -43,6 +43,7 @@ class Runaway(ApplyHalted):
         super().__init__(f"the document's code {what}{f' at {where}' if where else ''}")
         self.limit = limit
         self.where = where
+        self.source = source
         self.told = f"  {where}\n    {source}\nBudgetExceeded: {self.message}" if source else f"BudgetExceeded: {self.message}"
 
 

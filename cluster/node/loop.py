@@ -307,6 +307,8 @@ class NodeLoop:
                 self.on_control(stream, operation)
         if pump.leader_changes:
             self._log_leaders()
+        if pump.aborts.news:
+            self._log_parked()
         if pump.divergences.reports.news:
             self._log_divergences()
         if pump.directory.decisions.version != self._decisions_version:
@@ -401,6 +403,15 @@ class NodeLoop:
             _log.log(level, f"{where}: no leader is known: %(loss)s", log_event("leader_lost", **about, **why))
         else:
             _log.info(f"{where}: %(leader)s leads: %(loss)s", log_event("leader_changed", leader=leader, **about, **why))
+
+    def _log_parked(self) -> None:
+        news, self.pump.aborts.news = self.pump.aborts.news, []
+        for shard, parked in news:
+            about = {"shard": shard, "entry": parked.command.entry, "document": str(parked.id), "limit": parked.cause.limit}
+            _log.warning(
+                "%(document)s is parked: entry %(entry)d of shard %(shard)d hit the limit of %(limit)s at %(where)s",
+                log_event("document_parked", **about, where=parked.cause.where or "an unknown line"),
+            )
 
     def _log_divergences(self) -> None:
         """Log documents whose replicas differ: once when found, and how it ended.

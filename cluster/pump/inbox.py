@@ -30,6 +30,7 @@ from cluster.pump.divergence.detector import DivergenceDetector
 from cluster.pump.files.part import FilesPart
 from cluster.pump.lanes import Lane
 from cluster.pump.placement.agent import PlacementAgent
+from cluster.pump.replicas.aborts import Aborts
 from cluster.pump.replicas.halts import Halts
 from cluster.pump.replicas.lifecycle import ReplicaLifecycle
 from cluster.pump.replicas.lost_logs import LostLogs
@@ -39,6 +40,7 @@ from cluster.raft.messages import AppendEntries, AppendEntriesReply, SnapshotOff
 from cluster.router import Router
 from cluster.session.failures import failure_of
 from cluster.session.operations import Kind, Operation, Reply
+from cluster.shard.apply.aborts import LIMITS, TEXT_CHARACTERS_MAX
 from cluster.shard.divergence import DOCUMENTS_COMPARED_MAX
 from cluster.shard.messages.divergence import (
     AppliedItem,
@@ -59,7 +61,7 @@ from cluster.shard.messages.files import (
     PartReply,
     PartRequest,
 )
-from cluster.shard.messages.halts import HaltQuery, HaltReply
+from cluster.shard.messages.halts import AbortQuery, AbortReply, HaltQuery, HaltReply
 from cluster.shard.messages.placement import OrderItem, ReportItem
 from cluster.shard.messages.turn import (
     AbsentItem,
@@ -129,6 +131,7 @@ class Inbox:
         lifecycle: ReplicaLifecycle,
         lost_logs: LostLogs,
         halts: Halts,
+        aborts: Aborts,
         transfers: Transfers,
         divergences: DivergenceDetector,
         placement: PlacementAgent,
@@ -147,6 +150,8 @@ class Inbox:
             **dict.fromkeys(get_args(TransferItem | PullItem), Row(self._on_transfer, identified=False)),
             **dict.fromkeys((AppliedItem, HealedItem, *get_args(DivergenceItem)), Row(self._on_comparison, identified=True)),
             HaltQuery: Row(halts.on_query, identified=True, check=check_halt),
+            AbortQuery: Row(aborts.on_query, identified=True, check=check_abort),
+            AbortReply: Row(aborts.on_reply, identified=True),
             HaltReply: Row(halts.on_reply, identified=True),  # its numbers are only compared with those of the halt here
             # About the replicas that a node has, lacks or should have.
             AbsentItem: Row(lifecycle.on_absent, identified=True, check=check_replica),
@@ -369,6 +374,13 @@ def check_halt(item: HaltQuery) -> None:
     check_numbers([item.index, item.term, item.offset])
     check_space(item.space)
     check_key(item.key)
+
+
+def check_abort(item: AbortQuery) -> None:
+    """Check which command is meant, and the cause that a promise stores."""
+    check_halt(item.command)
+    if item.cause.limit not in LIMITS or max(len(item.cause.where), len(item.cause.source)) > TEXT_CHARACTERS_MAX:
+        raise InvalidRequest("that is no cause of an abort")
 
 
 def check_hold(item: HoldRequest | HoldReply) -> None:

@@ -8,6 +8,7 @@ Read in this order:
     halted               what a replica can tell about a command that has halted its shard
     isolations           the isolated commands in the log, and promises not to run a command
     amnesia              the entries that a replica may have applied before a power loss
+    parking              a document whose command was interrupted lags behind, while the others go on
     intake               operations of clients, from their arrival until they are answered
     refusals             answers to operations that do not run
     slewed_clock         the time of the shard: it never goes back and never stands still

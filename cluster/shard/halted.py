@@ -9,10 +9,12 @@ from cluster.ids import DocumentId, LogIndex, NodeId, ReplicaId
 from cluster.shard.health import HealthEvent
 from cluster.shard.messages.halts import HaltQuery, Progress
 from cluster.shard.messages.turn import Turn
-from cluster.shard.model.document import decode_head
+from cluster.shard.model.document import LiveDocument, decode_head
 from cluster.shard.model.entries import (
     SEED_BYTES,
     SPLIT_MARK,
+    Abort,
+    Command,
     IsolatingEntry,
     Isolation,
     decode_entry,
@@ -20,6 +22,7 @@ from cluster.shard.model.entries import (
     entry_time_ms,
     row_index,
 )
+from cluster.shard.model.parked import CommandPlace
 
 if TYPE_CHECKING:
     from cluster.shard.replica import ShardReplica
@@ -33,8 +36,13 @@ def halted_document(replica: ShardReplica) -> DocumentId | None:
     offset = replica.health.suspected_offset
     if offset is None:
         return None
-    command = decode_entry(_payload(replica, replica.next_index)).commands[offset]
+    command = command_at(replica, CommandPlace(replica.next_index, offset))
     return DocumentId(command.space, command.key)
+
+
+def command_at(replica: ShardReplica, place: CommandPlace) -> Command:
+    """A command in a replica's log. Raises StorageDamaged."""
+    return decode_entry(_payload(replica, place.entry)).commands[place.offset]
 
 
 def members_since(replica: ShardReplica, index: LogIndex) -> dict[ReplicaId, NodeId]:
@@ -67,7 +75,8 @@ def progress_of(replica: ShardReplica, query: HaltQuery) -> Progress:
 
 def _has_applied(replica: ShardReplica, index: LogIndex, document: DocumentId) -> bool:
     """Whether a replica has applied an entry, now or before a restart. True if its storage cannot tell."""
-    if replica.raft.applied_index >= index or not replica.cache.owns(document.space, document.key):
+    passed = replica.raft.applied_index >= index and not _lags_behind(replica, document, index)
+    if passed or not replica.cache.owns(document.space, document.key):
         return True
     try:
         record, row = replica.cache.stored(document), replica.stored.history.last(document)
@@ -77,14 +86,23 @@ def _has_applied(replica: ShardReplica, index: LogIndex, document: DocumentId) -
         return True
 
 
-def isolating_entry(replica: ShardReplica, query: HaltQuery, reason: str, *, unsafe: bool) -> bytes:
-    """The entry that isolates the command at which this leader has halted. It has applied all earlier entries.
-
-    unsafe: a replica may have applied the command. Raises ApplyHalted, CodeMissing or StorageDamaged.
+def _lags_behind(replica: ShardReplica, document: DocumentId, index: LogIndex) -> bool:
+    """Whether apply may have passed an entry without running the commands of a document: it is parked before the entry, or the
+    replica has halted while it was.
     """
-    live = replica.cache.get(query.space, query.key)
+    parked = replica.cache.parked.get(document)
+    return replica.applied < index or (parked is not None and parked.next_index <= index)
+
+
+def isolating_entry(
+    replica: ShardReplica, live: LiveDocument, query: HaltQuery, reason: str, *, unsafe: bool, abort: Abort | None = None
+) -> bytes:
+    """The entry that isolates or aborts a command. live: its document, which has all earlier entries.
+
+    unsafe: a replica may have applied the command. Raises StorageDamaged.
+    """
     epoch = live.next_epoch + EPOCHS_SKIPPED if unsafe else 0
-    isolation = Isolation(query.index, query.offset, query.space, query.key, reason, (live.epoch, live.index), epoch)
+    isolation = Isolation(query.index, query.offset, query.space, query.key, reason, (live.epoch, live.index), epoch, abort)
     # The shard's time must not fall, and this leader has not applied the newest entries.
     payloads = (_payload(replica, LogIndex(index)) for index in range(replica.raft.last_index, query.index - 1, -1))
     now_ms = next(entry_time_ms(payload) for payload in payloads if payload and payload[0] != SPLIT_MARK)
@@ -102,6 +120,8 @@ def discard_if_overruled(replica: ShardReplica, isolation: Isolation, turn: Turn
         return  # there is no other state
     if not isolation.epoch or not replica.cache.owns(isolation.space, isolation.key):
         return
+    if _lags_behind(replica, document, isolation.index):
+        return  # it applies the isolation when it catches up
     record = replica.cache.record(document)
     if record is not None and decode_head(record).epoch < isolation.epoch:
         replica.health = replica.health.after(HealthEvent.STATE_WRONG, "it had applied a command that is isolated now")

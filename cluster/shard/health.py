@@ -60,6 +60,8 @@ class HealthEvent(Enum):
     CODE_MISSING = auto()
     COPIES_MISSING = auto()
     """A split is committed, and its documents are not copied yet."""
+    DOCUMENT_PARKED = auto()
+    """A split is committed, and a document that may leave with it lags behind."""
     RETRY = auto()
     """What apply waits for may have arrived."""
     DECISIONS_CHANGED = auto()
@@ -100,6 +102,7 @@ class Transition(NamedTuple):
 TRANSITIONS: Mapping[HealthEvent, Transition] = {
     HealthEvent.CODE_MISSING: Transition(begins=(Condition.STALLED,)),
     HealthEvent.COPIES_MISSING: Transition(begins=(Condition.STALLED,)),
+    HealthEvent.DOCUMENT_PARKED: Transition(begins=(Condition.STALLED,)),
     HealthEvent.RETRY: Transition(ends=(Condition.STALLED,)),
     HealthEvent.DECISIONS_CHANGED: Transition(ends=(Condition.STALLED, Condition.HALTED)),
     HealthEvent.APPLY_FAILED: Transition(begins=(Condition.HALTED,)),

@@ -18,7 +18,8 @@ from cluster.errors import ApplyHalted, StorageDamaged
 from cluster.ids import LogIndex, Term
 from cluster.raft.messages import AppendEntries, Run
 from cluster.shard.model.decoders import of_msgpack
-from cluster.shard.model.entries import ISOLATING_MARK, Isolation, isolations_in, with_isolations
+from cluster.shard.model.entries import ISOLATING_MARK, Abort, Isolation, isolations_in, with_isolations
+from cluster.shard.model.parked import CommandPlace
 from cluster.storage import keys
 from cluster.storage.engine import Batch
 from cluster.storage.log import ShardLog
@@ -36,11 +37,15 @@ class LoggedIsolation(Struct, frozen=True, array_like=True):
 
 
 class Promise(Struct, frozen=True, array_like=True):
-    """A command that the replica does not run: the index and term of its entry, and its offset."""
+    """A command that the replica does not run: the index and term of its entry, and its offset.
+
+    abort: set if the leader is to abort the command. Apply then parks the document instead of halting.
+    """
 
     index: LogIndex
     term: Term
     offset: int
+    abort: Abort | None = None
 
 
 class IsolationNote(Struct, frozen=True, array_like=True):
@@ -101,6 +106,11 @@ class Isolations:
         if promise not in self.promises:
             self._store(self.logged, (*self.promises, promise), batch)
 
+    def release(self, command: CommandPlace, batch: Batch) -> None:
+        """End the promise to wait for the abort of a command."""
+        kept = tuple(each for each in self.promises if each.abort is None or (each.index, each.offset) != command)
+        self._store(self.logged, kept, batch)
+
     def snapshot_installed(self, index: LogIndex, batch: Batch) -> None:
         """Forget the promises up to `index`: the snapshot contains the outcomes of these commands."""
         self.unsafe_at = LogIndex(0)  # the snapshot may be of another line
@@ -125,12 +135,19 @@ class Isolations:
         logged = [each for each in self.logged if each.isolation.index == index]
         decided = {each.offset: each for each in isolations_in(payload) if each.index == index}
         decided |= {each.isolation.offset: each.isolation for each in logged if each.index <= commit}
-        held = {each.isolation.offset for each in logged}
-        held |= {each.offset for each in self.promises if (each.index, each.term) == (index, term)}
+        held = {each.isolation.offset for each in logged if each.isolation.abort is None}
+        held |= {each.offset for each in self.promises if (each.index, each.term, each.abort) == (index, term, None)}
         if undecided := held - decided.keys():
             offset = min(undecided)
             raise ApplyHalted(f"the isolation of command {offset} has begun, and is not committed", suspect=offset)
         return decided
+
+    def undecided_aborts(self, index: LogIndex, term: Term, commit: LogIndex) -> dict[int, Abort]:
+        """The commands of a committed entry that wait for the decision about their abort, by offset."""
+        logged = [each.isolation for each in self.logged if each.isolation.index == index]
+        promised = [each for each in self.promises if (each.index, each.term) == (index, term)]
+        causes = {each.offset: each.abort for each in promised} | {each.offset: each.abort for each in logged}
+        return {at: cause for at, cause in causes.items() if cause is not None and self.find(index, at, commit) is None}
 
     def limit_commit(self, message: AppendEntries) -> AppendEntries:
         """The message with a commit index that does not let a follower reach a command before it has the isolation."""

@@ -17,8 +17,11 @@ def silent_gateway() -> Unavailable:
 
 
 def compared() -> Unavailable:
-    """The answer to a client about a document whose replicas differ, until it is decided which of them is right."""
-    return Unavailable("the document is being compared with its other replicas", retry_after_ms=20)
+    """The answer to a client about a document that is held: its replicas differ, or it is parked."""
+    return Unavailable(
+        "the document is being compared with its other replicas, or an interrupted command of it is being aborted",
+        retry_after_ms=20,
+    )
 
 
 def failure_for_clients(error: ClusterError) -> Failure:

@@ -32,6 +32,7 @@ from cluster.raft.events import (
 )
 from cluster.raft.messages import AppendEntries, AppendEntriesReply, Message, RequestVote, SnapshotMeta, TimeoutNow
 from cluster.session.operations import Operation
+from cluster.shard import parking
 from cluster.shard.amnesia import Amnesia
 from cluster.shard.apply.applier import Applier
 from cluster.shard.archived import LogHold
@@ -47,7 +48,8 @@ from cluster.shard.messages.turn import RaftItem, StreamKey, Turn
 from cluster.shard.model.digest import AppliedDigest
 from cluster.shard.model.directory import Isolated
 from cluster.shard.model.document import LiveDocument
-from cluster.shard.model.entries import ISOLATING_MARK, SPLIT_MARK, Isolation, isolations_in
+from cluster.shard.model.entries import ISOLATING_MARK, SPLIT_MARK, Abort, Isolation, isolations_in
+from cluster.shard.model.parked import Parked
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.snapshot import ShardMetadata, StoredShard
 from cluster.shard.persistence.split_data import SplitStaging
@@ -62,6 +64,7 @@ from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE, Shard
 from cluster.storage.log import ShardLog
 
 _NEVER = float("inf")
+LEADERS_KEPT = 4
 APPLY_READ_BYTES = 256 * 1024
 """Log bytes read at a time for apply."""
 
@@ -101,6 +104,7 @@ class ShardReplica:
         "members",
         "node",
         "raft",
+        "recent_leaders",
         "replica",
         "resting",
         "retention",
@@ -149,6 +153,8 @@ class ShardReplica:
         """Exists when this replica has led and could not serve."""
         self.announced_leader: NodeId | None = None
         """The leader's node as the pump last announced it."""
+        self.recent_leaders: tuple[tuple[Term, ReplicaId], ...] = ()
+        """Who has led the last terms, as far as this process has seen."""
         self.malformed_messages = 0
         self.resting = False
         """Whether it was at rest when the pump last looked at it, and has had the same role, term and leader since."""
@@ -219,6 +225,11 @@ class ShardReplica:
         return LogIndex(max(self.applied, self._replay_to) + 1)
 
     @property
+    def settled(self) -> LogIndex:
+        """The last entry that every document has, including the parked ones."""
+        return min(self.applied, LogIndex(self.cache.oldest_lacked - 1)) if self.cache.parked else self.applied
+
+    @property
     def wants_snapshot(self) -> bool:
         """Whether its own log cannot bring this replica further: it is damaged, or has halted at a command."""
         return bool(self.health.damaged) or self.health.suspected_offset is not None
@@ -279,7 +290,7 @@ class ShardReplica:
     @property
     def applied_ms(self) -> int:
         """The time of the last entry that was applied here; 0 if that is not known since the start or a snapshot."""
-        return self._applier.now_ms
+        return 0 if self.cache.parked else self._applier.now_ms
 
     @property
     def due_ms(self) -> float:
@@ -294,6 +305,7 @@ class ShardReplica:
             self.health is WELL
             and self.intake.at_rest
             and self.cache.totals is None
+            and not self.cache.parked
             and self.split_staging is None
             and stored.partial is None
             and stored.lacking is None
@@ -310,20 +322,27 @@ class ShardReplica:
         return self.applied < self._replay_to and self.health.may_replay
 
     @property
+    def catching_up(self) -> list[Parked]:
+        """The parked documents that can apply entries now."""
+        if not self.cache.parked or not self.health.may_vote or self.health.damaged:
+            return NO_ITEMS
+        return [each for each in self.cache.parked.values() if parking.can_catch_up(self, each)]
+
+    @property
     def is_used(self) -> bool:
         """Whether clients may wait for what this replica applies."""
         return self.leads or self.intake.reads_wait or bool(self.fanout.documents)
 
     @property
     def answers_wait(self) -> bool:
-        """Whether `apply` has reads to answer or viewers to serve although no entry waits."""
-        return self.intake.answerable(self.applied)
+        """Whether `apply` has reads to answer, viewers to serve or parked documents to advance although no entry waits."""
+        return self.intake.answerable(self.applied) or bool(self.catching_up)
 
     @property
     def needs_housekeeping(self) -> bool:
         """Whether the next housekeeping has work even if nothing happens until then."""
         upgrades = self.cache.totals is not None and self.cache.totals.outdated
-        return bool(self.cache.unsaved or self.incomplete or self.health.stalled or upgrades)
+        return bool(self.cache.unsaved or self.cache.parked or self.incomplete or self.health.stalled or upgrades)
 
     @property
     def incomplete(self) -> bool:
@@ -503,6 +522,11 @@ class ShardReplica:
         self.intake.stop_leading()
         self.intake.answer_all(turn)
 
+    def note_leader(self) -> None:
+        """Remember who leads the present term. Only leaders answer clients, so only they can have acknowledged a command."""
+        if self.raft.leader is not None:
+            self.recent_leaders = (*self.recent_leaders[1 - LEADERS_KEPT :], (self.raft.term, self.raft.leader))
+
     def hand_over(self, now_ms: float, turn: Turn, wrong_clocks: Collection[ReplicaId]) -> None:
         """Transfer leadership, because this leader may not serve. wrong_clocks: the voters whose clocks are wrong."""
         if self._leader_transfer is None:
@@ -541,6 +565,8 @@ class ShardReplica:
             self.fanout.flush(turn, expired)
             if self.fanout.unfinished:
                 return
+        if self.cache.parked:
+            self._catch_up(now_ms, turn, expired)
         while self.apply_waits:
             if not self._apply_some(now_ms, turn, expired) or expired():
                 break
@@ -558,6 +584,28 @@ class ShardReplica:
             self.intake.lead(self.raft.term)
         if self.applied - self._compact_looked_at >= self._compaction.every_entries:
             self.compact(now_ms, turn)
+
+    def _catch_up(self, now_ms: float, turn: Turn, expired: Callable[[], bool]) -> None:
+        """Let parked documents apply what they lack, until `expired()`."""
+        for parked in self.catching_up:
+            try:
+                parking.catch_up(self, parked, self._applier, now_ms, turn, expired)
+            except (ApplyHalted, CodeMissing, StorageDamaged) as error:
+                self._stop_at(parked.next_index, error, now_ms, turn)
+                return
+            if expired():
+                return
+
+    def give_up(self, parked: Parked, now_ms: float, turn: Turn) -> None:
+        """Halt at a command that another replica has applied, and that this one cannot finish."""
+        self._stop_at(parked.command.entry, parking.giving_up(parked), now_ms, turn)
+
+    def _stop_at(self, index: LogIndex, error: ApplyHalted | CodeMissing | StorageDamaged, now_ms: float, turn: Turn) -> None:
+        """A parked document cannot apply an entry that the others have passed. The whole replica returns to that entry."""
+        self.applied = LogIndex(index - 1)
+        self.cache.discard()
+        self._applier.within_entry = True
+        self._stop_apply(error, now_ms, turn)
 
     def _apply_some(self, now_ms: float, turn: Turn, expired: Callable[[], bool]) -> bool:
         """Apply the entries of one read of the log. False when apply must stop for this turn."""
@@ -590,16 +638,25 @@ class ShardReplica:
         proposed = self.intake.proposed_at(index, term)
         try:
             if payload[0] == SPLIT_MARK:
+                if self.cache.parked:
+                    self.health = self.health.after(HealthEvent.DOCUMENT_PARKED, "a split waits for a parked document")
+                    return False
                 return apply_split(self, index, term, payload, turn)
             isolated: Mapping[int, Isolation] = NO_ENTRIES
+            undecided: Mapping[int, Abort] = NO_ENTRIES
             if self.isolations.logged or self.isolations.promises or payload[0] == ISOLATING_MARK:
                 isolated = self._look_ahead(index, term, payload, turn)
                 if self.health.damaged:
                     return False
-            changed = self._applier.apply(index, payload, proposed.origins if proposed else None, turn, now_ms, isolated)
+                undecided = self.isolations.undecided_aborts(index, term, self.raft.commit_index)
+            self._applier.patience = parking.patience_of(self)
+            origins = proposed.origins if proposed else None
+            changed = self._applier.apply(index, payload, origins, turn, now_ms, isolated, undecided)
         except (ApplyHalted, CodeMissing, StorageDamaged) as error:
             self._stop_apply(error, now_ms, turn)
             return False
+        for interrupted in self._applier.interrupted:
+            parking.park(self, interrupted, turn)
         if proposed is not None:
             self.intake.applied(proposed, turn)
         for live in changed:

@@ -71,7 +71,7 @@ def obstacle(replica: ShardReplica) -> str:
     if replica.stored.expects_history:  # else all replicas of the new shard might lack theirs
         return "its leader still gets history"
     if replica.cache.held:
-        return "documents are compared with those of other replicas"
+        return "documents are parked, or compared with those of other replicas"
     return ""
 
 

@@ -72,7 +72,12 @@ def check_no_fault() -> None:
 
 def error_id_of(invocation: Invocation) -> str:
     """The id under which clients and operators talk about a failed command. It is the same on every replica."""
-    identity = invocation.seed + invocation.index.to_bytes(8, "little")
+    return error_id_at(invocation.seed, invocation.index)
+
+
+def error_id_at(seed: bytes, index: int) -> str:
+    """The same, from the command's seed and its index in the document."""
+    identity = seed + index.to_bytes(8, "little")
     return hashlib.blake2b(identity, person=b"moot.error", digest_size=8).hexdigest()
 
 

@@ -203,7 +203,7 @@ class BaseWriter:
             raft, point = replica.raft, replica.applied
             if replica.intake.led_term != raft.term:
                 continue  # it is catching up, and is looked at again when it has
-            if replica.cache.doubted:
+            if replica.cache.doubted or replica.cache.parked:
                 self._queue.postpone(replica, now_ms, DOUBT_PAUSE_MS)
                 continue
             self._number += 1

@@ -107,7 +107,7 @@ class LogShipper:
         """A shard that is led here may have applied something."""
         hold = replica.archive
         assert hold is not None, "archiving is on"
-        if hold.archived.through < replica.applied:
+        if hold.archived.through < replica.settled:
             self.behind[replica.id] = None
 
     def tick(self, now_ms: float, wall_ms: int, expired: Callable[[], bool]) -> None:
@@ -168,18 +168,18 @@ class LogShipper:
             return []
         after = replica.archive.archived.through if begun is None else begun[0].last
         first = LogIndex(max(after, replica.raft.snapshot.index) + 1)
-        if first > replica.applied:
+        if first > replica.settled:
             return []
         if begun is not None and (first != after + 1 or begun[0].lineage != replica.raft.configuration.lineage):
             return []
-        return list(map(replica.isolations.for_archive, replica.raft.entries(first, replica.applied, READ_BYTES)))
+        return list(map(replica.isolations.for_archive, replica.raft.entries(first, replica.settled, READ_BYTES)))
 
     def _tell_of_cut(self, shard: ShardId) -> None:
         """Add a part without entries if all that the archive lacks were cut: no later entry may come to show the gap."""
         replica = self._replicas.get(shard)
         if replica is None or replica.archive is None or not replica.serves:
             return
-        last = replica.applied
+        last = replica.settled
         if replica.archive.archived.through < last <= replica.raft.snapshot.index:
             self._pieces.append((part_of(shard, replica.raft.configuration.lineage, LogIndex(last + 1), last), []))
 

@@ -9,6 +9,7 @@
 | `peer_failures.py` | what follows when a peer's messages, process or heartbeats are gone |
 | `lagging.py` | finds replicas that lack entries and do not get them from their leader |
 | `halts.py` | finds the remedy for a replica that has halted at a command, and isolates the command |
+| `aborts.py` | decides whether a command that a node has interrupted is aborted or run again |
 | `old_logs.py` | has logs cut that rest |
 | `unquiesce.py` | wakes quiescent groups, some at a time |
 | `lost_logs.py` | takes down replicas that lost their logs, and has them replaced |

@@ -231,7 +231,7 @@ class Halts:
         replica.isolation_ready = True
         if replica.leads and replica.applied + 1 == query.index:
             with suppress(ApplyHalted, CodeMissing, StorageDamaged):  # the order expires if this lasts
-                entry = isolating_entry(replica, query, order.reason, unsafe=unsafe)
+                entry = isolating_entry(replica, replica.cache.get(query.space, query.key), query, order.reason, unsafe=unsafe)
                 replica.handle(Propose([entry]), now_ms, self._context.turn)
 
     def _halt_of(self, replica: ShardReplica) -> _Halt | None:

@@ -172,7 +172,7 @@ class SnapshotSender:
             return
         self._waiting.pop(place, None)
         self._number += 1
-        point = replica.applied
+        point = replica.settled
         if replica.archive is not None and not damaged:  # the receiver may lead next, and has to ship what the archive lacks
             point = max(replica.raft.snapshot.index, replica.archive.floor(point))
         if is_unconfirmed(replica):  # the receiver may lead next, and other voters need the entry of the split from its log
@@ -344,6 +344,6 @@ def _close(replica: ShardReplica, peer: ReplicaId, number: int, turn: Turn) -> N
 def _has_history(replica: ShardReplica, wanted: Lacking) -> bool:
     """Whether this replica has all of the wanted history: it has applied that far, and lacks none of it itself."""
     own = replica.stored.lacking
-    if replica.health.damaged or replica.applied < wanted.last:
+    if replica.health.damaged or replica.settled < wanted.last:
         return False
     return own is None or own.last <= wanted.first or wanted.last <= own.first

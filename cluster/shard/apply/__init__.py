@@ -5,6 +5,7 @@ kinds        the table of the kinds of commands, by which leaders, apply and rep
 run          one command that is about to run
 drafts       the leader makes commands from operations
 answers      what clients are told about their commands
+aborts       the effect of a command that the log aborts or isolates
 events       what handlers emitted, until viewers are served
 deliveries   documents get what others have sent
 upgrades     a document moves to newer code

@@ -58,7 +58,7 @@ def failure_of_outcome(kind: int, code: int, answer: bytes) -> Failure | None:
     elif code == Code.FAILED:
         error = HandlerFailed("the document's code failed", error_id=body.get("error_id", ""))
     elif code == Code.BUDGET:
-        error = BudgetExceeded.of(body.get("limit", "steps"))
+        error = BudgetExceeded.of(body.get("limit", "steps"), body.get("where", ""))
     elif code == Code.DENIED:
         failed = {"error_id": body["error_id"]} if "error_id" in body else {}
         by = "delete" if kind == CommandKind.DELETE and not failed else body.get("by", "")

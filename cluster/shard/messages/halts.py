@@ -1,4 +1,4 @@
-"""Messages between a replica that has halted at a command and the other replicas of its shard. Peer protocol 4."""
+"""Messages about a command at which a replica has halted, or has parked a document. Peer protocol 4."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import enum
 from msgspec import Struct
 
 from cluster.ids import LogIndex, ReplicaId, ShardId, Term
+from cluster.shard.model.entries import Abort
 
 
 class Progress(enum.IntEnum):
@@ -47,3 +48,25 @@ class HaltReply(Struct, frozen=True, array_like=True, tag=81):
     index: LogIndex
     offset: int
     progress: Progress
+
+
+class AbortQuery(Struct, frozen=True, array_like=True, tag=82):
+    """A replica that has parked a document asks another one whether it has applied the interrupted command.
+
+    cause: why it was interrupted. The leader sends it with `command.wants_promise`.
+    """
+
+    command: HaltQuery
+    cause: Abort
+
+
+class AbortReply(Struct, frozen=True, array_like=True, tag=83):
+    """The answer to an AbortQuery.
+
+    term: the sender's. A leader counts only promises from its own term.
+    final_at: the sender's commit index, if it leads and has applied the command's entry. No abort follows behind that index.
+    """
+
+    command: HaltReply
+    term: Term
+    final_at: LogIndex

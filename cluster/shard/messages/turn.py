@@ -15,7 +15,7 @@ from cluster.session.operations import Delta, Operation, Reply
 from cluster.shard.archived import Archived
 from cluster.shard.messages.divergence import AppliedItem, DivergenceItem, HealedItem
 from cluster.shard.messages.files import FileItem, PartReply
-from cluster.shard.messages.halts import HaltQuery, HaltReply
+from cluster.shard.messages.halts import AbortQuery, AbortReply, HaltQuery, HaltReply
 from cluster.shard.messages.placement import PlacementItem
 from cluster.shardmap.map import Shard
 from cluster.storage.engine import Batch
@@ -335,7 +335,8 @@ TransferItem = SnapshotRequest | SnapshotOpening | SnapshotChunk | SnapshotClose
 StreamItem = ForwardItem | AnswerItem | GrantItem | CloseItem | ResetItem
 CodeItem = CompileRequest | CompiledItem
 ReachItem = ReachRequest | ReachReply
-NodeItem = CodeItem | PlacementItem | ReachItem | ArchivedItem | FileItem | HaltQuery | HaltReply
+HaltItem = HaltQuery | HaltReply | AbortQuery | AbortReply
+NodeItem = CodeItem | PlacementItem | ReachItem | ArchivedItem | FileItem | HaltItem
 RaftLaneItem = RaftItem | AppliedItem | HealedItem | LogShortItem | StreamItem | MemberItem | PullItem | NodeItem
 BulkLaneItem = BundleRequest | BundleReply | DecisionsRequest | DecisionsReply | TransferItem | DivergenceItem | PartReply
 

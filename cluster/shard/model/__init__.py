@@ -5,6 +5,7 @@ causes           the entries of other shards on which an entry depends
 decoders         turn bytes that do not decode into errors of Moot
 document         a document in memory, and its durable record
 epochs           how documents continue after a shard lost its majority
+parked           a document that lags behind because a command was interrupted
 deduplication    what a document remembers of others that send it something, so that each item runs once
 digest           one number per entry, to compare what replicas applied
 deployments      the code of a space, in order, and which code a document gets next

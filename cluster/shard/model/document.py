@@ -65,6 +65,7 @@ class Record(Struct, array_like=True, frozen=True):
     last_row: where the last row of its history begins, if the pack has that too (`cluster.shard.persistence.last_rows`).
     healed: the first and the last of the newest run of epochs that only heals separate (`cluster.shard.apply.heals`). Left out
         if the document was never healed.
+    aborted_ms: the times of its recently aborted commands (`cluster.shard.apply.aborts`). Left out if there are none.
     """
 
     format: int
@@ -86,6 +87,7 @@ class Record(Struct, array_like=True, frozen=True):
     pack: str = ""
     last_row: tuple[int, int] | None = None
     healed: tuple[int, int] | None = None
+    aborted_ms: tuple[int, ...] = ()
 
     @property
     def runs(self) -> bool:
@@ -168,7 +170,7 @@ class LiveDocument:
     """One document in memory: alive, deleted (a tombstone), not yet created (epoch 0), or shelved.
 
     pack: where the archive has its state and sessions, if it is shelved. Only apply, and what compares replicas, see such a
-    document: see `DocumentCache.find`. last_row, healed: see `Record`.
+    document: see `DocumentCache.find`. last_row, healed, aborted_ms: see `Record`.
 
     Not in the record, and different from node to node:
 
@@ -186,6 +188,7 @@ class LiveDocument:
     """
 
     __slots__ = (
+        "aborted_ms",
         "applied_through",
         "chain",
         "code_hash",
@@ -233,6 +236,7 @@ class LiveDocument:
         self.heard: HeardItems | None = None
         self.parting: tuple[Item, ...] = ()
         self.healed: tuple[int, int] | None = None
+        self.aborted_ms: tuple[int, ...] = ()
         self.chain = NO_CHAIN
         self.applied_through = 0
         self.replay_through = 0
@@ -266,6 +270,7 @@ class LiveDocument:
         live.sessions = SessionTable(record.sessions)
         live.upgraded_index = record.upgraded_index
         live.upgrade_failed = record.upgrade_failed
+        live.aborted_ms = record.aborted_ms
         live.take_sent(record)
         live.applied_through = live.replay_through = record.applied_through
         if record.runs:
@@ -285,6 +290,7 @@ class LiveDocument:
         self.epoch = epoch
         self.index = index
         self.frozen = ""
+        self.aborted_ms = ()
         self.upgraded_index = 0
         self.upgrade_failed = 0
         self.code_revision = 0
@@ -418,6 +424,8 @@ class LiveDocument:
         """The fields about other documents. They are left out if they say nothing, as in releases before 0.2."""
         heard = ((), 0) if self.heard is None else (self.heard.stored(), self.heard.forgets)
         shown = self.show()
+        if self.aborted_ms:
+            return (*heard, self.parting, shown or b"", "", None, self.healed, self.aborted_ms)
         if self.healed is not None:
             return (*heard, self.parting, shown or b"", "", None, self.healed)
         if shown:

@@ -36,7 +36,7 @@ class Rules(NamedTuple):
     stays_deleted: a creation on first use is refused behind a deletion. ends_chain: an erasure or a thaw leaves nothing of its
     own entry's earlier epochs in the new chain. marks_spelling: an answer is kept without a digest if its command was checked
     against other code than the document has. erases_frozen: an erasure runs also on a replica that has frozen the document.
-    isolates: leaders may log the isolation of a command. heals: leaders may log a heal.
+    isolates: leaders may log the isolation or the abort of a command. heals: leaders may log a heal.
     """
 
     keeps_keys: bool = True
@@ -179,11 +179,20 @@ class Entry(Struct, array_like=True, frozen=True):
     causes: list[Cause] | None = None
 
 
+class Abort(Struct, array_like=True, frozen=True):
+    """Why a node has interrupted a command: see `cluster.documents.runaways.Runaway`."""
+
+    limit: str
+    where: str
+    source: str = ""
+
+
 class Isolation(Struct, array_like=True, frozen=True):
     """The decision that a command is answered with `Poisoned` instead of running, and that its document is frozen.
 
     index, offset: the command. space, key: its document. before: the document's position before the command's entry.
     epoch: the document's new epoch, if a replica may have applied the command; 0 if none has.
+    abort: if set, the leader has decided this by itself, and the command is answered with `BudgetExceeded` instead.
     """
 
     index: LogIndex
@@ -193,6 +202,7 @@ class Isolation(Struct, array_like=True, frozen=True):
     reason: str
     before: tuple[int, int]
     epoch: int
+    abort: Abort | None = None
 
 
 class IsolatingEntry(Entry, array_like=True, frozen=True):
