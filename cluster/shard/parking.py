@@ -99,8 +99,11 @@ def _apply(replica: ShardReplica, parked: Parked, term: Term, payload: bytes, no
         return True
     commit = replica.raft.commit_index
     isolated = replica.isolations.of_entry(index, term, payload, commit)
-    is_repeat = index < parked.command.entry or (index == parked.command.entry and parked.retried and not isolated)
-    applier.patience = RETRY_PATIENCE if is_repeat else patience_of(replica)
+    if index < parked.command.entry:
+        applier.patience = 0.0  # these commands have finished here before
+    else:
+        is_retry = index == parked.command.entry and parked.retried and not isolated
+        applier.patience = RETRY_PATIENCE if is_retry else patience_of(replica)
     applier.apply(index, payload, None, turn, now_ms, isolated, replica.isolations.undecided_aborts(index, term, commit))
     for interrupted in applier.interrupted:
         park(replica, interrupted, turn)

@@ -19,7 +19,7 @@ def silent_gateway() -> Unavailable:
 def compared() -> Unavailable:
     """The answer to a client about a document that is held: its replicas differ, or it is parked."""
     return Unavailable(
-        "the document is being compared with its other replicas, or an interrupted command of it is being aborted",
+        "the document is parked, or is being compared with its other replicas",
         retry_after_ms=20,
     )
 

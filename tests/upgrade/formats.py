@@ -75,6 +75,7 @@ _SINCE_4 = {
     **dict.fromkeys(("HaltQuery", "HaltReply"), "0.4.0: sent only to nodes that speak version 4 of the peer protocol"),
     **dict.fromkeys(("isolat* *", "SHARD_ISOLATIONS"), "0.4.0: only with log semantics 4, which older releases refuse"),
     **dict.fromkeys(("amnesia note", "SHARD_AMNESIA", "power record"), "0.4.0: older releases neither read nor write them"),
+    **dict.fromkeys(("AbortQuery", "AbortReply", "Record.aborted_ms"), "0.4.0: only with log semantics 4"),
     "Entry.causes": "0.4.0: only a restore reads it, and reports that it cannot verify the entries of an older leader",
     **dict.fromkeys(("Operation.cause", "Reply.cause", "Delta.cause"), "0.4.0: the cause from an older node is unknown"),
     "CommandKind.HEAL": "0.4.0: only in entries of semantics 4, which older releases refuse",
