@@ -3,7 +3,7 @@
 Handlers are not able to end their node by anything that they are allowed to do. A bug of Moot or a hole in the sandbox may let
 one do it all the same. So a marker of the running command is written to a memory-mapped page before the command runs; the
 kernel keeps the page when the process dies. The next start counts it. A command that ended the process twice is suspected, and
-the replica halts there until it is rebuilt from one that has applied the command, or an operator isolates the command.
+is treated like one that the guard has interrupted (`cluster.shard.parking`).
 
 A command that the guard cannot interrupt holds the event loop. The watchdog, a thread, then ends the process; or the kernel
 does, if the command never returns from C (`cluster.node.guard`). Both leave the stack in a file. That proves that the command
