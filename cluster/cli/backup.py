@@ -218,10 +218,10 @@ def release(
 
 def _planned(archive: Archive) -> tuple[Catalog, Plan | None]:
     """The catalog of the newest moment, and its plan if there is one. Otherwise the catalog says why not."""
-    from cluster.restore.restore import plan_restore
+    from cluster.restore.restore import draft_restore
 
     try:
-        plan = plan_restore(archive)
+        plan = draft_restore(archive)
     except ArchiveDamaged as error:
         catalog = read_catalog(archive)
         catalog.problems.setdefault(error.details["object"], error.message)

@@ -123,9 +123,8 @@ def _lost_node(name: str, cluster: Cluster) -> str:
 def _check_none_dead(plan: RecoveryPlan, *, offer: bool) -> None:
     """Raise CommandFailed if no copy of some shard is left. offer: whether there is an archive, which was not read."""
     if plan.dead:
-        cautions = [f"; shard {each.shard}: {each.caution}" for each in plan.shards if each.shard in plan.dead and each.caution]
         raise Refused(
-            f"no copy of {numbers(plan.dead)} survives" + "".join(cautions),
+            f"no copy of {numbers(plan.dead)} survives",
             next_step="start one of the nodes that hold it"
             + ("; or add --archive STORE" if offer else "")
             + "; or add --give-up, and its documents are lost",

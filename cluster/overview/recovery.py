@@ -12,7 +12,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
 
-from cluster.errors import ArchiveDamaged, ClusterError, NothingSurvives, StaleConfiguration
+from cluster.errors import ArchiveDamaged, ClusterError, StaleConfiguration
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.overview.calls import Place, ask_all, ask_one
 from cluster.overview.gateways import gateways
@@ -21,9 +21,9 @@ from cluster.overview.words import numbers
 from cluster.placement.recovery import plan_recovery
 from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
 from cluster.placement.surveys import ArchivedHistory, Survey
-from cluster.restore.catalog import Archive, Catalog, read_catalog
-from cluster.restore.past import Past, Stretch
-from cluster.restore.survivors import archived_histories, check_readable, missing_past
+from cluster.restore.catalog import Archive
+from cluster.restore.code import check_sources
+from cluster.restore.survivors import ArchiveSource
 
 STEP_TIMEOUT_S: Final = 60.0
 AT_ONCE_MAX: Final = 32
@@ -63,7 +63,7 @@ class Recovery:
         self._open_archive = open_archive
         self._survivors: dict[str, Place] = {}
         """By node id, the nodes that answered and are not lost."""
-        self._archive: tuple[Archive, Catalog] | None = None
+        self._source: ArchiveSource | None = None
         self._on_step: Callable[[str], None] = lambda step: None
         self.archives = False
 
@@ -77,15 +77,13 @@ class Recovery:
             return plan_recovery(surveys, self._lost)  # it raises the error that applies
         status = await ask_one(next(iter(self._survivors.values())), "GetStatus")
         self.archives = status.HasField("archive")
-        if self._open_archive is None:
-            return self._planned(surveys)
-        archive = self._open_archive(status.cluster_id)
-        # A survivor that has been away, or a shard that has been idle, needs objects of older days.
-        self._archive = archive, read_catalog(archive, whole=True)
-        plan = self._planned(surveys)
-        check_readable(
-            archive, [self._missing(each) for each in plan.shards if each.archived and each.origin is not Origin.PARENT]
-        )
+        if self._open_archive is not None:
+            starts = {each.shard: each.start for survey in surveys for each in survey.starts}
+            self._source = ArchiveSource(self._open_archive(status.cluster_id), starts)
+        plan = await self._settled_plan(surveys)
+        if self._source is not None:
+            loaded = [each for each in plan.shards if each.archived and each.origin is not Origin.PARENT]
+            check_sources(self._source.archive, [self._source.missing(each) for each in loaded])
         return plan
 
     async def _survey(self) -> list[Survey]:
@@ -96,17 +94,21 @@ class Recovery:
         self._survivors = {survey.node: places[survey.node] for survey in surveys if survey.node not in barred}
         return surveys
 
-    def _planned(self, surveys: Sequence[Survey]) -> RecoveryPlan:
-        starts = {each.shard: each.start for survey in surveys for each in survey.starts}
-        archived = () if self._archive is None else archived_histories(*self._archive, starts)
-        plan = plan_recovery(surveys, self._lost, self._only, archived, self._addresses[0].way.wall_ms())
-        if self._archive is not None:
-            _check_reaches_end(plan, archived, self._archive[1].problems)
-        return plan
+    async def _settled_plan(self, surveys: Sequence[Survey], line: int = 0) -> RecoveryPlan:
+        """The plan for these surveys, or for later ones: it waits for recovered shards to split and to elect their leaders."""
+        for _ in range(IDLE_ROUNDS_MAX):
+            with suppress(StaleConfiguration):
+                return self._planned(surveys, line)
+            await asyncio.sleep(PAUSE_S)
+            surveys = await self._survey()
+        return self._planned(surveys, line)
 
-    def _missing(self, order: ShardRecovery) -> Past | list[Stretch]:
-        assert self._archive is not None, "the plan uses the archive"
-        return missing_past(*self._archive, order)
+    def _planned(self, surveys: Sequence[Survey], line: int) -> RecoveryPlan:
+        archived = () if self._source is None else self._source.histories
+        plan = plan_recovery(surveys, self._lost, self._only, archived, self._addresses[0].way.wall_ms(), line)
+        if self._source is not None:
+            _check_reaches_end(plan, archived, self._source.problems)
+        return plan
 
     async def carry_out(self, agreed: RecoveryPlan, reason: str, on_step: Callable[[str], None]) -> RecoveryPlan:
         """Carry out the plan to which the operator has agreed. Returns what was done.
@@ -136,21 +138,13 @@ class Recovery:
                 recovered = ()
                 await asyncio.sleep(PAUSE_S)
             done = {each.shard: each for each in recovered} | done
-            before, plan = plan, await self._plan_again()
+            before, plan = plan, await self._settled_plan(await self._survey(), agreed.line)
             if plan.done:
                 return replace(agreed, shards=tuple([done[shard] for shard in sorted(done)]))
-            _check_agreed(plan, agreed)
+            plan.check_within(agreed)
             idle = idle + 1 if _state_of(plan) == _state_of(before) else 0
         lacking = numbers([each.shard for each in plan.shards])
         raise RecoveryInterrupted(f"shards still lack their majority: {lacking}", "the others go on", "NOT_DONE")
-
-    async def _plan_again(self) -> RecoveryPlan:
-        """The next plan. It waits for shards that have just been recovered to apply their splits."""
-        for _ in range(IDLE_ROUNDS_MAX):
-            with suppress(StaleConfiguration):
-                return self._planned(await self._survey())
-            await asyncio.sleep(PAUSE_S)
-        return self._planned(await self._survey())
 
     async def _run_round(self, plan: RecoveryPlan, reason: str) -> Sequence[ShardRecovery]:
         """Returns the shards that have a quorum now."""
@@ -166,8 +160,8 @@ class Recovery:
         return shards
 
     async def _load(self, order: ShardRecovery) -> None:
-        archive = None if self._archive is None else self._archive[0]
-        missing = None if order.archived is None else self._missing(order)
+        archive = None if self._source is None else self._source.archive
+        missing = None if self._source is None or order.archived is None else self._source.missing(order)
         for method, fields in loading_calls(order, archive, missing):
             await ask_one(self._survivors[order.source], method, timeout_s=STEP_TIMEOUT_S, **fields)
         what = "an empty replica" if order.archived is None else f"the archive's entries up to {order.archived.last_index}"
@@ -203,14 +197,3 @@ def _check_reaches_end(plan: RecoveryPlan, archived: Sequence[ArchivedHistory], 
 
 def _state_of(plan: RecoveryPlan) -> object:
     return [(each.shard, each.origin, each.last_index) for each in plan.shards], plan.removed
-
-
-def _check_agreed(plan: RecoveryPlan, agreed: RecoveryPlan) -> None:
-    """Raise if a later plan loses more of some range than the one that the operator has seen."""
-    for each in plan.shards:
-        for told in agreed.shards:
-            same_hashes = told.shard == each.shard or (told.start < each.end and each.start < told.end)
-            if same_hashes and each.kept < told.kept:
-                raise NothingSurvives(f"less of shard {each.shard} is left than when the plan was made", shards=each.shard)
-        if not any(told.shard == each.shard or told.start <= each.start < told.end for told in agreed.shards):
-            raise StaleConfiguration(f"shard {each.shard} has turned out to lack its majority too; it was not in the plan")

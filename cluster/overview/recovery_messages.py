@@ -55,6 +55,7 @@ def _replica(each: Any) -> SurvivingReplica:
         each.line,
         each.silent,
         LogIndex(each.halted_at),
+        each.electing,
     )
 
 

@@ -24,7 +24,7 @@ Continuing without a lost majority, at an operator's decision:
 
     recovery           the steps, and the planner; begin here
     surveys            its input: surviving replicas, and what the archive has
-    recovery_ranges    gives every hash range one source
+    recovery_ranges    gives every hash range one source, also in a restore
     recovery_sources   the best source of one shard
     recovery_plan      its output
 """

@@ -21,15 +21,23 @@ removed.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
-from cluster.errors import InvalidRequest, NodeAlive, NothingSurvives, QuorumStands, UnknownNode, UnknownShard
-from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId
+from cluster.errors import (
+    InvalidRequest,
+    NodeAlive,
+    NothingSurvives,
+    QuorumStands,
+    StaleConfiguration,
+    UnknownNode,
+    UnknownShard,
+)
+from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
 from cluster.placement.recovery_ranges import plan_ranges
 from cluster.placement.recovery_sources import IDS_SKIPPED, Sources
-from cluster.placement.surveys import ArchivedHistory, ShardStart, Survey
+from cluster.placement.surveys import NOWHERE, ArchivedHistory, Ceilings, ShardStart, Survey
 
 SHARD_IDS_SKIPPED = 100_000
 """The lost majority of the system shard may have given out further shard ids, so new ones begin at a multiple of this."""
@@ -41,19 +49,22 @@ def plan_recovery(
     only: frozenset[ShardId] = frozenset(),
     archived: Sequence[ArchivedHistory] = (),
     wall_ms: int = 0,
+    line: int = 0,
 ) -> RecoveryPlan:
     """The plan to continue without the `lost` nodes.
 
     only: recover these shards, and those that their survivors split off again; if empty, all that have no quorum.
     archived: what the archive has, if it is to be used. wall_ms: the present time, which numbers the new line.
+    line: that of an earlier plan of the same run, which this one keeps.
 
     Raises errors that the operator can correct: UnknownNode, UnknownShard, NodeAlive, LossIncomplete. Raises QuorumStands when
-    no shard, or a named one, needs a recovery. Raises NothingSurvives when a named shard or the system shard has no source.
+    no shard, or a named one, needs a recovery. Raises NothingSurvives when a named shard or the system shard has no source, and
+    StaleConfiguration while a recovered shard has yet to split or to elect its leader.
     """
     begun = frozenset[NodeId]().union(*[survey.barred for survey in surveys])
     survivors = [survey for survey in surveys if survey.node not in lost]
     _check_lost(surveys, survivors, lost, begun)
-    sources = Sources(survivors, lost | begun, archived, wall_ms)
+    sources = Sources(survivors, lost | begun, archived, wall_ms, line)
     for shard in sorted(only):
         if shard not in sources.holders and not sources.replicas(shard):
             raise UnknownShard(f"there is no shard {shard}")
@@ -78,7 +89,21 @@ def plan_recovery(
     # A source from before an earlier recovery still counts on the nodes that were lost then.
     earlier = begun if system or unrecorded else begun.intersection(node for each in shards for node in each.voters)
     plan = RecoveryPlan(tuple(sorted(lost | earlier)), bool(begun & lost), removed, shards, dead, unrecorded, unreported)
+    if plan.done and (electing := [each.shard for survey in survivors for each in survey.replicas if each.electing]):
+        raise StaleConfiguration(f"shard {min(electing)} has yet to elect its leader")
     return plan if sources.ceilings is None else replace(plan, next_shard=next_shard, version=sources.ceilings.version + 1)
+
+
+def plan_without_survivors(starts: Mapping[ShardId, int], archived: Sequence[ArchivedHistory]) -> list[ShardRecovery]:
+    """The sources of all hash ranges for a restore, in their order. The only node is a new one that holds nothing.
+
+    starts: the first hash of each shard that is known to exist.
+    """
+    known = tuple([ShardStart(shard, start, reported=True) for shard, start in starts.items()])
+    nobody, unused = frozenset[NodeId](), Ceilings(ReplicaId(0), Term(0), 0)
+    blank = Survey(NodeId(""), nobody, nobody, nobody, (), 0, {}, nobody, NOWHERE, known, unused)
+    sources = Sources([blank], nobody, archived)
+    return plan_ranges(sources, ShardId(max(sources.shard_ids) + 1), frozenset())
 
 
 def _plan_system(

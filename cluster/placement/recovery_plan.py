@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left, bisect_right
 from dataclasses import dataclass
 from enum import StrEnum
 
+from cluster.errors import NothingSurvives, StaleConfiguration
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, Term
-from cluster.placement.surveys import NOWHERE, ArchivedHistory, ShardStart
+from cluster.placement.surveys import NOWHERE, ArchivedHistory, Recency, ShardStart
 from cluster.raft.configuration import MEMBERS_MAX
 from cluster.shardmap.map import MapState, Placement
 
@@ -19,7 +21,7 @@ class Origin(StrEnum):
     PARENT = "parent"
     """A replica from before the shard was split off. That replica splits it off again."""
     ARCHIVE = "archive"
-    """A base and the entries after it."""
+    """A base and the entries after it, of the shard or of an ancestor from before the split."""
     NOTHING = "nothing"
     """No copy is left. The shard begins empty."""
 
@@ -50,6 +52,7 @@ class ShardRecovery:
     caution: a warning for the operator about this choice; empty if there is none.
     start, end: the range with which it continues. cessions: what the source has beyond that, the highest hashes first.
     archived: what the archive contributes; None if nothing. halted_at: see SurvivingReplica.
+    log_start: the first hash of the shard whose log is kept. It is below `start` if that is an ancestor.
     """
 
     shard: ShardId
@@ -72,6 +75,7 @@ class ShardRecovery:
     cessions: tuple[Cession, ...] = ()
     archived: ArchivedHistory | None = None
     halted_at: LogIndex = NOWHERE
+    log_start: int = 0
 
     @property
     def kept(self) -> tuple[int, LogIndex]:
@@ -79,6 +83,11 @@ class ShardRecovery:
         if self.halted_at:
             return self.from_line, LogIndex(self.halted_at - 1)
         return (self.from_line, self.last_index) if self.archived is None else (self.archived.line, self.archived.last_index)
+
+    @property
+    def recency(self) -> Recency:
+        line, index = self.kept
+        return line, self.log_start, index
 
     @property
     def needs_loading(self) -> bool:
@@ -115,6 +124,24 @@ class RecoveryPlan:
         return self.removed and not self.shards and self.unrecorded is None and not self.unreported
 
     @property
+    def line(self) -> int:
+        """The line that all its shards begin; 0 if it has none."""
+        return self.shards[0].line if self.shards else 0
+
+    def check_within(self, agreed: RecoveryPlan) -> None:
+        """Raise if this plan loses more of some range than an earlier one, to which the operator has agreed."""
+        by_id = {each.shard: each for each in agreed.shards}
+        ranged = sorted([each for each in agreed.shards if each.end], key=lambda each: each.start)
+        starts, ends = [each.start for each in ranged], [each.end for each in ranged]
+        for each in self.shards:
+            overlapping = ranged[bisect_right(ends, each.start) : bisect_left(starts, each.end)]
+            same = [by_id[each.shard]] if each.shard in by_id else []
+            if any(each.recency < told.recency for told in same + overlapping):
+                raise NothingSurvives(f"less of shard {each.shard} is left than when the plan was made", shards=each.shard)
+            if not same and not (overlapping and overlapping[0].start <= each.start):
+                raise StaleConfiguration(f"shard {each.shard} has turned out to lack its majority too; it was not in the plan")
+
+    @property
     def next_shards(self) -> tuple[ShardRecovery, ...]:
         """The shards whose turn it is; the others need a new plan afterwards.
 
@@ -149,9 +176,10 @@ class RecoveryPlan:
         ones come first, so that each is split off the shard that `decided` names.
         """
         replicas = [Placement(ReplicaId(number), node) for number, node in enumerate(self.lost[:MEMBERS_MAX], 1)]
+        starts = [each.start for each in decided.shards]
         return [
             {"shard": parent.shard, "at": each.start, "child": each.shard, "configured": 1, "replicas": replicas}
             for each in sorted(self.unreported, key=lambda each: -each.start)
-            for parent in decided.shards
+            for parent in [decided.shards[bisect_right(starts, each.start) - 1]]
             if parent.start < each.start < parent.end
         ]

@@ -1,13 +1,13 @@
-"""Plans a recovery by hash range, so that afterwards every hash has exactly one owner.
+"""Decides which source serves which hash range, in a recovery and in a restore. Afterwards every hash has exactly one owner.
 
 Sources are of different ages. A survivor may be from before a split whose child lives on, or from after a split whose child is
 lost. So the planner walks through the hashes from left to right. At each boundary it finds the shard that begins there, and
 gives it the first source that exists:
 
     quorum      the shard needs nothing
-    survivor    its own replica, continued by the archive; or the archive alone, if that is newer and does not connect
-    parent      a survivor on the left that is from before the split
-    nothing     it begins empty, if the operator agrees
+    its own     its replica, continued by the archive; or the archive alone, if that is newer and does not connect
+    ancestor    a survivor on the left or an archived history, whichever is newer, from before the split
+    nothing     it begins empty, if the operator agrees and no replica has its documents
 
 The range ends where its source ends, or where the next shard begins that survives or is in the map.
 
@@ -19,12 +19,12 @@ The range ends where its source ends, or where the next shard begins that surviv
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import count
 
-from cluster.errors import InvalidRequest, StaleConfiguration
-from cluster.ids import SYSTEM_SHARD, ShardId
+from cluster.errors import InvalidRequest, NothingSurvives, StaleConfiguration
+from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.placement.recovery_plan import Cession, Origin, ShardRecovery
 from cluster.placement.recovery_sources import Sources
 from cluster.shardmap.hashing import HASH_SPACE
@@ -34,8 +34,8 @@ def plan_ranges(sources: Sources, unused: ShardId, only: frozenset[ShardId]) -> 
     """The shards without a quorum, in the order of their ranges.
 
     unused: the first id for shards whose own id is lost. only: see `plan_recovery`. Raises what `Sources.best` raises,
-    InvalidRequest if the plan needs more than a survivor's release can do, and StaleConfiguration while a shard with a quorum
-    has yet to split off a range that has no survivor.
+    NothingSurvives if only an outdated replica has some range, InvalidRequest if the plan needs more than a survivor's release
+    can do, and StaleConfiguration while a shard with a quorum has yet to split off a range that has no survivor.
     """
     if not sources.starts or any(shard not in sources.starts for shard in sources.held if shard != SYSTEM_SHARD):
         return _without_ranges(sources, only)
@@ -44,30 +44,65 @@ def plan_ranges(sources: Sources, unused: ShardId, only: frozenset[ShardId]) -> 
         walk = _Walk(sources, unused, only, kept)
         planned = walk.plan()
         # The archive must not replace a survivor that has the last copy of another range.
-        dead = [each.start for each in planned if each.origin is Origin.NOTHING] + walk.postponed
+        last_copies = [(child, node, shard) for child, at in walk.sourceless for node, shard in sources.replicas_at[at]]
         stranding = {
-            each.shard
-            for each in planned
-            if each.origin is Origin.ARCHIVE
-            for replica in sources.replicas(each.shard).values()
-            if not replica.unwell and any(each.start < start < replica.end for start in dead)
+            shard
+            for _, node, shard in last_copies
+            if shard in planned and planned[shard].origin is Origin.ARCHIVE and not sources.replicas(shard)[node].unwell
         }
-        if not stranding:
+        if stranding <= kept:
             break
         kept |= stranding
-    ceding = [each for each in planned if each.cessions]
+    for child, node, shard in last_copies:
+        if child in planned or (
+            shard in planned and (node in planned[shard].rebuilt or planned[shard].origin is Origin.ARCHIVE)
+        ):
+            raise _unusable_copy(sources, child, node, shard)
+    _check_covers(walk.owners, planned)
+    ceding = [each for each in planned.values() if each.cessions]
     if ceding and sources.ceilings is None:
         raise InvalidRequest(
             f"the survivor of shard {ceding[0].shard} on {ceding[0].source} is from before a split. To give it a smaller "
             "range, restart all surviving nodes with release 0.4"
         )
-    return planned
+    return list(planned.values())
+
+
+def _unusable_copy(sources: Sources, child: ShardId, node: NodeId, shard: ShardId) -> NothingSurvives:
+    """The refusal to give up a range that only an outdated replica has. A shard continues from one replica alone."""
+    replicas = sources.replicas(shard)
+    newer = ", ".join(each for each in replicas if replicas[each].end < replicas[node].end)
+    if replicas[node].unwell:
+        keep = f"restart {node} ({replicas[node].unwell})"
+    elif not newer:
+        keep = f"recover shard {shard} too"
+    else:
+        keep = f"stop {newer} and name that as lost, which loses the later commands of shard {shard}"
+    return NothingSurvives(
+        f"the only copy of shard {child} is on {node}, in a replica of shard {shard} from before the split. Add --archive if "
+        f"there is one. Otherwise, to keep it, {keep}; to give it up, stop {node} and name it as lost",
+        shards=child,
+    )
+
+
+def _check_covers(owners: Sequence[tuple[ShardId, int, int]], planned: Mapping[ShardId, ShardRecovery]) -> None:
+    """Check the result of a walk: every hash has one owner, no id has two ranges, and each source has its whole range."""
+    ranges = {shard: (start, end) for shard, start, end in owners}
+    assert len(ranges) == len(owners), "no shard has two ranges"
+    assert [0, *[end for _, _, end in owners]] == [*[start for _, start, _ in owners], HASH_SPACE], "the ranges are adjacent"
+    for each in planned.values():
+        assert (each.start, each.end) == ranges[each.shard], "the plan has these ranges"
+        assert min([cession.at for cession in each.cessions], default=each.end) == each.end, "a survivor cedes the rest"
+        if each.origin is Origin.ARCHIVE:
+            assert each.archived is not None, "the archive is its source"
+            assert each.archived.start <= each.start < each.end <= each.archived.end, "the source has the whole range"
 
 
 def _without_ranges(sources: Sources, only: frozenset[ShardId]) -> list[ShardRecovery]:
     """Nodes of release 0.2 do not report ranges. Each shard is planned alone then."""
     shards = sorted((only or {*sources.holders, *sources.held}) - {SYSTEM_SHARD})
-    return [sources.best(shard, 0) or sources.empty(shard, 0) for shard in shards if not sources.has_quorum(shard)]
+    found = [sources.best(shard, 0) or sources.empty(shard, 0) for shard in shards if not sources.has_quorum(shard)]
+    return [replace(each, end=0) for each in found]
 
 
 class _Walk:
@@ -82,27 +117,32 @@ class _Walk:
         held = {starts[shard]: shard for shard in sorted(sources.held) if shard in starts}
         mapped = {start: shard for shard, start in starts.items() if shard in sources.reported}
         by_age = sorted((each for histories in sources.archived.values() for each in histories), key=lambda each: each.line)
-        archived = {each.start: each.shard for each in by_age if each.shard != SYSTEM_SHARD}
+        newest = {each.shard: each.start for each in by_age if each.shard != SYSTEM_SHARD and each.shard not in starts}
+        archived = {each.start: each.shard for each in by_age if newest.get(each.shard) == each.start}
         self._ids = archived | {start: shard for shard, start in starts.items()} | held | mapped
         self._held = [*sorted(held), HASH_SPACE]
         self._firm = [*sorted({*held, *mapped}), HASH_SPACE]
+        self._archived = [*sorted({each.start for each in by_age if each.complete}), HASH_SPACE]
         self._planned: dict[ShardId, ShardRecovery] = {}
         self._reaching: list[tuple[ShardId, int]] = []
         """The survivors on the left, each with the end of its range as it has it."""
         self._furthest: tuple[int, ShardId] = 0, SYSTEM_SHARD
         """The highest end of a range among the shards on the left that have a quorum, and that shard."""
-        self.postponed: list[int] = []
-        """The first hashes of the shards that need a source and are not in `only`."""
+        self.owners: list[tuple[ShardId, int, int]] = []
+        """All ranges so far, each with its shard."""
+        self.sourceless: list[tuple[ShardId, int]] = []
+        """The shards without a source, each with its first hash. That includes those which are not in `only`."""
 
-    def plan(self) -> list[ShardRecovery]:
+    def plan(self) -> dict[ShardId, ShardRecovery]:
         at = 0
         while at < HASH_SPACE:
             shard = self._ids.get(at) or ShardId(next(self._unused))
             self._reaching = [(each, end) for each, end in self._reaching if end > at]
             end = self._skip(shard, at) if self._sources.has_quorum(shard) else self._recover(shard, at)
             assert end > at, "every range has hashes"
+            self.owners.append((shard, at, end))
             at = end
-        return list(self._planned.values())
+        return self._planned
 
     def _skip(self, shard: ShardId, at: int) -> int:
         """Pass a shard that has its quorum. Returns where the next one begins that may need a source."""
@@ -120,17 +160,20 @@ class _Walk:
         """Plan a shard without a quorum. Returns where its range ends."""
         sources, limit = self._sources, _next(self._firm, at)
         is_known = shard in sources.reported or sources.replicas(shard)
-        follows_named = any(each.end == at for each in self._planned.values()) and not is_known
+        follows_named = bool(self.owners) and self.owners[-1][0] in self._planned and not is_known
         if self._only and shard not in self._only and not self._reaching and not follows_named:
-            self.postponed.append(at)
+            if not sources.replicas(shard) and not sources.archived_at[at]:
+                self.sourceless.append((shard, at))
             return limit
         found = sources.best(shard, at, loads=shard not in self._kept)
         parent = self._planned[self._reaching[-1][0]] if self._reaching else None
-        if parent is not None and (found is None or (found.origin is Origin.ARCHIVE and found.kept < parent.kept)):
+        if parent is not None and (found is None or (found.origin is Origin.ARCHIVE and found.recency <= parent.recency)):
             found = replace(
                 parent, shard=shard, origin=Origin.PARENT, start=at, end=self._reaching[-1][1], cessions=(), rebuilt=()
             )
-        found = found or replace(sources.empty(shard, at), end=limit, caution=self._unusable_copy(at))
+        if found is None:
+            self.sourceless.append((shard, at))
+            found = replace(sources.empty(shard, at), end=min(limit, _next(self._archived, at)))
         owned_until, owner = self._furthest
         if owned_until > at and found.origin in (Origin.ARCHIVE, Origin.NOTHING):
             raise StaleConfiguration(f"shard {owner} has the documents of shard {shard}, and has yet to split them off")
@@ -140,19 +183,6 @@ class _Walk:
         end = min(found.end, limit, HASH_SPACE if found.archived is None or found.archived.end <= at else found.archived.end)
         self._planned[shard] = replace(found, end=end)
         return end
-
-    def _unusable_copy(self, at: int) -> str:
-        """A caution if the documents from this hash on are in a copy of another shard that the plan cannot split again."""
-        for shard in sorted(self._sources.starts):
-            for node, replica in self._sources.replicas(shard).items():
-                if self._sources.starts[shard] < at < replica.end:
-                    return f"{node} has its documents in an outdated replica of shard {shard}; copy its data directory first"
-        for shard, histories in self._sources.archived.items():
-            if any(each.complete and each.start < at < each.end for each in histories):
-                return (
-                    f"the archive has its documents in shard {shard}, from before a split; only moot backup restore reads them"
-                )
-        return ""
 
     def _cede(self, child: ShardId, at: int, *, creates: bool) -> None:
         """The survivors that reach beyond a boundary give up the hashes from there. The nearest one may create the child."""

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
+from typing import Generic, TypeVar
 
 from cluster.errors import LossIncomplete, NothingSurvives
-from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
+from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.placement.recovery_plan import Origin, ShardRecovery
 from cluster.placement.surveys import ArchivedHistory, Ceilings, Survey, SurvivingReplica
 from cluster.raft.lineage import next_line
@@ -16,6 +18,7 @@ IDS_SKIPPED = 1_000_000
 """The lost majority may have used further replica ids, so the id of a recovered replica is the next multiple of this."""
 TERMS_SKIPPED = 1_000_000
 """The same for terms."""
+Item = TypeVar("Item")
 
 
 def has_quorum(there: frozenset[NodeId], voters: Sequence[NodeId | None], outgoing: Sequence[NodeId | None] = ()) -> bool:
@@ -23,20 +26,44 @@ def has_quorum(there: frozenset[NodeId], voters: Sequence[NodeId | None], outgoi
     return all(2 * len(there.intersection(half)) > len(half) for half in (voters, outgoing) if half)
 
 
+class _ByHash(Generic[Item]):
+    """Finds the items whose ranges contain a hash. Each is given with its start and its end."""
+
+    def __init__(self, items: Sequence[tuple[int, int, Item]]) -> None:
+        self._bounds = sorted({0, *[bound for start, end, _ in items for bound in (start, end)]})
+        self._items: list[list[Item]] = [[] for _ in self._bounds]
+        for start, end, item in items:
+            for place in range(self._place(start), self._place(end)):
+                self._items[place].append(item)
+
+    def _place(self, at: int) -> int:
+        return bisect_right(self._bounds, at) - 1
+
+    def __getitem__(self, at: int) -> Sequence[Item]:
+        return self._items[self._place(at)]
+
+
 class Sources:
     """Everything that the survivors and the archive have, by shard.
 
     holders: the nodes of each shard, by the newest map. starts: the first hash of each shard that a survivor knows of.
     reported: the shards in the map of the system shard. ceilings: of all survivors; None if one has a release before 0.4.
+    replicas_at: by hash, the node and shard of each replica that has its documents. archived_at: the same for the complete
+    histories. line: the one that recovered shards begin; 0 to choose it by `wall_ms`.
     """
 
     def __init__(
-        self, survivors: Sequence[Survey], lost: frozenset[NodeId], archived: Sequence[ArchivedHistory], wall_ms: int
+        self,
+        survivors: Sequence[Survey],
+        lost: frozenset[NodeId],
+        archived: Sequence[ArchivedHistory],
+        wall_ms: int = 0,
+        line: int = 0,
     ) -> None:
         self._lost = lost
         self._there = frozenset(survey.node for survey in survivors)
         self._replicas: dict[ShardId, dict[NodeId, SurvivingReplica]] = {}
-        self._ranges: dict[NodeId, list[tuple[int, int]]] = {node: [] for node in self._there}
+        ranges = []
         self._loaded = Counter(dict.fromkeys(sorted(self._there), 0))
         by_age = sorted(survivors, key=lambda survey: survey.map_version)
         self.holders = by_age[-1].holders
@@ -45,13 +72,15 @@ class Sources:
         for survey in sorted(survivors, key=lambda survey: survey.node):
             for replica in survey.replicas:
                 self._replicas.setdefault(replica.shard, {})[survey.node] = replica
-                self._ranges[survey.node].append((self.starts.get(replica.shard, 0), replica.end))
+                ranges.append((self.starts.get(replica.shard, 0), replica.end, (survey.node, replica.shard)))
+        self.replicas_at = _ByHash(ranges)
+        self.archived_at = _ByHash([(each.start, each.end, each) for each in archived if each.complete])
         self.ceilings = _highest([survey.ceilings for survey in survivors])
         self.archived: dict[ShardId, list[ArchivedHistory]] = {}
         for history in archived:
             self.archived.setdefault(history.shard, []).append(history)
         lines = [each.line for each in archived] + [replica.line for survey in survivors for replica in survey.replicas]
-        self._line = 0 if self.ceilings is None else next_line(max(lines, default=0), wall_ms)
+        self._line = 0 if self.ceilings is None else line or next_line(max(lines, default=0), wall_ms)
 
     @property
     def held(self) -> Iterable[ShardId]:
@@ -106,19 +135,15 @@ class Sources:
         replicas = self.replicas(shard)
         source = _best_survivor(replicas)
         survivor = None if source is None else replicas[source]
-        newer = [
-            each
-            for each in self.archived.get(shard, ())
-            if each.start == start and (survivor is None or each.exceeds(survivor))
-        ]
+        newer = [each for each in self._histories(shard, start) if survivor is None or each.exceeds(survivor)]
         usable = [
             each
             for each in newer
             if (survivor is not None and each.continues(survivor)) or (each.complete and loads and self.ceilings is not None)
         ]
-        history = max(usable, key=lambda each: each.newness, default=None)
+        history = max(usable, key=lambda each: (each.shard == shard, each.newness), default=None)
         if source is not None and (history is None or history.continues(replicas[source])):
-            found = replace(self._from_survivor(shard, source), start=start, archived=history)
+            found = replace(self._from_survivor(shard, source), start=start, log_start=start, archived=history)
             if history is None and newer and not found.caution:
                 last = max(newer, key=lambda each: each.newness).last_index
                 sure = f"{source} is only sure of those up to {found.commit_index}"
@@ -132,20 +157,38 @@ class Sources:
                         "to give up that copy, stop the node and name it as lost",
                         shards=shard,
                     )
-            return replace(self.empty(shard, start), origin=Origin.ARCHIVE, end=history.end, archived=history)
+            found = replace(self.empty(shard, start), origin=Origin.ARCHIVE, end=history.end, log_start=history.start)
+            return replace(found, archived=history, caution=self._caution(shard, history, newer))
         if replicas:
             what = "; ".join(f"{node}: {replica.unwell}" for node, replica in replicas.items())
             raise NothingSurvives(f"no survivor of shard {shard} could serve ({what})", shards=shard)
         return None
 
+    def _histories(self, shard: ShardId, start: int) -> list[ArchivedHistory]:
+        """The archived histories of a shard. Without a complete one and a survivor, also the newest of an ancestor."""
+        own = [each for each in self.archived.get(shard, ()) if each.start == start]
+        # An interrupted recovery leaves a base whose only voter is lost. It may still lack the ancestor's entries.
+        survives = any(len(each.voters) > 1 or each.voters[0] not in self._lost for each in self.replicas(shard).values())
+        if shard == SYSTEM_SHARD or survives or any(each.complete for each in own):
+            return own
+        return own + sorted(self.archived_at[start], key=lambda each: each.recency)[-1:]
+
+    def _caution(self, shard: ShardId, chosen: ArchivedHistory, others: Sequence[ArchivedHistory]) -> str:
+        """Names later entries that a history from the archive lacks; empty if there is no sign of any."""
+        if chosen.shard != shard:
+            return f"the archive only has its documents in shard {chosen.shard}, from before the split"
+        line, last = max((each.line, each.last_index) for each in others)
+        if (line, last) > (chosen.line, chosen.last_index):
+            return f"the archive has entries up to {last}, but they cannot be used: some before them are missing"
+        return ""
+
     def empty(self, shard: ShardId, start: int) -> ShardRecovery:
         """A shard that begins without documents, on the node that gets the fewest. A node that has a replica with hashes of the
         shard comes last: it can only take the new replica in place of that one.
         """
-        owns = {node: any(low <= start < high for low, high in ranges) for node, ranges in self._ranges.items()}
-        source = min(
-            self._loaded, key=lambda node: (owns[node], owns[node] and node not in self.replicas(shard), self._loaded[node])
-        )
+        owners = {node for node, _ in self.replicas_at[start]}
+        others = owners.difference(self.replicas(shard))
+        source = min(self._loaded, key=lambda node: (node in owners, node in others, self._loaded[node]))
         self._loaded[source] += 1
         return replace(self._order(shard, source), origin=Origin.NOTHING, start=start)
 

@@ -11,6 +11,12 @@ NOWHERE = LogIndex(0)
 """Stands for an entry that does not exist, such as the fork of a shard that was never recovered."""
 Newness = tuple[int, Term, LogIndex]
 """Orders logs: by their line (`cluster.raft.lineage`), and within it as elections do (paper 5.4.1)."""
+Recency = tuple[int, int, LogIndex]
+"""Orders the sources of one hash that are in the logs of different shards: by line, first hash of the shard, and last index.
+
+Parent and child use the same indexes after a split. But a child has all that its parent ever had of its hashes, and it begins
+at a higher hash.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,6 +31,7 @@ class SurvivingReplica:
     line: the line that its log is in; 0 if its node does not report that.
     silent: whether it has stopped voting until its node restarts.
     halted_at: the entry with the command that has halted it, if nothing else is wrong with it; otherwise 0.
+    electing: whether it is the only voter, and is about to lead.
     """
 
     shard: ShardId
@@ -41,6 +48,7 @@ class SurvivingReplica:
     line: int = 0
     silent: bool = False
     halted_at: LogIndex = NOWHERE
+    electing: bool = False
 
     @property
     def newness(self) -> Newness:
@@ -94,7 +102,7 @@ class Survey:
 
 @dataclass(frozen=True, slots=True)
 class ArchivedHistory:
-    """The newest entries that the archive has of one line of a shard.
+    """A history of a shard in the archive, up to some entry of one line.
 
     start, end: the range of the shard after the last entry. first_index: the archive has every entry from here to `last_index`.
     time_ms: of the last entry, in Unix milliseconds. complete: whether the archive alone can rebuild the shard. Otherwise the
@@ -114,6 +122,10 @@ class ArchivedHistory:
     @property
     def newness(self) -> Newness:
         return self.line, self.last_term, self.last_index
+
+    @property
+    def recency(self) -> Recency:
+        return self.line, self.start, self.last_index
 
     def exceeds(self, replica: SurvivingReplica) -> bool:
         """Whether it may have an entry that a replica lacks. The last term of an idle shard can be unknown."""

@@ -2,12 +2,14 @@
 
 catalog     what an archive has of each shard, and which objects are wrong
 past        what one shard is restored from: a base, and the entries behind it
+sources     which hashes each past has documents for
+layout      the shards of a restored cluster, by the planner of a recovery
 cut         the newest consistent cut through the logs of all shards
 consistency ends a restore at that cut, and reports what it omits
 decisions   the system document: replayed, and changed for a cluster of one node
 abandoned   which objects an unsafe isolation has outdated
 erased      what no restore may bring back
-code        what records and entries need of it
+code        checks that records and entries are readable and have their code
 restore     writes records, logs, code and decisions
 survivors   what an archive has, and the survivors of a shard lack
 history     old commands of a document, for nodes that have deleted them

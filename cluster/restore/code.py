@@ -1,4 +1,4 @@
-"""Finds code that records and entries need, and that a restored cluster would lack. Their shard would wait for it for ever.
+"""Checks that the sources of a restore or recovery are readable and have their code. A shard would wait for that for ever.
 
 Nodes ship code before the commands that name it. But these do not wait for ever, and earlier releases left the code to the log
 of the system shard, which another node may ship.
@@ -6,19 +6,44 @@ of the system shard, which another node may ship.
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Container, Iterable, Sequence
 from datetime import UTC, datetime
 
 from cluster.archive.names import code_name
 from cluster.errors import ArchiveDamaged
 from cluster.ids import DocumentId
 from cluster.raft.messages import Run
+from cluster.restore.catalog import Archive, sound
+from cluster.restore.past import Past, Stretch
 from cluster.shard.apply.kinds import NEED_CODE
 from cluster.shard.model.document import decode_head
 from cluster.shard.model.entries import SPLIT_MARK, decode_entry
+from cluster.shard.system.program import SYSTEM_CODE
+from cluster.storage.keys import document_of
 
 
-class CodeCheck:
+def check_sources(archive: Archive, sources: Sequence[Past | list[Stretch]], deployed: Iterable[bytes] = ()) -> None:
+    """Read each object of these sources once. deployed: the hashes of code that is available besides the archive's.
+
+    Raises ArchiveDamaged if an object is damaged, or code that it needs is missing.
+    """
+    check = _CodeCheck({*archive.codes, *deployed, SYSTEM_CODE})
+    for base in dict.fromkeys([each.base for each in sources if isinstance(each, Past) and each.base is not None]):
+        for _, records in sound(archive.records(base)):
+            for stored, body in records:
+                check.check_record(document_of(stored), body)
+    wanted: dict[str, list[Stretch]] = {}
+    for each in sources:
+        for stretch in each.entries if isinstance(each, Past) else each:
+            wanted.setdefault(stretch.name, []).append(stretch)
+    for name, pieces in sound(archive.logs(wanted)):
+        for stretch in wanted[name]:
+            for run in stretch.cut(pieces):
+                check.note(run)
+    check.check_entries()
+
+
+class _CodeCheck:
     """there: the hashes of the code that is restored."""
 
     def __init__(self, there: Container[bytes]) -> None:

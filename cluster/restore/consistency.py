@@ -11,7 +11,7 @@ time. Only this test uses clocks, and it decides on nothing but a warning.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Container, Iterable, Iterator
 from datetime import UTC, datetime
 from functools import partial
 from itertools import pairwise
@@ -19,35 +19,23 @@ from typing import Final, NamedTuple
 
 from cluster.archive.names import DAY_MS, parse_log_name
 from cluster.errors import ArchiveDamaged
-from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId
+from cluster.ids import LogIndex, ShardId
 from cluster.restore.catalog import Archive, Catalog
 from cluster.restore.cut import Cut, Log, newest_cut
 from cluster.restore.erased import last_history_erasure
+from cluster.restore.layout import Layout
 from cluster.restore.past import Past, Stretch, Trail, trail_of
 from cluster.session.operations import Cause
 from cluster.shard.model.causes import UNKNOWN, causes_in
 from cluster.shard.model.entries import SPLIT_MARK, decode_entry, entry_time_ms
-from cluster.shardmap.map import MapState, Shard
+from cluster.shardmap.map import Shard
 
 CLOCK_SKEW_MS: Final = 60_000
 """The clocks of two shards are assumed to differ by less."""
 
 
-class Layout(NamedTuple):
-    """The shards of a restored cluster, and what each is restored from."""
-
-    shard_map: MapState
-    pasts: dict[ShardId, Past]
-
-    @property
-    def shards(self) -> list[Shard]:
-        """All shards but the system shard, in the order of their hashes."""
-        return sorted([each for each in self.shard_map.shards if each.shard != SYSTEM_SHARD], key=lambda each: each.start)
-
-
-Arrange = Callable[[Mapping[ShardId, ShardId]], Layout]
-"""Computes the layout at the catalog's present cuts. It takes the shards whose splits are to be undone, each with its parent,
-and raises ArchiveDamaged."""
+Arrange = Callable[[Container[ShardId]], Layout]
+"""`cluster.restore.layout.arrange` for one catalog."""
 
 
 class LeftOut(NamedTuple):
@@ -72,19 +60,19 @@ class Ending(NamedTuple):
 
 def end_at_latest(arrange: Arrange) -> Ending:
     """End every shard with the newest state in the archive. Raises ArchiveDamaged."""
-    layout = arrange({})
+    layout = arrange(())
     return Ending(layout, [], ["each shard ends with its own newest state"] if len(layout.shards) > 1 else [])
 
 
-def end_at_cut(archive: Archive, catalog: Catalog, parents: Mapping[ShardId, ShardId], arrange: Arrange) -> Ending:
-    """Lower the cuts of the catalog until they are consistent. parents: see `SystemDocument`. Raises ArchiveDamaged."""
-    latest, cuts = arrange({}), dict(catalog.cuts)
+def end_at_cut(archive: Archive, catalog: Catalog, arrange: Arrange) -> Ending:
+    """Lower the cuts of the catalog until they are consistent. Raises ArchiveDamaged."""
+    latest, cuts = arrange(()), dict(catalog.cuts)
     trails = _trails(catalog, latest)
     try:
-        layout, forced = _narrowed(archive, catalog, parents, arrange, latest)
+        layout, forced = _narrowed(archive, catalog, arrange, latest)
     except ArchiveDamaged as error:
         catalog.cuts = cuts
-        return Ending(arrange({}), [], [f"the newest consistent cut cannot be restored: {error.message}"])
+        return Ending(arrange(()), [], [f"the newest consistent cut cannot be restored: {error.message}"])
     ends = {each.shard: layout.pasts[each.shard].last for each in layout.shards}
     rows = [_left_out(archive, shard, latest.pasts[shard], trail, ends.get(shard)) for shard, trail in sorted(trails.items())]
     left_out = [row for row in rows if row.entries]
@@ -106,13 +94,11 @@ def newest_restored_ms(archive: Archive, past: Past) -> int:
 # -- the cut -----------------------------------------------------------------------------------------------------------------
 
 
-def _narrowed(
-    archive: Archive, catalog: Catalog, parents: Mapping[ShardId, ShardId], arrange: Arrange, layout: Layout
-) -> tuple[Layout, dict[ShardId, LogIndex]]:
+def _narrowed(archive: Archive, catalog: Catalog, arrange: Arrange, layout: Layout) -> tuple[Layout, dict[ShardId, LogIndex]]:
     """The layout at the cut, and `Cut.forced`. A cut can undo a split or a recovery, so each new layout is checked again."""
-    undone: dict[ShardId, ShardId] = {}
+    undone: set[ShardId] = set()
     while True:
-        if orphans := _orphans(catalog, parents, layout):
+        if orphans := _orphans(catalog, layout):
             undone |= orphans
             catalog.cuts |= {key: LogIndex(0) for key in catalog.lines if key[0] in orphans}  # undoes their own splits too
         else:
@@ -124,7 +110,7 @@ def _narrowed(
                 return layout, cut.forced
             before = dict(catalog.cuts)
             for shard, end in lowered.items():
-                _lower(catalog, shard, layout.pasts[shard], end)
+                _lower(catalog, layout.sources[shard].shard, layout.pasts[shard], end)
             if catalog.cuts == before:
                 raise ArchiveDamaged(f"shard {min(lowered)} cannot end earlier", object=f"shard {min(lowered)}")
         layout = arrange(undone)
@@ -151,8 +137,9 @@ def _after(entries: Iterable[Stretch], end: int) -> list[Stretch]:
 
 def _trails(catalog: Catalog, layout: Layout) -> dict[ShardId, Trail]:
     return {
-        each.shard: trail_of(catalog.lines, catalog.divisions, each.shard, catalog.cuts, catalog.at_ms, (each.start, each.end))
+        each.shard: trail_of(catalog.lines, catalog.divisions, source, catalog.cuts, catalog.at_ms, (each.start, each.end))
         for each in layout.shards
+        for source in [layout.sources[each.shard].shard]
     }
 
 
@@ -163,14 +150,13 @@ def _log_of(shard: Shard, past: Past, trail: Trail) -> Log:
     return Log(shard.shard, shard.start, past.lineage, trail.entries, trail.floor, trail.last)
 
 
-def _orphans(catalog: Catalog, parents: Mapping[ShardId, ShardId], layout: Layout) -> dict[ShardId, ShardId]:
-    """The shards whose parents end before the split, each with its parent. They contain entries that the parent lacks."""
-    found = {}
+def _orphans(catalog: Catalog, layout: Layout) -> set[ShardId]:
+    """The shards whose parents end before the split. They contain entries that the parent lacks."""
+    found = set()
     for parent, child in pairwise(layout.shards):
-        base = layout.pasts[parent.shard].base
-        owned = parents.get(child.shard) == parent.shard if base is None else base.covers((parent.start, child.end))
+        owned = layout.sources[parent.shard].end >= child.end
         if owned and child.shard not in catalog.divisions and parent.shard not in found:
-            found[child.shard] = parent.shard
+            found.add(child.shard)
     return found
 
 

@@ -6,7 +6,7 @@ Spaces and their code, access and isolated commands are as they were. Nodes are 
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 
 from msgspec.structs import replace
@@ -17,7 +17,7 @@ from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, LogIndex, ReplicaId, ShardId
 from cluster.raft.lineage import LINES_PROTOCOL_VERSION, Lineage
 from cluster.restore.catalog import Archive, sound
-from cluster.restore.past import Division, Past
+from cluster.restore.past import Past
 from cluster.shard.apply.applier import Applier
 from cluster.shard.messages.turn import Turn
 from cluster.shard.model.digest import AppliedDigest
@@ -29,9 +29,9 @@ from cluster.shard.model.files import Files
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.system.program import SYSTEM_CODE, SystemInstance, SystemProgram
 from cluster.shard.system.recoveries import Recover, Row, decide
+from cluster.shardmap.hashing import Interval
 from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE, MapState
 from cluster.shardmap.nodes import PlacementSettings, RegisteredNode
-from cluster.shardmap.split import apply_split
 from cluster.storage.bundles import BundleStore
 from cluster.storage.history import HistoryStore
 from cluster.storage.memory import MemoryEngine
@@ -58,13 +58,13 @@ class SystemDocument:
     """live: the document at the end of the archive. time_ms: the time of the system shard there.
 
     bundles: code that was deployed in the replayed part, by its hash: see `SystemInstance.new_bundles`.
-    parents: for each shard that the replayed part added to the map, the one that it was split off.
+    ranges: the first range of each shard in the replayed part, which is its widest.
     """
 
     live: LiveDocument
     time_ms: int = 0
     bundles: dict[bytes, bytes | tuple[bytes, ...]] = field(default_factory=dict)
-    parents: dict[ShardId, ShardId] = field(default_factory=dict)
+    ranges: dict[ShardId, Interval] = field(default_factory=dict)
 
     @property
     def decisions(self) -> Decisions:
@@ -84,13 +84,8 @@ class SystemDocument:
         if isinstance(instance, SystemInstance) and instance.new_bundles:
             self.bundles.update(instance.new_bundles)
             instance.new_bundles.clear()
-        if before is not None and after is not None and len(before.shards) != len(after.shards):
-            known = {each.shard: each for each in before.shards}
-            for child in after.shards:
-                if child.shard not in known:
-                    self.parents[child.shard] = next(
-                        each.shard for each in before.shards if each.start < child.start < each.end
-                    )
+        if after is not None and (before is None or len(before.shards) != len(after.shards)):
+            self.ranges = {each.shard: (each.start, each.end) for each in after.shards} | self.ranges
 
 
 def replay_decisions(archive: Archive, past: Past) -> SystemDocument:
@@ -109,6 +104,7 @@ def replay_decisions(archive: Archive, past: Past) -> SystemDocument:
     history = HistoryStore(engine, SYSTEM_SHARD)
     applier = Applier(SYSTEM_SHARD, cache, history, directory, _Unmarked(), lambda failure: None, AppliedDigest(past.point))
     found = SystemDocument(cache.get(SYSTEM_SPACE, SYSTEM_KEY))
+    found.note(None)
     for stretch in past.entries:
         for run in archive.entries(stretch):
             for place, payload in enumerate(run.payloads):
@@ -124,44 +120,6 @@ def replay_decisions(archive: Archive, past: Past) -> SystemDocument:
     if found.decisions.shard_map is None:
         raise ArchiveDamaged("the archive ends before its cluster had decided anything", object=f"shard {SYSTEM_SHARD}")
     return found
-
-
-def restored_map(system: SystemDocument, divisions: Mapping[ShardId, Division], pasts: Container[ShardId]) -> MapState:
-    """The shards of the restored cluster. pasts: those that can be restored.
-
-    The logs say how shards were split. The system shard hears of a split a little later, and its own log comes into the archive
-    sooner or later than theirs. So the map may lack a split. It may also have one of which the archive has nothing: then the
-    documents are where they were before.
-    """
-    state = system.decisions.shard_map
-    assert state is not None, "replay_decisions has found one"
-    for _, division in sorted(divisions.items()):
-        state = _divided(state, division)
-    for child, parent in sorted(system.parents.items(), reverse=True):
-        if child not in pasts and child not in divisions:
-            state = _undone(state, child, parent)
-    return replace(state, splits=())
-
-
-def _divided(state: MapState, division: Division) -> MapState:
-    """The map with a split, unless it has the child already, or lacks the parent because a recovery has lost that one too.
-
-    A recovery repeats lost splits in another order than they had. So whichever shard has the split point now is divided.
-    """
-    split, shards = division.split, {each.shard for each in state.shards}
-    if split.child in shards or split.shard not in shards:
-        return state
-    owner = next(each for each in state.shards if each.shard != SYSTEM_SHARD and each.start <= split.at < each.end)
-    if owner.start == split.at:
-        what = f"shards {owner.shard} and {split.child} begin at the same hash: the archive lacks the end of a recovery"
-        raise ArchiveDamaged(what, object=f"shard {split.child}")
-    return apply_split(state, replace(split, shard=owner.shard), division.at, state.shards[0].replicas)
-
-
-def _undone(state: MapState, child: ShardId, parent: ShardId) -> MapState:
-    end = next(each.end for each in state.shards if each.shard == child)
-    kept = [replace(each, end=end) if each.shard == parent else each for each in state.shards if each.shard != child]
-    return replace(state, shards=tuple(kept))
 
 
 def restored_decisions(

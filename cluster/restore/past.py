@@ -197,7 +197,34 @@ def past_of(
 
     Raises ArchiveDamaged if entries of the shard are missing, or if there was no such shard yet.
     """
-    lineage, until = _end_of(lines, divisions, shard, cuts)
+    return _past(lines, divisions, shard, *_end_of(lines, divisions, shard, cuts), at_ms, interval)
+
+
+def earlier_pasts(lines: Lines, divisions: Divisions, shard: ShardId) -> Iterator[Past]:
+    """The pasts of a shard that end where some part of it ends in the archive: with a base, before a gap, with a line, or with
+    the split that created it.
+    """
+    ends = [(each.born, each.at) for each in divisions.get(shard, ()) if each.born is not None]
+    for line in [line for (owner, _), line in lines.items() if owner == shard]:
+        chains = line.chains()
+        ends += [(line.lineage, chain[-1].last) for chain in chains]
+        for base in line.bases:
+            if not any(chain[0].first <= base.name.point + 1 and base.end.through <= chain[-1].last for chain in chains):
+                yield Past(base, [], line.lineage, max(base.end.through, line.lineage.fork))
+    for lineage, until in ends:
+        with suppress(ArchiveDamaged):
+            yield _past(lines, divisions, shard, lineage, until, math.inf, None)
+
+
+def _past(
+    lines: Lines,
+    divisions: Divisions,
+    shard: ShardId,
+    lineage: Lineage,
+    until: LogIndex | None,
+    at_ms: float,
+    interval: Interval | None,
+) -> Past:
     history = lineage if until is None else lineage.until(until)
     entries: list[Stretch] = []
     for chain, bases in _walk_back(lines, divisions, shard, lineage, until, at_ms, interval):

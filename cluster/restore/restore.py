@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import dataclasses
 import math
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from functools import partial
@@ -33,10 +33,11 @@ from cluster.raft.configuration import encode
 from cluster.raft.lineage import restored_line
 from cluster.raft.messages import Configuration, HardState, Run, SnapshotMeta
 from cluster.restore.catalog import Archive, Catalog, read_catalog, sound
-from cluster.restore.code import CodeCheck
-from cluster.restore.consistency import Layout, LeftOut, end_at_cut, end_at_latest, newest_restored_ms
-from cluster.restore.decisions import REPLICA, SystemDocument, replay_decisions, restored_decisions, restored_map
+from cluster.restore.code import check_sources
+from cluster.restore.consistency import LeftOut, end_at_cut, end_at_latest, newest_restored_ms
+from cluster.restore.decisions import REPLICA, SystemDocument, replay_decisions, restored_decisions
 from cluster.restore.erased import Erased, erased_later
+from cluster.restore.layout import arrange
 from cluster.restore.past import Past, Stretch, past_of
 from cluster.shard.apply.shelving import whole_record
 from cluster.shard.isolations import IsolationNote, LoggedIsolation, logged_in, store_note
@@ -99,11 +100,18 @@ class Plan:
 
 
 def plan_restore(archive: Archive, at_ms: float = math.inf, *, latest: bool = False) -> Plan:
-    """Find out how the newest moment is restored, or the one at `at_ms`, Unix milliseconds. latest: each shard ends with
+    """The checked plan to restore the newest moment, or the one at `at_ms`, Unix milliseconds. latest: each shard ends with
     all that it has until then, not at a consistent cut.
 
     Raises InvalidRequest if the archive does not reach back so far, and ArchiveDamaged if something else is missing.
     """
+    plan = draft_restore(archive, at_ms, latest=latest)
+    check_plan(archive, plan)
+    return plan
+
+
+def draft_restore(archive: Archive, at_ms: float = math.inf, *, latest: bool = False) -> Plan:
+    """The same without `check_plan`, which reads every base."""
     catalog = read_catalog(archive, at_ms=at_ms)
     if not catalog.whole:
         with suppress(ArchiveDamaged):
@@ -130,12 +138,9 @@ def planned(archive: Archive, catalog: Catalog, *, latest: bool = False) -> Plan
     if SYSTEM_SHARD not in pasts:
         raise ArchiveDamaged(missing.get(SYSTEM_SHARD, "the archive is empty"), object=f"shard {SYSTEM_SHARD}")
     system = replay_decisions(archive, pasts[SYSTEM_SHARD])
-    known = () if system.decisions.shard_map is None else system.decisions.shard_map.shards
-    for shard in {each.shard for each in known} & catalog.divisions.keys():
-        system.parents.setdefault(shard, catalog.divisions[shard][0].shard)  # a base may have known of it already
-    arrange = partial(_arranged, catalog, system)
-    ending = end_at_latest(arrange) if latest else end_at_cut(archive, catalog, system.parents, arrange)
-    shard_map, pasts = ending.layout
+    arranged = partial(arrange, catalog, system)
+    ending = end_at_latest(arranged) if latest else end_at_cut(archive, catalog, arranged)
+    shard_map, pasts = ending.layout.shard_map, ending.layout.pasts
     codes = system.bundles.keys() | archive.codes
     for code_hash in {deployed.code_hash for space in system.decisions.spaces for deployed in space.walked} - codes:
         raise ArchiveDamaged(f"{code_name(code_hash)} is missing", object=code_name(code_hash))
@@ -148,20 +153,9 @@ def planned(archive: Archive, catalog: Catalog, *, latest: bool = False) -> Plan
     return Plan(catalog, system, decisions, shard_map, pasts, erased, files, newest_ms, ending.left_out, ending.unverified)
 
 
-def _arranged(catalog: Catalog, system: SystemDocument, undone: Mapping[ShardId, ShardId]) -> Layout:
-    """See `Arrange`."""
-    found, missing = catalog.pasts()
-    pasts = {shard: past for shard, past in found.items() if shard not in undone}
-    shard_map = restored_map(dataclasses.replace(system, parents={**system.parents, **undone}), catalog.splits, pasts)
-    lacking = [each.shard for each in shard_map.shards if each.shard not in pasts]
-    if lacking:
-        why = [missing.get(shard, f"nothing of shard {shard} is in the archive") for shard in lacking]
-        raise ArchiveDamaged("; ".join(why), object=f"shard {lacking[0]}")
-    for each in shard_map.shards:
-        base, owned = pasts[each.shard].base, (each.start, each.end)
-        if each.shard != SYSTEM_SHARD and base is not None and not base.covers(owned):  # it arrived sooner than a split
-            pasts[each.shard] = past_of(catalog.lines, catalog.divisions, each.shard, catalog.cuts, catalog.at_ms, owned)
-    return Layout(shard_map, pasts)
+def check_plan(archive: Archive, plan: Plan) -> None:
+    """Read the records and entries of a plan. Raises ArchiveDamaged if one is damaged, or lacks its code."""
+    check_sources(archive, [plan.pasts[shard.shard] for shard in plan.others], plan.system.bundles)
 
 
 def _newest_decisions(archive: Archive, catalog: Catalog) -> Decisions | None:
@@ -177,7 +171,7 @@ def _newest_decisions(archive: Archive, catalog: Catalog) -> Decisions | None:
 
 
 class Restore:
-    """Carries out a plan.
+    """Carries out a plan of `plan_restore`.
 
     number: how often the cluster was restored, with this time. engine: new and empty. node: the node that will own it. pause:
     called with the time for which a busy engine wants to be left alone, in milliseconds.
@@ -198,9 +192,6 @@ class Restore:
         self._engine = engine
         self._node = node
         self._pause = pause
-        self._codes: set[bytes] = set()
-        """The code that is written."""
-        self._code_check = CodeCheck(self._codes)
         self._packs: dict[str, tuple[dict[bytes, bytes], dict[bytes, LastRow]]] = {}
         """The records and last rows of some packs, by document."""
 
@@ -241,7 +232,6 @@ class Restore:
             batch = Batch()
             bundles.put(batch, code_hash, bundle)
             self._write(batch)
-            self._codes.add(code_hash)
 
     def _write_records(self, shard: Shard) -> Iterator[str]:
         """The records of a shard's base. It may be that of a shard from which this one was split off."""
@@ -255,7 +245,6 @@ class Restore:
             for stored, body in pieces:
                 document = keys.document_of(stored)
                 if self._comes_back(shard, document):
-                    self._code_check.check_record(document, body)
                     whole, row = self._whole(stored, body)
                     self._write_rows(shard, [row] if row else [], batch)
                     records.put_named(batch, 0, stored, whole)
@@ -307,11 +296,9 @@ class Restore:
             batch = Batch()
             for log, stretch in wanted[name]:
                 for run in map(self._plan.erased.without, stretch.cut(pieces)):
-                    self._code_check.note(run)
                     log.add(run, batch)
             self._write(batch)
             yield name
-        self._code_check.check_entries()
 
     def _write_decisions(self, log: _Log, now_ms: int, batch: Batch) -> None:
         """The system shard has no entries left to replay. Its record has the new decisions, as the node's own copy of them."""

@@ -9,12 +9,9 @@ from cluster.archive.erased import decode_erased
 from cluster.archive.history import decode_history, parse_history_name
 from cluster.archive.names import BASES, CODE, ERASED, FILES, HISTORY, KEY, LOGS, NODES, PACKS, RESTORES, is_pack_name
 from cluster.errors import ArchiveDamaged
-from cluster.restore.catalog import Archive, Catalog, read_catalog, sound
-from cluster.restore.code import CodeCheck
-from cluster.restore.past import Stretch
-from cluster.restore.restore import Plan, planned
+from cluster.restore.catalog import Archive, Catalog, read_catalog
+from cluster.restore.restore import Plan, check_plan, planned
 from cluster.shard.model.document import packs_of
-from cluster.storage.keys import document_of
 
 
 def verify(archive: Archive) -> Catalog:
@@ -42,7 +39,7 @@ def verify_with_plan(archive: Archive) -> tuple[Catalog, Plan | None]:
     plan = None
     try:
         plan = planned(archive, catalog)
-        _verify_code(archive, plan)
+        check_plan(archive, plan)
     except ArchiveDamaged as error:
         catalog.problems.setdefault(error.details["object"], error.message)
     for name in archive.names(""):
@@ -50,24 +47,6 @@ def verify_with_plan(archive: Archive) -> tuple[Catalog, Plan | None]:
         if not known and not is_pack_name(name) and parse_history_name(name) is None:
             catalog.problems[name] = f"{name} is no name that a node gives"
     return catalog, plan
-
-
-def _verify_code(archive: Archive, plan: Plan) -> None:
-    """Raises ArchiveDamaged if the restored cluster would lack code."""
-    check = CodeCheck(plan.system.bundles.keys() | archive.codes)
-    pasts = [plan.pasts[shard.shard] for shard in plan.others]
-    for base in {past.base for past in pasts if past.base is not None}:
-        for _, records in sound(archive.records(base)):
-            for stored, body in records:
-                check.check_record(document_of(stored), body)
-    wanted: dict[str, list[Stretch]] = {}
-    for stretch in [stretch for past in pasts for stretch in past.entries]:
-        wanted.setdefault(stretch.name, []).append(stretch)
-    for name, pieces in sound(archive.logs(wanted)):
-        for stretch in wanted[name]:
-            for run in stretch.cut(pieces):
-                check.note(run)
-    check.check_entries()
 
 
 def _verify_files(archive: Archive, catalog: Catalog) -> None:

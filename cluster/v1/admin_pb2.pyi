@@ -5292,6 +5292,7 @@ class SurvivingReplica(_message.Message):
     LINE_FIELD_NUMBER: _builtins.int
     SILENT_FIELD_NUMBER: _builtins.int
     HALTED_AT_FIELD_NUMBER: _builtins.int
+    ELECTING_FIELD_NUMBER: _builtins.int
     shard_id: _builtins.int
     """The shard."""
     term: _builtins.int
@@ -5316,6 +5317,8 @@ class SurvivingReplica(_message.Message):
     """Whether it has stopped voting until its node restarts."""
     halted_at: _builtins.int
     """The entry with the command that has halted it, if nothing else is wrong with it; otherwise 0."""
+    electing: _builtins.bool
+    """Whether it is the only voter, and is about to lead."""
     @_builtins.property
     def voters(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The nodes that vote by the newest configuration in its log."""
@@ -5341,10 +5344,11 @@ class SurvivingReplica(_message.Message):
         line: _builtins.int = ...,
         silent: _builtins.bool = ...,
         halted_at: _builtins.int = ...,
+        electing: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["commit_index", b"commit_index", "end", b"end", "halted_at", b"halted_at", "highest_replica_id", b"highest_replica_id", "last_index", b"last_index", "last_term", b"last_term", "line", b"line", "outgoing", b"outgoing", "recovered", b"recovered", "shard_id", b"shard_id", "silent", b"silent", "term", b"term", "unwell", b"unwell", "voters", b"voters"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["commit_index", b"commit_index", "electing", b"electing", "end", b"end", "halted_at", b"halted_at", "highest_replica_id", b"highest_replica_id", "last_index", b"last_index", "last_term", b"last_term", "line", b"line", "outgoing", b"outgoing", "recovered", b"recovered", "shard_id", b"shard_id", "silent", b"silent", "term", b"term", "unwell", b"unwell", "voters", b"voters"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import re
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from itertools import pairwise
 from random import Random
 
-import pytest
-
+from cluster.errors import NothingSurvives
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.placement.recovery import plan_recovery
-from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
+from cluster.placement.recovery_plan import Origin, RecoveryPlan
 from cluster.placement.surveys import NOWHERE, ArchivedHistory, Ceilings, ShardStart, Survey, SurvivingReplica
 from cluster.shardmap.hashing import HASH_SPACE
 from tests.seeds import first_seed
@@ -61,7 +61,8 @@ def survey(
     return Survey(node, nobody, nobody, frozenset(LOST), tuple(replicas), map_age, holders, nobody, NOWHERE, starts, ceilings)
 
 
-def disaster(seed: int) -> Disaster:
+def disaster(seed: int, stopped: Collection[str] = ()) -> Disaster | NothingSurvives:
+    """stopped: further nodes that are lost."""
     random = Random(seed)
     history = layouts(random)
     newest = len(history) - 1
@@ -71,20 +72,32 @@ def disaster(seed: int) -> Disaster:
     for number in range(random.randint(0, 3)):
         node, age = NodeId(f"stale{number}"), random.randint(0, newest)
         held = [shard for shard in history[age] if shard not in standing and random.random() < 0.5]
-        surveys.append(survey(node, history, age, random.randint(0, age), held, (node, *LOST[:2])))
-        copies += [(node, shard, *history[age][shard]) for shard in held]
+        stale = survey(node, history, age, random.randint(0, age), held, (node, *LOST[:2]))
+        if node not in stopped:
+            surveys.append(stale)
+            copies += [(node, shard, *history[age][shard]) for shard in held]
     if random.random() < 0.5:
         age = random.randint(0, newest)
         for shard, (start, end) in history[age].items():
             archived.append(ArchivedHistory(shard, start, end, 0, LogIndex(1 << 62), Term(1), LogIndex(age + 1), 0, True))
             copies.append((None, shard, start, end))
-    return Disaster(history[newest], standing, copies, plan_recovery(surveys, frozenset(LOST), archived=archived))
+    try:
+        return Disaster(history[newest], standing, copies, plan_recovery(surveys, frozenset(LOST), archived=archived))
+    except NothingSurvives as refusal:
+        return refusal
+
+
+def disasters() -> Iterator[tuple[int, Disaster]]:
+    """Those that have a plan, each with its seed."""
+    found = [(seed, disaster(seed)) for seed in range(first_seed(), first_seed() + HISTORIES)]
+    planned = [(seed, made) for seed, made in found if isinstance(made, Disaster)]
+    assert len(planned) > 0.9 * HISTORIES
+    return iter(planned)
 
 
 def test_every_hash_gets_one_owner_under_an_id_of_its_own() -> None:
     origins = set()
-    for seed in range(first_seed(), first_seed() + HISTORIES):
-        made = disaster(seed)
+    for seed, made in disasters():
         planned = [each for each in made.plan.shards if each.shard != SYSTEM_SHARD]
         origins |= {each.origin for each in planned}
         owners = [(each.start, each.end, each.shard) for each in planned]
@@ -96,27 +109,20 @@ def test_every_hash_gets_one_owner_under_an_id_of_its_own() -> None:
     assert origins == set(Origin)
 
 
-def emptied() -> Iterator[tuple[int, Disaster, ShardRecovery]]:
-    """Every range that begins empty, with its seed and its disaster."""
-    for seed in range(first_seed(), first_seed() + HISTORIES):
-        made = disaster(seed)
+def test_no_range_begins_empty_while_any_copy_has_it() -> None:
+    for seed, made in disasters():
         empty = [each for each in made.plan.shards if each.origin is Origin.NOTHING]
         assert made.plan.dead == tuple(sorted(each.shard for each in empty)), seed
-        yield from ((seed, made, each) for each in empty)
+        assert not any(start < each.end and each.start < end for each in empty for _, _, start, end in made.copies), seed
 
 
-def test_no_range_begins_empty_while_its_shard_or_a_chosen_survivor_has_it() -> None:
-    """Documents in the archive or in an outdated replica of an ancestor are not recovered, and the operator is told."""
-    for seed, made, empty in emptied():
-        chosen = {(each.source, each.shard) for each in made.plan.shards if each.origin is Origin.SURVIVOR}
-        for node, shard, start, end in made.copies:
-            if start < empty.end and empty.start < end:
-                assert shard != empty.shard, seed
-                assert (node, shard) not in chosen, seed
-                assert "has its documents" in empty.caution, seed
-
-
-@pytest.mark.xfail(reason="the planner reads only the newest survivor of an ancestor", raises=AssertionError)
-def test_no_range_begins_empty_while_any_survivor_has_it() -> None:
-    for seed, made, empty in emptied():
-        assert not any(node and start < empty.end and empty.start < end for node, _, start, end in made.copies), seed
+def test_a_refusal_names_a_node_whose_loss_permits_a_plan() -> None:
+    refusals = 0
+    for seed in range(first_seed(), first_seed() + HISTORIES // 4):
+        given_up = set()
+        while isinstance(made := disaster(seed, given_up), NothingSurvives):
+            node = re.search(r"give it up, stop (\w+)", made.message)[1]
+            assert node not in given_up, seed
+            given_up.add(node)
+        refusals += len(given_up)
+    assert refusals

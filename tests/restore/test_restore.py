@@ -353,6 +353,52 @@ def test_a_base_behind_a_split_that_did_not_come_into_the_archive_is_not_used() 
     assert {key: record(after, key) for key in KEYS} == before
 
 
+@pytest.mark.parametrize("latest", [False, True])
+def test_a_split_that_only_bases_show_is_restored(latest: bool) -> None:
+    """No archived log has the split, and the only base of the parent is from after it."""
+    world, store, client = started(ArchiveConfig(every_ms=100, base_commands=10))
+    fill(client, store, 1)
+    store.run(500)
+    heard = max(store.entries(SYSTEM_SHARD))
+    split(world, store)
+    fill(client, store, 4, first=2)
+    store.run(500)
+    lose(store, SYSTEM_SHARD, heard)
+    forget_bases(store, SYSTEM_SHARD, heard)
+    born = read_catalog(Archive(store, "")).splits[CHILD].at
+    for base, end, _ in store.bases(PARENT):
+        if end.end == 1 << 31:
+            del store.objects[base.end]
+    for name in store.names(LOGS):
+        pieces = decode_log(name, store.objects[name], "")
+        store.objects[name] = encode_log("", 1, [each for each in pieces if each[0].shard != PARENT or each[0].first > born])
+    check_equal(restored(store, latest=latest), world)
+    forget_bases(store, CHILD)
+    with pytest.raises(ArchiveDamaged, match=f"shard {CHILD} lacks the entries"):
+        restored(store, latest=latest)
+
+
+def test_a_range_comes_from_the_parent_although_another_child_lies_between_them() -> None:
+    """Neither split is archived. Only the second child has a base."""
+    world, store, client = started()
+    fill(client, store, 1)
+    store.run(500)
+    archived = max(store.entries(PARENT))
+    split(world, store)
+    store.run(500)
+    world.tell_system("split", {"shard": PARENT, "at": min(key_hash("tally", key) for key in KEYS) // 2})
+    store.run(2_000)
+    assert store.bases(ShardId(CHILD + 1))
+    lose(store, PARENT, archived)
+    lose(store, CHILD, 0)
+    forget_bases(store, PARENT, archived)
+    forget_bases(store, CHILD)
+    for latest, shards in ((True, 4), (False, 2)):
+        after = restored(store, latest=latest)
+        assert after.shards == shards
+        check_equal(after, world)
+
+
 def test_a_base_that_is_newer_than_all_entries_is_enough() -> None:
     """The building burnt down when the base was complete, and what was shipped at the same time was not."""
     _, store, client = started(ArchiveConfig(every_ms=100, base_commands=30))
@@ -508,7 +554,7 @@ def test_code_that_only_documents_name_is_missed(base_commands: int) -> None:
     for name in set(store.names(CODE)).difference(codes):
         del store.objects[name]
     with pytest.raises(ArchiveDamaged, match=r"code/\w+ is missing") as refused:
-        restored(store)
+        plan_restore(Archive(store, ""))
     assert refused.value.details["object"] in verify(Archive(store, "")).problems
     if base_commands > 3:
         moment = datetime.fromisoformat(refused.value.message.split("'")[1] + "Z")

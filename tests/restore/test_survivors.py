@@ -9,12 +9,12 @@ import pytest
 
 from cluster.errors import QuorumStands, StaleConfiguration
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
-from cluster.placement.recovery import plan_recovery
+from cluster.placement.recovery import plan_recovery, plan_without_survivors
 from cluster.placement.recovery_plan import Origin, ShardRecovery
 from cluster.placement.surveys import Ceilings, ShardStart, Survey, SurvivingReplica
 from cluster.raft.messages import Run
 from cluster.restore.catalog import Archive, read_catalog
-from cluster.restore.survivors import PORTION_BYTES, archived_histories, missing_past, portions
+from cluster.restore.survivors import PORTION_BYTES, ArchiveSource, portions
 from cluster.session.operations import Kind
 from cluster.shardmap.hashing import HASH_SPACE
 from tests.pump.archiving.store import SHARD, Store, add, shard_of, started
@@ -82,14 +82,13 @@ def planned_from(bucket: Bucket, last_index: int, commit_index: int = 0) -> Shar
     survey = Survey(
         voters[2], names(), names(), names(*voters), (replica,), 1, {SHARD: voters}, names(), zero, starts, ceilings
     )
-    histories = archived_histories(archive, read_catalog(archive, whole=True), {SHARD: 0})
+    histories = ArchiveSource(archive, {SHARD: 0}).histories
     (order,) = plan_recovery([survey], names("n1", "n2"), archived=[each for each in histories if each.shard == SHARD]).shards
     return order
 
 
 def missing(bucket: Bucket, order: ShardRecovery) -> Any:
-    archive = Archive(bucket, CLUSTER)
-    return missing_past(archive, read_catalog(archive, whole=True), order)
+    return ArchiveSource(Archive(bucket, CLUSTER), {SHARD: 0}).missing(order)
 
 
 def idle() -> Bucket:
@@ -142,6 +141,26 @@ def test_a_gap_between_the_survivor_and_the_archive_is_named() -> None:
     order = planned_from(bucket, 7, commit_index=7)
     assert (order.origin, order.kept) == (Origin.SURVIVOR, (0, 7))
     assert "the archive has entries up to 30" in order.caution
+
+
+@pytest.mark.parametrize(("logged", "kept"), [(True, 12), (False, 10)])
+def test_a_shard_without_a_survivor_continues_from_before_a_gap(logged: bool, kept: int) -> None:
+    bucket = Bucket()
+    bucket.base(10, 10)
+    if logged:
+        bucket.log(11, 12)
+    bucket.log(21, 30)
+    source = ArchiveSource(Archive(bucket, CLUSTER), {SHARD: 0})
+    (order,) = plan_without_survivors({SHARD: 0}, source.histories)
+    assert (order.origin, order.kept, source.missing(order).last) == (Origin.ARCHIVE, (0, kept), kept)
+    assert "the archive has entries up to 30" in order.caution
+
+
+def test_a_log_from_the_first_entry_is_no_source_for_the_range_of_a_neighbour() -> None:
+    bucket, starts = Bucket(), {SHARD: 0, ShardId(2): HASH_SPACE // 2}
+    bucket.log(1, 9)
+    plan = plan_without_survivors(starts, ArchiveSource(Archive(bucket, CLUSTER), starts).histories)
+    assert [each.origin for each in plan] == [Origin.ARCHIVE, Origin.NOTHING]
 
 
 def test_entries_are_sent_in_portions() -> None:

@@ -24,6 +24,7 @@ from cluster.shardmap.hashing import HASH_SPACE
 async def survey_replicas(context: AdminContext, request: Row) -> Row:
     """AdminService.SurveyReplicas: what this node holds of shards, and which of the lost nodes it hears."""
     lost = _lost_nodes(request)
+    await wait_until(lambda: not context.pump.recovery.reopens_shards)  # the planner would take those for lost
     survey = context.pump.recovery.survey(lost)
     ceilings = survey.ceilings
     assert ceilings is not None, "this release reports them"
@@ -188,6 +189,7 @@ def _replica_row(replica: SurvivingReplica) -> Row:
         "line": replica.line,
         "silent": replica.silent,
         "halted_at": replica.halted_at,
+        "electing": replica.electing,
     }
 
 

@@ -64,6 +64,11 @@ class QuorumRecovery:
         closed = self._held.records.keys() - self._replicas.keys() - self._held.reopening.keys()
         return any(self._held.records[shard].replica for shard in closed)
 
+    @property
+    def reopens_shards(self) -> bool:
+        """Whether a recovery has stopped some replica, which runs again after the next heartbeat."""
+        return bool(self._held.reopening)
+
     def survey(self, lost: frozenset[NodeId]) -> Survey:
         """Report the replicas of this node, and what it knows of the nodes that an operator calls lost."""
         shard_map = self._router.map
@@ -237,4 +242,5 @@ def surviving(replica: ShardReplica) -> SurvivingReplica:
         now.lineage.line,
         silent=not health.may_vote,
         halted_at=replica.next_index if health.suspected_offset is not None and only_halted else LogIndex(0),
+        electing=now.voters == (replica.replica,) and not now.outgoing and health.may_lead and not replica.leads,
     )

@@ -1,6 +1,9 @@
 """A recovery never replaces or gives up the last copy of acknowledged commands without saying so."""
 
 import json
+import sys
+from dataclasses import replace
+from itertools import count
 
 import pytest
 
@@ -41,14 +44,63 @@ def test_a_range_is_not_given_up_while_a_recovered_shard_has_yet_to_split_it_off
 
 def test_the_archive_does_not_replace_the_last_copy_of_a_shard_that_was_not_named():
     before_split = replica(1, 20, ("n1", "n2", "n3"), HASH_SPACE)
-    plan = plan_recovery([survey(before_split)], LOST, frozenset({1}), WHOLE_IN_ARCHIVE)
+    plan = plan_recovery([survey(before_split)], LOST, frozenset({1}), [replace(WHOLE_IN_ARCHIVE[0], end=HALF)])
     assert [each.origin for each in plan.shards] == [Origin.SURVIVOR, Origin.PARENT]
 
 
-def test_the_operator_is_told_of_documents_that_are_archived_in_the_parent():
+def test_a_shard_without_a_history_of_its_own_comes_from_the_archive_of_its_parent():
     plan = plan_recovery([survey()], LOST, archived=WHOLE_IN_ARCHIVE)
-    assert plan.dead == (2,)
-    assert "moot backup restore" in plan.shards[1].caution
+    assert [(each.start, each.end, each.archived.shard) for each in plan.shards] == [(0, HALF, 1), (HALF, HASH_SPACE, 1)]
+    assert plan.dead == ()
+
+
+@pytest.mark.parametrize("only", [(), (1,)])
+def test_a_range_is_not_given_up_while_an_outdated_replica_has_it(only):
+    voters = ("n1", "n2", "n3", "n4", "n5")
+    lost = LOST | {"n5"}
+    newer = replace(survey(replica(1, 30, voters, HALF)), known=lost)
+    older = replace(newer, node="n4", replicas=(replica(1, 20, voters, HASH_SPACE),))
+    with pytest.raises(NothingSurvives, match=r"only copy of shard 2 is on n4.*keep it, stop n1.*give it up, stop n4"):
+        plan_recovery([newer, older], lost, frozenset(only))
+
+
+def test_the_index_of_a_child_is_not_compared_with_that_of_its_parent():
+    """The survivor has not applied the split, and its log goes on for longer than that of the child."""
+    parent = replica(1, 200, ("n1", "n2", "n3"), HASH_SPACE)
+    archived = [ArchivedHistory(2, HALF, HASH_SPACE, 0, 1 << 62, 1, 170, 0, True)]
+    child = plan_recovery([survey(parent)], LOST, archived=archived).shards[1]
+    assert (child.origin, child.kept) == (Origin.ARCHIVE, (0, 170))
+
+
+def test_a_later_plan_may_keep_a_lower_index_of_a_child_but_not_of_the_same_log():
+    voters = ("n1", "n2", "n3")
+    agreed = plan_recovery([survey(replica(1, 200, voters, HASH_SPACE))], LOST)
+    split = plan_recovery([survey(replica(1, 202, ("n1",), HALF, fork=201), replica(2, 150, voters, HASH_SPACE))], LOST)
+    split.check_within(agreed)
+    for less in (survey(replica(1, 199, voters, HASH_SPACE)), survey(replica(1, 200, voters, HALF))):
+        with pytest.raises(NothingSurvives, match="less of shard"):
+            plan_recovery([less], LOST).check_within(agreed)
+
+
+def test_planning_takes_a_number_of_calls_that_is_linear_in_the_shards():
+    def calls(shards):
+        """Every third shard has a survivor, is in the archive, or has no copy."""
+        ranges = {shard: ((shard - 1) * 1000, shard * 1000 if shard < shards else HASH_SPACE) for shard in range(1, shards + 1)}
+        held = [replica(shard, 5, ("n1", "n2", "n3"), end) for shard, (_, end) in ranges.items() if shard % 3 == 0]
+        archived = [
+            ArchivedHistory(shard, *owned, 0, 1 << 62, 1, 9, 0, True) for shard, owned in ranges.items() if shard % 3 == 1
+        ]
+        starts = tuple(ShardStart(shard, start, True) for shard, (start, _) in ranges.items())
+        events = count()
+        sys.setprofile(lambda *_: next(events))
+        try:
+            plan = plan_recovery([replace(survey(*held), starts=starts)], LOST, archived=archived)
+            plan.check_within(plan)
+        finally:
+            sys.setprofile(None)
+        return next(events)
+
+    assert calls(300) < 5.5 * calls(60)
 
 
 def with_an_unwell_survivor(*, archived):

@@ -11,6 +11,7 @@ from unittest import mock
 import msgspec
 import pytest
 
+from chaos.sim.bare_admin import run_command
 from cluster.errors import (
     LossIncomplete,
     NodeAlive,
@@ -38,7 +39,7 @@ from cluster.shard.system.program import OPERATOR
 from cluster.shardmap.hashing import HASH_SPACE, key_hash
 from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE, Shard
 from cluster.shardmap.nodes import Standing, find
-from tests.pump.recoveries import go_on, names, planned, recover, recovered_epoch, surveys
+from tests.pump.recoveries import command, go_on, names, planned, recover, recovered_epoch, surveys
 from tests.pump.replicas.test_lost_logs import lose_store
 from tests.pump.world import Client, World, failure_of, tallies
 
@@ -195,13 +196,32 @@ def test_an_operator_who_dies_in_between_runs_the_same_again(steps: int) -> None
     recover(world, "n2", "n3", steps=steps)
     recover(world, "n2", "n3")
     first = world.nodes[NodeId("n1")]
-    # The interrupted run may have recovered a shard that has not elected its leader yet.
-    world.run_until(lambda: [shard for shard, each in sorted(first.pump.replicas.items()) if each.serves] == [0, 1, 2], 1_000)
+    assert [shard for shard, each in sorted(first.pump.replicas.items()) if each.serves] == [0, 1, 2]
     assert planned(world, "n2", "n3").done
     assert all(find(first.directory.decisions.nodes, name).standing is Standing.REMOVED for name in ("n2", "n3"))  # type: ignore[union-attr]
     kept = first.directory.decisions.recoveries
     assert {row.shard for each in kept for row in each.shards} == {0, 1, 2}
     assert first.directory.decisions.version > EPOCHS_SKIPPED
+
+
+@pytest.mark.parametrize("reopened", [False, True])
+def test_a_second_run_waits_for_a_shard_that_the_first_has_just_recovered(reopened: bool) -> None:
+    world = bereft()
+    first = world.nodes[NodeId("n1")]
+    recover(world, "n2", "n3", steps=3)
+    for order in planned(world, "n2", "n3").shards:
+        first.pump.recovery.recover(order, world.now_ms)
+    if reopened:
+        world.run_until(lambda: len(first.pump.replicas) == 3)
+    assert run_command(command(world, "n2", "n3").plan(), world.run).done
+    assert [shard for shard, each in sorted(first.pump.replicas.items()) if each.serves] == [0, 1, 2]
+
+
+def test_all_shards_of_one_run_continue_in_the_line_of_its_plan() -> None:
+    """A restore in the same second takes the next line."""
+    world = bereft()
+    line = recover(world, "n2", "n3").shards[0].line
+    assert {each.raft.configuration.lineage.line for each in world.nodes[NodeId("n1")].pump.replicas.values()} == {line}
 
 
 def test_a_survivor_that_restarts_in_the_middle_goes_on_alone() -> None:

@@ -5,14 +5,20 @@ from __future__ import annotations
 import base64
 import json
 from contextlib import suppress
+from itertools import islice
 from unittest import mock
 
 import pytest
 
+from cluster.archive.logs import decode_log, encode_log
+from cluster.archive.names import LOGS
 from cluster.errors import InvalidSplit, RetryableError
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
+from cluster.overview import recovery
+from cluster.overview.recovery_messages import loading_calls
 from cluster.placement.move import Action
 from cluster.placement.recovery import SHARD_IDS_SKIPPED
+from cluster.placement.recovery_plan import Origin
 from cluster.pump.archiving.config import ArchiveConfig
 from cluster.pump.config import PumpConfig
 from cluster.session.operations import Consistency, Kind
@@ -107,6 +113,43 @@ def test_the_archive_restores_both_halves_of_a_shard_that_was_split_after_its_su
     assert served_ranges(world) == [(0, AT), (AT, HASH_SPACE)]
     for key in KEYS:
         assert world.client("n1").insist(Kind.READ, key).payload == b'{"numbers":[0,7]}'
+
+
+@pytest.mark.parametrize(("split_archived", "steps"), [(False, 0), (True, 0), (False, 3)])
+def test_a_child_without_a_copy_comes_from_the_archive_of_its_parent(split_archived: bool, steps: int) -> None:
+    """The parent keeps its quorum. steps: the first run ends after so many calls that load the child."""
+    world, _ = tallies(*KEYS, nodes=5, shards=1, registry=True, pump=PumpConfig(archive=ArchiveConfig(every_ms=100)))
+    store = Store(world)
+    store.run(500)
+    assert world.client("n1").insist(Kind.SEND, KEYS[-1], "add", {"amount": 7}).failure is None
+    store.run(500)
+    before_split = max(store.entries(PARENT))
+    world.tell_system_at("n2", "split", {"shard": PARENT, "at": AT})
+    store.run(2_000)
+    for leaving, joining in (("n1", "n4"), ("n2", "n5")):
+        move_child(world, leaving, joining)
+    store.run(1_000)
+    lose(world, "n3", "n4", "n5")
+    test_restore.forget_bases(store, CHILD)
+    if not split_archived:
+        test_restore.lose(store, PARENT, before_split)
+        test_restore.forget_bases(store, PARENT, before_split)
+    store.refuses = lambda name: True
+    for name in store.names(LOGS):  # a gap follows the split
+        pieces = decode_log(name, store.objects[name], "")
+        store.objects[name] = encode_log(
+            "", 1, [each for each in pieces if each[0].shard != CHILD or each[0].first > each[0].last]
+        )
+    if steps:
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(recovery, "loading_calls", lambda *arguments: islice(loading_calls(*arguments), steps))
+            recover(world, "n3", "n4", "n5", store=store, steps=len(world.names) - 1)
+    plan = recover(world, "n3", "n4", "n5", store=store)
+    assert {each.shard: each.origin for each in plan.shards}[CHILD] is Origin.ARCHIVE
+    assert served_ranges(world) == [(0, AT), (AT, HASH_SPACE)]
+    client = world.client("n1")
+    assert listed(client).keys() == set(KEYS)
+    assert client.insist(Kind.READ, KEYS[-1]).payload == b'{"numbers":[0,7]}'
 
 
 def test_the_id_of_a_lost_child_is_not_given_to_another_range(monkeypatch: pytest.MonkeyPatch) -> None:

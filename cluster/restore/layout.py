@@ -1,0 +1,107 @@
+"""The shards of a restored cluster. The planner of a recovery chooses their sources: a restore is the case without survivors.
+
+The logs say how shards were split. The system shard hears of a split a little later, and logs and bases reach the archive in
+any order. So the archived map may lack a split, or have one of which the archive has nothing else.
+
+A restore differs from a recovery in two ways. It accepts no source that ends before a gap, and no empty range. And it undoes a
+split whose child comes from the parent's history, because no running node knows that child.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterator
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from cluster.errors import ArchiveDamaged
+from cluster.ids import SYSTEM_SHARD, ShardId
+from cluster.placement.recovery import plan_without_survivors
+from cluster.placement.surveys import ArchivedHistory
+from cluster.restore.catalog import Catalog
+from cluster.restore.decisions import SystemDocument
+from cluster.restore.past import Past
+from cluster.restore.sources import ArchivedRanges
+from cluster.shardmap.map import MapState, Shard
+
+
+class Layout(NamedTuple):
+    """The shards of a restored cluster. pasts: what each is restored from. sources: the history that each past belongs to,
+    which may be that of an ancestor.
+    """
+
+    shard_map: MapState
+    pasts: dict[ShardId, Past]
+    sources: dict[ShardId, ArchivedHistory]
+
+    @property
+    def shards(self) -> list[Shard]:
+        """All shards but the system shard, in the order of their hashes."""
+        return [each for each in self.shard_map.shards if each.shard != SYSTEM_SHARD]
+
+
+def arrange(catalog: Catalog, system: SystemDocument, undone: Container[ShardId]) -> Layout:
+    """The layout at the catalog's present cuts. undone: shards whose splits are left out. Raises ArchiveDamaged."""
+    decided = system.decisions.shard_map
+    assert decided is not None, "replay_decisions has found one"
+    newest, missing = catalog.pasts()
+    newest = {shard: past for shard, past in newest.items() if shard not in undone}
+    starts = _starts(catalog, decided)
+    abandoned = catalog.divisions.keys() - starts.keys()  # a recovery has lost their splits
+    ranges = ArchivedRanges(catalog, system.ranges)
+    pasts = dict(
+        each for shard in newest if shard not in abandoned for each in _without_gap(catalog, ranges, shard, newest[shard])
+    )
+    sources: dict[ShardId, ArchivedHistory] = {}
+    shards: list[Shard] = []
+    for each in plan_without_survivors(starts, list(pasts)):
+        if each.archived is None:
+            why = missing.get(each.shard, f"the archive lacks the documents of the hashes {each.start:08x}-{each.end - 1:08x}")
+            raise ArchiveDamaged(why, object=f"shard {each.shard}")
+        if shards and sources[shards[-1].shard].shard == each.archived.shard:
+            shards[-1] = replace(shards[-1], end=each.end)
+        else:
+            shards.append(Shard(each.shard, each.start, each.end, 1, decided.shards[0].replicas))
+        sources[shards[-1].shard] = each.archived
+    chosen = {SYSTEM_SHARD: newest[SYSTEM_SHARD]} | {shard: pasts[history] for shard, history in sources.items()}
+    return Layout(_map_of(decided, shards), newest | chosen, sources)
+
+
+def _starts(catalog: Catalog, decided: MapState) -> dict[ShardId, int]:
+    """The first hash of each shard that the map or a split in the logs shows. Raises ArchiveDamaged if they disagree.
+
+    A split does not count if the map lacks its parent, because a recovery has lost that one too.
+    """
+    starts = {each.shard: each.start for each in decided.shards}
+    owners = {each.start: each.shard for each in decided.shards}
+    for child, division in sorted(catalog.splits.items()):
+        if child not in starts and division.shard in starts:
+            owner = owners.setdefault(division.split.at, child)
+            if owner != child:
+                what = f"shards {owner} and {child} begin at the same hash: the archive lacks the end of a recovery"
+                raise ArchiveDamaged(what, object=f"shard {child}")
+            starts[child] = division.split.at
+    return starts
+
+
+def _without_gap(
+    catalog: Catalog, ranges: ArchivedRanges, shard: ShardId, newest: Past
+) -> Iterator[tuple[ArchivedHistory, Past]]:
+    """The histories of a shard that have all its archived entries. A base that arrived before them may be from after a split,
+    and then an older one has more hashes.
+    """
+    line = catalog.lines.get((shard, newest.lineage.line))
+    logged = max([each.last for each in line.stretches], default=0) if line is not None else newest.last
+    for history, past in ranges.histories(shard, newest, earlier=logged < newest.last):
+        if past is newest or (past.lineage == newest.lineage and logged <= past.last < newest.last):
+            yield history, past
+
+
+def _map_of(decided: MapState, shards: list[Shard]) -> MapState:
+    """The map with these shards. Each keeps its epoch, or gets the next one if its range has changed."""
+    before = {each.shard: each for each in decided.shards}
+    after = [decided.shards[0]]
+    for each in shards:
+        known = before.get(each.shard, each)
+        after.append(replace(known, start=each.start, end=each.end, epoch=known.epoch + (known.end != each.end)))
+    return replace(decided, shards=tuple(after), splits=())

@@ -1,0 +1,85 @@
+"""The archive as a source for the planner (`cluster.placement.recovery_ranges`): which hashes each past has documents for.
+
+A past that ends before a split still has the documents of the child. So the range of a past follows from its own base and
+entries, and not from the shard map.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId, Term
+from cluster.placement.surveys import ArchivedHistory
+from cluster.restore.catalog import Catalog
+from cluster.restore.past import Division, Past, earlier_pasts
+from cluster.shardmap.hashing import HASH_SPACE, Interval
+
+NEVER = LogIndex(1 << 62)
+"""The first index of a history that cannot be appended to a survivor's log."""
+
+
+class ArchivedRanges:
+    """What a catalog shows of the ranges of shards. known: for some shards, a range that each has owned at some time.
+
+    newest: the range of each shard at the end of its newest line. The end may be too high.
+    """
+
+    def __init__(self, catalog: Catalog, known: Mapping[ShardId, Interval]) -> None:
+        self._catalog = catalog
+        self.newest = _newest_ranges(catalog, known)
+        self._splits: dict[tuple[ShardId, int], list[Division]] = {}
+        ends = [(shard, end) for shard, (_, end) in known.items()]
+        ends += [(shard, base.end.end) for (shard, _), line in catalog.lines.items() for base in line.bases]
+        for division in [each for divisions in catalog.divisions.values() for each in divisions]:
+            self._splits.setdefault((division.shard, division.line), []).append(division)
+            ends.append((division.shard, division.interval[1]))
+        self._widest = dict(sorted(ends))
+        """The highest end that each shard is known to have had. A log from the first entry has all documents up to there."""
+
+    def history(self, shard: ShardId, past: Past) -> ArchivedHistory | None:
+        """A past as the planner sees it, without its last term. None if it has no documents that the shard is known to own."""
+        if shard not in self.newest:
+            return None
+        start = self.newest[shard][0]
+        end = 0 if shard == SYSTEM_SHARD else self._end(start, past)
+        if end <= start and shard != SYSTEM_SHARD:
+            return None
+        last = past.entries[-1].last if past.entries else past.point
+        time_ms = max([each.time_ms for each in past.entries] + [0 if past.base is None else past.base.end.now_ms])
+        return ArchivedHistory(shard, start, end, past.lineage.line, NEVER, Term(0), last, time_ms, complete=True)
+
+    def _end(self, start: int, past: Past) -> int:
+        """Up to which hash a past has the documents from `start` on."""
+        if past.base is not None:
+            end = past.base.end.end if past.base.end.start <= start else start
+        else:
+            end = self._widest.get(past.entries[0].shard, start) if past.entries else start
+        for stretch in past.entries:
+            for each in self._splits.get((stretch.shard, stretch.line), ()):
+                if stretch.first <= each.at <= stretch.last and each.split.at > start:
+                    end = min(end, each.split.at)
+        return end
+
+    def histories(self, shard: ShardId, newest: Past | None, *, earlier: bool) -> Iterator[tuple[ArchivedHistory, Past]]:
+        """The complete histories of a shard, the newest first. earlier: include those that end before the newest one."""
+        pasts = [] if newest is None else [newest]
+        pasts += earlier_pasts(self._catalog.lines, self._catalog.divisions, shard) if earlier else ()
+        seen = set()
+        for past in pasts:
+            history = self.history(shard, past)
+            if history is not None and history not in seen:
+                seen.add(history)
+                yield history, past
+
+
+def _newest_ranges(catalog: Catalog, known: Mapping[ShardId, Interval]) -> dict[ShardId, Interval]:
+    found = {shard: (start, 0 if shard == SYSTEM_SHARD else HASH_SPACE) for shard, (start, _) in known.items()}
+    splits = catalog.splits
+    found |= {child: division.interval for child, division in splits.items()}
+    for (shard, _), line in sorted(catalog.lines.items()):
+        if line.bases and shard not in found:
+            found[shard] = max(line.bases).end.start, max(line.bases).end.end
+    for division in splits.values():
+        if division.shard in found and found[division.shard][0] < division.split.at < found[division.shard][1]:
+            found[division.shard] = found[division.shard][0], division.split.at
+    return found
