@@ -150,6 +150,11 @@ def test_a_child_without_a_copy_comes_from_the_archive_of_its_parent(split_archi
     client = world.client("n1")
     assert listed(client).keys() == set(KEYS)
     assert client.insist(Kind.READ, KEYS[-1]).payload == b'{"numbers":[0,7]}'
+    if split_archived:
+        store.refuses = lambda name: False
+        assert client.insist(Kind.SEND, KEYS[-1], "add", {"amount": 8}).failure is None
+        store.run(5_000)
+        assert restored(store).client().insist(Kind.READ, KEYS[-1]).payload == b'{"numbers":[0,7,8]}'
 
 
 def test_the_id_of_a_lost_child_is_not_given_to_another_range(monkeypatch: pytest.MonkeyPatch) -> None:
