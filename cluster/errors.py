@@ -28,6 +28,15 @@ class Applied(enum.Enum):
     UNKNOWN = "unknown"
 
 
+def shortened(text: str, characters_max: int = 8192) -> str:
+    """The text of a failure within a size limit. Its beginning and its end say most, so the middle is left out."""
+    if len(text) <= characters_max:
+        return text
+    gap = f" [... of {len(text):,} characters ...] "
+    half = (characters_max - len(gap)) // 2
+    return text[:half] + gap + text[-half:]
+
+
 class ClusterError(Exception):
     """Base of all errors; not raised itself.
 

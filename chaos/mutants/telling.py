@@ -191,7 +191,7 @@ def policy_asked_once(patch: Patch) -> None:
 @mutant("fields behind a policy are shown to everybody")
 def policies_not_asked(patch: Patch) -> None:
     patch.set(Evaluator, "allows", lambda evaluator, policy, who: True)
-    patch.set(Evaluator, "evaluate_row_policy", lambda evaluator, policy, row, who: (True, frozenset()))
+    patch.set(Evaluator, "evaluate_row_policy", lambda evaluator, policy, row, who, budget: (True, frozenset()))
 
 
 # between gateway and leader

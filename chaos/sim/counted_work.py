@@ -129,7 +129,7 @@ class _Club:
         if (shown, window["total"]) != (sorted(seen[-count:]), len(seen)):
             raise Violation("counted work", f"{who} is shown {shown} of {window['total']} as the last {count} of {seen}")
 
-    def _asked_policy(self, evaluator: Evaluator, policy: object, row: object, who: Principal) -> None:
+    def _asked_policy(self, evaluator: Evaluator, policy: object, row: object, who: Principal, budget: object) -> None:
         """A document that leaves the memory forgets the answers, so they are counted for each time that it is there."""
         if str(who) not in VIEWERS:
             return  # somebody looks at another document

@@ -16,6 +16,7 @@ it knows no class of this package but those of that file. Read it first.
     wasm/               documents whose handlers are in WebAssembly: from their manifest to a document class
     meter.py            the budget of the running command
     runaways.py         author code that the node has interrupted because of time or memory
+    quarantine.py       refuses reads for a while that were runaways
     source.py           reads the source of authors
     refusal.py          refusals as clients and tests get them
     canonical_json.py   JSON: strict when read, one spelling when written

@@ -69,6 +69,17 @@ class Stored(NamedTuple):
     kept: Any
 
 
+@dataclass(slots=True, eq=False)
+class Series:
+    """Runs that the guard limits together, such as those of a policy for all rows of a table.
+
+    steps: of the runs that have ended. cpu_ms: their time, as the guard has sampled it.
+    """
+
+    steps: int = 0
+    cpu_ms: float = 0.0
+
+
 @dataclass(slots=True, eq=False, repr=False)
 class Meter:
     """The counters of the running command.
@@ -88,6 +99,7 @@ class Meter:
     emitted: the events that the command emitted (see handlers/events.py).
     decimals_fixed: whether the fixed decimal context is in force anyway (see `FixedDecimals`).
     run: numbers the commands and reads, so that the guard can tell a long one from many short ones.
+    series: the one to which the running code belongs, if any.
     patience: multiplies the limits of the guard for the code that runs next; 0 turns the guard off.
     """
 
@@ -112,6 +124,7 @@ class Meter:
     sends: bool = False
     kept: dict[tuple[int, Any], tuple[Any, Any]] = field(default_factory=dict)
     run: int = 0
+    series: Series | None = None
     patience: float = 1.0
 
     @property

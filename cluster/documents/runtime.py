@@ -629,6 +629,16 @@ class Instance(Protocol):
         """Another number than before when `admits` or `visibility_class` may give something else for somebody. Cheap."""
         ...
 
+    @property
+    def reads_run_code(self) -> bool:
+        """Whether a read may run the author's code, and so take long however small the document is. Constant."""
+        return False
+
+    @property
+    def reads_aborted(self) -> int:
+        """Rises whenever a read is aborted. The view then lacks something that another one at the same position may have."""
+        return 0
+
     def run(self, invocation: Invocation) -> Outcome:
         """Run one message or the construction. The gate is asked first: DENIED. Atomic. Raises ApplyHalted only."""
         ...
@@ -693,7 +703,7 @@ class Instance(Protocol):
 
     def view(self, who: Principal, arguments: bytes = b"") -> bytes:
         """The view for `who`, as a canonical JSON object: visible fields and views by name; under `-errors` the ids of
-        views that failed. arguments: as `arguments` returned them.
+        members that failed. arguments: as `arguments` returned them.
         """
         ...
 

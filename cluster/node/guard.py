@@ -55,6 +55,12 @@ class Guard:
         self._in_step = False
         self._first_look = (0, 0.0, 0)
         """The run of the meter that was seen last, with the CPU time and the memory when it was first seen."""
+        self._looked_s = cpu_s()
+
+    @property
+    def is_between_steps(self) -> bool:
+        """Whether code that is stuck in C now would not end the process."""
+        return self._installed and not self._in_step
 
     def install(self, stack_file: int) -> None:
         """Start the timer. Only the main thread can, and it must run the documents. stack_file: a descriptor."""
@@ -89,15 +95,21 @@ class Guard:
         """Raise Interrupt if the running code has exceeded a limit. frame: the innermost one."""
         if self._in_step:
             signal.setitimer(signal.ITIMER_PROF, self._stuck_s)
+        cpu_s = self._cpu_s()
+        since_ms, self._looked_s = (cpu_s - self._looked_s) * 1000, cpu_s
         if not METER.runs or not METER.patience or METER.is_uncounted:
             return
-        cpu_s, resident = self._cpu_s(), self._resident()
+        # Moot's own code around a handler gets twice as much: it must not be interrupted while it cleans up.
+        patience = METER.patience if _runs_authors_code(frame) else 2 * METER.patience
+        if (series := METER.series) is not None:
+            series.cpu_ms += since_ms  # its runs are too short to be measured one by one
+            if series.cpu_ms > self._time_ms * patience + (series.steps + METER.steps_charged) * STEP_MS:
+                METER.interrupt(Interrupt("time"))
+        resident = self._resident()
         run, began_s, before = self._first_look
         if run != METER.run:
             self._first_look = METER.run, cpu_s, resident
             return
-        # Moot's own code around a handler gets twice as much: it must not be interrupted while it cleans up.
-        patience = METER.patience if _runs_authors_code(frame) else 2 * METER.patience
         if resident - before > self._memory_bytes * patience:
             METER.interrupt(Interrupt("memory"))
         if (cpu_s - began_s) * 1000 + LOOK_MS > self._time_ms * patience + METER.steps_charged * STEP_MS:

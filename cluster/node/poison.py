@@ -56,6 +56,8 @@ class PageMarker:
             os.close(descriptor)
         self.stack_file = os.open(directory / "stuck.txt", os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o600)
         """The descriptor that receives the stacks of all threads when the process ends because it is stuck."""
+        self.was_stuck = os.fstat(self.stack_file).st_size > 0
+        """Whether the last process was ended because it was stuck."""
         self._count_last_ending()
 
     def note(self, shard: int, index: int, offset: int, command: Command) -> None:

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from cluster.documents.meter import METER, Exhausted, charge, uncounted
+from cluster.documents.meter import METER, Exhausted, Series, charge, uncounted
 from cluster.documents.runaways import Interrupt, unguarded
 from cluster.node.guard import STEP_MS, STUCK_SIGNAL, Guard
 
@@ -60,6 +60,20 @@ def test_many_short_commands_are_not_one_long_one(machine):
         METER.begin(1_000, 100)
         machine.use(0.9, 90)
     assert METER.fault is None
+
+
+def test_the_runs_of_a_series_share_one_limit(machine, monkeypatch):
+    monkeypatch.setattr(METER, "series", Series(steps=100_000))
+
+    def run():
+        METER.end()
+        METER.begin(1_000, 100)
+        machine.use(0.5)
+
+    for _ in range(3):  # one second, and 0.8 s for the steps
+        run()
+    with pytest.raises(Interrupt):
+        run()
 
 
 def test_the_runtime_around_a_handler_and_a_patient_retry_get_more(machine):

@@ -76,6 +76,7 @@ _SINCE_4 = {
     **dict.fromkeys(("isolat* *", "SHARD_ISOLATIONS"), "0.4.0: only with log semantics 4, which older releases refuse"),
     **dict.fromkeys(("amnesia note", "SHARD_AMNESIA", "power record"), "0.4.0: older releases neither read nor write them"),
     **dict.fromkeys(("AbortQuery", "AbortReply", "Record.aborted_ms"), "0.4.0: only with log semantics 4"),
+    "stuck read": "0.4.0: older releases neither read nor write it",
     "Entry.causes": "0.4.0: only a restore reads it, and reports that it cannot verify the entries of an older leader",
     **dict.fromkeys(("Operation.cause", "Reply.cause", "Delta.cause"), "0.4.0: the cause from an older node is unknown"),
     "CommandKind.HEAL": "0.4.0: only in entries of semantics 4, which older releases refuse",
@@ -529,6 +530,7 @@ def _isolations(entries: str) -> Iterator[Format]:
         yield _packed("isolation note", STORE, "cluster.shard.isolations:IsolationNote")
         yield _packed("amnesia note", STORE, "cluster.shard.amnesia:AmnesiaNote")
         yield _json("power record", STORE, at("cluster.node.power_loss:PowerRecord"))
+        yield _json("stuck read", STORE, at("cluster.node.stuck_reads:StuckRead"))
 
 
 def _archive() -> Iterator[Format]:

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from cluster.documents.declaration.document import anyone
 from cluster.documents.meter import METER, Exhausted, Fault
+from cluster.documents.quarantine import ALL_DOCUMENTS, QUARANTINE, ReadAborted
 from cluster.documents.runaways import FAULTS, halt_for
 from cluster.ids import Principal
 
@@ -29,20 +31,29 @@ class StatelessGate:
         """Whether it admits a principal. A gate that fails refuses. Raises ApplyHalted if that is not the author's fault."""
         if self._function is anyone:
             return True
-        METER.begin(GATE_STEPS_MAX, GATE_DEPTH_MAX, self._semantics)
+        owner = type(self._owner)
         try:
-            try:
-                admitted = self._function(self._owner, who) is True
-            finally:
-                if METER.fault is not None:
-                    raise Fault(str(METER.fault))
-            return admitted and not METER.limit and METER.refusal is None
-        except FAULTS as error:
-            raise halt_for(error, "a gate") from error
-        except (Exception, Exhausted):
+            return QUARANTINE.run((owner.__module__, ALL_DOCUMENTS, f"gate {owner.__name__}"), partial(self._run, who))
+        except ReadAborted:
             return False
-        finally:
+
+    def _run(self, who: Principal) -> bool:
+        """Raises Runaway or another ApplyHalted."""
+        try:  # the guard may raise anywhere between `begin` and `end`
+            METER.begin(GATE_STEPS_MAX, GATE_DEPTH_MAX, self._semantics)
+            try:
+                admitted = self._function(self._owner, who) is True and not METER.limit and METER.refusal is None
+            except FAULTS:
+                raise
+            except (Exception, Exhausted):
+                admitted = False
             self._steps += METER.end()
+            if METER.fault is not None:
+                raise Fault(str(METER.fault))
+        except FAULTS as error:
+            self._steps += METER.end()
+            raise halt_for(error, "a gate") from error
+        return admitted
 
     def steps_read(self) -> int:
         """The steps that it has used since the last call."""

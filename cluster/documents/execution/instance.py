@@ -766,6 +766,16 @@ class DocumentInstance:
         """See runtime.Instance."""
         return self._evaluator.rights_revision
 
+    @property
+    def reads_run_code(self) -> bool:
+        """See runtime.Instance."""
+        return self._caches_reads or bool(self._program.declaration.routes.all)
+
+    @property
+    def reads_aborted(self) -> int:
+        """See runtime.Instance."""
+        return self._evaluator.aborts
+
     def arguments(self, raw: bytes) -> bytes:
         """See runtime.Instance."""
         return self._evaluator.arguments(raw).canonical

@@ -85,4 +85,4 @@ def _question(emitted: _Emitted, evaluator: Evaluator) -> Callable[[Principal], 
         return None
     if event is None:
         return lambda who: evaluator.allows(policy, who)
-    return lambda who: evaluator.evaluate_row_policy(policy, event, who)[0]
+    return lambda who: evaluator.admits_event(policy, event, who)

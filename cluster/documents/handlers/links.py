@@ -119,21 +119,31 @@ class DocumentLinks:
 
     @property
     def wanted(self) -> dict[str, None]:
-        """See runtime.Links. A link whose keys cannot be computed has none."""
+        """See runtime.Links. A link whose keys cannot be computed has none. While one is aborted, there are no links."""
         evaluator = self._evaluator
         if self._revision != evaluator.revision:
+            aborts = evaluator.aborts
+            for link in self._links:
+                evaluator.remember(f"link {link.name}", partial(link.sources, evaluator.document), {}, link.steps)
+            if evaluator.aborts != aborts:
+                return {}
+        return self._linked()
+
+    def _linked(self) -> dict[str, None]:
+        """Like `wanted`, for commands. Raises Runaway."""
+        if self._revision != self._evaluator.revision:
             found: dict[str, None] = {}
             for link in self._links:
                 found |= dict.fromkeys(self._sources(link).values())
             if found != self._wanted:
                 self._wanted = found
-            self._revision = evaluator.revision
+            self._revision = self._evaluator.revision
         return self._wanted
 
     def _sources(self, link: Linked) -> dict[str, str]:
-        """See Linked.sources."""
+        """See Linked.sources. Raises Runaway."""
         named = partial(link.sources, self._evaluator.document)
-        sources: dict[str, str] = self._evaluator.remember(f"link {link.name}", named, {}, link.steps)
+        sources: dict[str, str] = self._evaluator.remember_for_command(f"link {link.name}", named, {}, link.steps)
         return sources
 
     def handlers(self, source: str) -> list[Channel]:
@@ -143,7 +153,7 @@ class DocumentLinks:
     def expect(self, payload: bytes) -> Update:
         """The update in a payload. Raises NotArmed unless its source is linked to, and it is newer than what is there."""
         update = decode_update(payload)
-        if update.link not in self.wanted:
+        if update.link not in self._linked():
             raise NotArmed(f"nothing links to {update.link}")
         held = self._received.get(update.link)
         if held is None:
@@ -157,6 +167,8 @@ class DocumentLinks:
 
     def lacks(self, payload: bytes) -> bool:
         """See runtime.Links."""
+        if not self.wanted:  # also if that is aborted
+            return False
         try:
             update = self.expect(payload)
         except NotArmed:

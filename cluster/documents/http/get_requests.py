@@ -19,6 +19,7 @@ from cluster.documents.http.requests import Request, checked
 from cluster.documents.http.routes import Route, Routes
 from cluster.documents.http.static_files import StaticFile
 from cluster.documents.meter import METER, Exhausted
+from cluster.documents.quarantine import ReadAborted
 from cluster.documents.runtime import NOT_ALLOWED, refusal_of
 from cluster.documents.sandbox.costs import charge_traversal
 from cluster.documents.state import Refused
@@ -90,7 +91,8 @@ def _run(evaluator: Evaluator, route: Route, settings: Settings, who: Principal,
             return refused(refusal)
         return made if METER.refusal is None else refused(METER.refusal)
 
-    made, _, error = evaluator.attempt(make)
+    what = f"http {route.method} {route.path}"
+    made, _, error = evaluator.attempt(what, make)
     if isinstance(made, HandlerRefused):
         raise made
     if error is None:
@@ -98,7 +100,9 @@ def _run(evaluator: Evaluator, route: Route, settings: Settings, who: Principal,
         return made
     if isinstance(error, Exhausted):
         raise BudgetExceeded.of(error.limit)
-    error_id = evaluator.record_failure(f"http {route.method} {route.path}", error, function=route.function)
+    error_id = evaluator.record_failure(what, error, function=route.function)
+    if isinstance(error, ReadAborted):
+        raise BudgetExceeded(f"the handler exceeded the node's limit ({error.limit})", limit=error.limit, error_id=error_id)
     raise HandlerFailed("the document's code failed", error_id=error_id)
 
 

@@ -110,8 +110,8 @@ class Keyed(Node):
     def _sequences(self) -> dict[Any, int]:
         """A number for each entry that rises in insertion order."""
         if self._order is None:
+            self._next = len(self._items)  # first, because a read may be interrupted in between
             self._order = {present: sequence for sequence, present in enumerate(self._items)}
-            self._next = len(self._order)
         return self._order
 
     def _undo_delete(self, key: Any, value: Any, sequence: int, journal: Journal) -> None:

@@ -75,6 +75,11 @@ class ViewPart:
         """The fields that the view read."""
         return self._reads
 
+    @property
+    def present(self) -> bool:
+        """See Part."""
+        return self._value is not ABSENT
+
     def value(self, evaluator: Evaluator) -> Any:
         """See Part."""
         return self._value

@@ -7,37 +7,42 @@ same fields and gives the same result. A view that does not take `who` is comput
 A view that fails or exceeds its budget is absent. Its member of `-errors` is an id, which follows from the document and the
 name of the view. The traceback is kept in `failures` for the operators.
 
-Invariant: what a viewer is sent is a function of the state, the viewer and the arguments. A policy that fails hides. No
-read can change the state or the outcome of a command.
+A read is aborted when the node's guard interrupts it, or when the policies of a field have spent their total budget
+(`budget.py`). It then fails in the same way, but that result is never remembered (`cluster.documents.quarantine`).
+
+Invariant: unless a read is aborted, what a viewer is sent is a function of the state, the viewer and the arguments. A policy
+that fails hides. No read can change the state or the outcome of a command.
 """
 
 from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from cluster.documents import canonical_json
 from cluster.documents.declaration.document import Document, anyone
 from cluster.documents.execution.author_errors import budget_error, check_no_fault, traceback_of
 from cluster.documents.meter import METER, Exhausted
+from cluster.documents.quarantine import QUARANTINE, ReadAborted
 from cluster.documents.runaways import FAULTS, halt_for
 from cluster.documents.runtime import ReadFailure, Settings
 from cluster.documents.state import Changes, Journal, Record, StateRoot, encode, operations
 from cluster.documents.state.node import hand_out
 from cluster.documents.views.arguments import Arguments, check_arguments
 from cluster.documents.views.author_views import ViewPart, ViewSource
-from cluster.documents.views.parts import Part, Patch, Reads, members
+from cluster.documents.views.budget import ROW_STEPS_MAX, FieldBudget
+from cluster.documents.views.parts import AbortedPart, Part, Patch, Reads, Source, members
 from cluster.documents.views.record_redaction import Policy, Redactor, deny_all
 from cluster.documents.views.seen_rows import Rows, SeenRows, Viewers
 from cluster.documents.views.tables import TableSource
+from cluster.errors import shortened
 from cluster.ids import Principal
 
 if TYPE_CHECKING:
     from cluster.documents.declaration.declaration import Declaration
 
-ROW_STEPS_MAX: Final = 10_000
-"""Steps that a policy may use for one row, whatever the other rows cost."""
 POLICY_RESULTS_MAX: Final = 65_536
 """Results of gates and policies that are remembered for one document."""
 SHARED_VIEWS_MAX: Final = 256
@@ -76,15 +81,17 @@ class Evaluator:
     policies: if not: the policies whose results divide viewers into classes.
     revision: rises with every change of the state. rights_revision: rises when a gate or policy may give another result.
     failures: failed reads that operators should know about, oldest first. steps: what code has used since somebody last took
-    that number.
+    that number. aborts: rises whenever a read is aborted.
     """
 
     __slots__ = (
+        "_budget",
         "_declaration",
         "_files",
         "_identity",
         "_journal",
         "_last_texts",
+        "_member",
         "_policy_reads",
         "_policy_results",
         "_public",
@@ -94,6 +101,7 @@ class Evaluator:
         "_shared",
         "_sources",
         "_viewers",
+        "aborts",
         "computed",
         "document",
         "failures",
@@ -134,13 +142,18 @@ class Evaluator:
         self.policies = declaration.class_policies
         self.failures: list[ReadFailure] = []
         self.steps = 0
+        self.aborts = 0
+        self._member = ""
+        """The member of the view that is being made."""
+        self._budget: FieldBudget | None = None
+        """For the policies of the records in that member; None until one runs."""
         self.revision = 0
         self.rights_revision = 0
         self._viewers: Viewers | None = None
 
     @property
     def viewers(self) -> Viewers:
-        """What they may see of tables with windows."""
+        """What they may see of tables whose rows have a policy."""
         if self._viewers is None:
             self._viewers = Viewers()
         return self._viewers
@@ -170,18 +183,43 @@ class Evaluator:
         if self.per_viewer:
             return who
         if self.policies:
-            return tuple([self.allows(policy, who) for policy in self.policies])
+            aborts = self.aborts
+            verdicts = tuple([self.allows(policy, who) for policy in self.policies])
+            # An aborted policy may admit this viewer a moment later, when the view is made. No other viewer may share that.
+            return verdicts if self.aborts == aborts else who
         return None
 
     # Whole views
 
     def parts(self, who: Principal, arguments: Arguments) -> dict[str, Part]:
         """Every computed member, as `who` sees it now."""
-        return {source.name: source.make(self, who, arguments) for source in self._sources}
+        return {source.name: self._make(source, who, arguments) for source in self._sources}
 
     def part(self, name: str, who: Principal, arguments: Arguments) -> Part:
         """One computed member, as `who` sees it now."""
-        return next(source for source in self._sources if source.name == name).make(self, who, arguments)
+        return self._make(next(source for source in self._sources if source.name == name), who, arguments)
+
+    def _make(self, source: Source, who: Principal, arguments: Arguments) -> Part:
+        self._member, self._budget = source.name, None
+        try:
+            return source.make(self, who, arguments)
+        except ReadAborted as aborted:
+            return self._aborted_part(arguments, aborted)
+
+    def advance(
+        self, name: str, part: Part, changes: list[Changes], written: Reads, who: Principal, arguments: Arguments
+    ) -> tuple[Part, Patch]:
+        """See `Part.advance`. If the read is aborted, the member is removed."""
+        self._member, self._budget = name, None
+        was_present = part.present
+        try:
+            return part.advance(self, changes, written, who)
+        except ReadAborted as aborted:
+            return self._aborted_part(arguments, aborted), [{"op": "remove", "path": f"/{name}"}] if was_present else []
+
+    def _aborted_part(self, arguments: Arguments, aborted: ReadAborted) -> Part:
+        self.aborts += 1
+        return AbortedPart(self._member, arguments, self.record_failure(f"field {self._member}", aborted))
 
     def full_view(self, parts: dict[str, Part]) -> dict[str, Any]:
         """A whole view: public fields that are set, computed members that are shown, and the ids of views that failed."""
@@ -233,7 +271,10 @@ class Evaluator:
         key = (source.name, canonical_json.encode(given) if given else b"")
         part = self._shared.get(key)
         if part is None:
+            aborts = self.aborts
             part = make()
+            if self.aborts != aborts:
+                return part
             if len(self._shared) >= SHARED_VIEWS_MAX:
                 del self._shared[next(iter(self._shared))]
             self._shared[key] = part
@@ -248,11 +289,13 @@ class Evaluator:
         key = (policy, who)
         result = self._policy_results.get(key)
         if result is None:
-            document = self.document
+            document, aborts = self.document, self.aborts
             said, reads, _ = self.evaluate(_named("policy", policy), lambda: verdict_of(policy(document, who)), False)
             if len(self._policy_results) >= POLICY_RESULTS_MAX:
                 self._policy_results.clear()
-            self._policy_results[key] = result = (said, reads)
+            result = (said, reads)
+            if self.aborts == aborts:
+                self._policy_results[key] = result
             self._policy_reads[policy] = self._policy_reads.get(policy, frozenset()) | reads
         return result[0]
 
@@ -262,35 +305,49 @@ class Evaluator:
         """
         return policy is not None and not self._policy_reads.get(policy, frozenset()).isdisjoint(written)
 
-    def evaluate_row_policy(self, policy: Policy, row: Record, who: Principal) -> tuple[bool, Reads]:
-        """Whether a policy admits a viewer to a row, and which fields it read."""
+    def budget(self, name: str, who: Principal) -> FieldBudget:
+        """A new budget for the policies that decide what a viewer sees of a field. Raises ReadAborted."""
+        return FieldBudget((self._declaration.cls.__module__, self._identity, f"field {name} for {who}"))
+
+    def evaluate_row_policy(self, policy: Policy, row: Record, who: Principal, budget: FieldBudget) -> tuple[bool, Reads]:
+        """Whether a policy admits a viewer to a row, and which fields it read. Raises ReadAborted."""
         document, journal = self.document, self._journal
-        said: bool
-        said, reads, _ = self.evaluate(
-            _named("policy", policy),
-            lambda: verdict_of(policy(document, hand_out(row, journal.handles()), who)),
-            False,
-            ROW_STEPS_MAX,
-        )
+        return self._verdict(policy, lambda: verdict_of(policy(document, hand_out(row, journal.handles()), who)), budget)
+
+    def admits_event(self, policy: Policy, event: Record, who: Principal) -> bool:
+        """Whether a policy admits a viewer to an event. All events of one state share the viewer's budget."""
+        member = f"events {self.revision} {who}"
+        try:
+            if self._budget is None or self._member != member:
+                self._member, self._budget = member, self.budget("events", who)
+            return self.evaluate_row_policy(policy, event, who, self._budget)[0]
+        except ReadAborted as aborted:
+            self.record_failure(_named("policy", policy), aborted)
+            return False
+
+    def _verdict(self, policy: Policy, action: Callable[[], bool], budget: FieldBudget) -> tuple[bool, Reads]:
+        """Run a policy for one row or record. Raises ReadAborted."""
+        what, steps = _named("policy", policy), self.steps
+        self._journal.end_handles()
+        METER.series = budget
+        try:
+            said, reads, error = self._run_guarded(what, action, ROW_STEPS_MAX)
+            if error is not None:
+                said = False
+                self.record_failure(what, error, ROW_STEPS_MAX)
+        finally:
+            METER.series = None
+        budget.spend(self.steps - steps, what)
         return said, reads
 
-    def visible_rows(self, policy: Policy, rows: Rows, who: Principal) -> tuple[Rows, Reads]:
-        """The rows that a policy lets a viewer see, and which fields it read."""
-        seen: Rows = {}
-        asked: Reads = frozenset()
-        for name, row in rows.items():
-            said, reads = self.evaluate_row_policy(policy, row, who)
-            if said:
-                seen[name] = None
-            if not reads <= asked:
-                asked |= reads
-        return seen, asked
-
     def seen_rows(self, source: TableSource, who: Principal) -> SeenRows:
-        """Which rows of a table with a window a viewer may see now."""
+        """Which rows of a table a viewer may see now. Raises ReadAborted."""
         seen = self.viewers.rows_of(source, who)
         seen.follow(self)
-        self.viewers.keep(source, who, seen)
+        if source.window is None and not seen.was_costly:
+            self.viewers.release(source, who)  # most tables are small, and their readers must cost no memory
+        else:
+            self.viewers.keep(source, who, seen)
         return seen
 
     def prepare(self, who: Principal) -> bool:
@@ -305,18 +362,13 @@ class Evaluator:
         return True
 
     def redact_value(self, redactor: Redactor, value: Any, who: Principal) -> Any:
-        """A value of the state as `who` sees it. Each policy has a budget of its own."""
-
+        """A value in the member that is being made, as `who` sees it. Raises ReadAborted."""
         journal = self._journal
 
         def allows(policy: Policy, record: Record) -> bool:
-            said: bool = self.evaluate(
-                _named("policy", policy),
-                lambda: verdict_of(policy(hand_out(record, journal.handles()), who)),
-                False,
-                ROW_STEPS_MAX,
-            )[0]
-            return said
+            if self._budget is None:
+                self._budget = self.budget(self._member, who)
+            return self._verdict(policy, lambda: verdict_of(policy(hand_out(record, journal.handles()), who)), self._budget)[0]
 
         return redactor.redact(value, allows)
 
@@ -342,7 +394,7 @@ class Evaluator:
         """Run author code that may only read. Returns its result (`otherwise` if it failed), the fields that it read, and
         an error id if it failed. Raises ApplyHalted for errors that are not the author's. function: see `record_failure`.
         """
-        result, reads, error = self.attempt(action, steps)
+        result, reads, error = self.attempt(what, action, steps)
         return (result, reads, "") if error is None else (otherwise, reads, self.record_failure(what, error, steps, function))
 
     def remember(
@@ -353,37 +405,68 @@ class Evaluator:
         """
         known = self._remembered.get(what)
         if known is None:
-            result, reads, _ = self.evaluate(what, action, otherwise, steps, function)
+            aborts = self.aborts
+            known = self.evaluate(what, action, otherwise, steps, function)[:2]
+            if self.aborts == aborts:
+                self._remembered[what] = known
+        return known[0]
+
+    def remember_for_command(self, what: str, action: Callable[[], Any], otherwise: Any, steps: int) -> Any:
+        """Like `remember`, for a result on which the outcome of a command depends. It ignores the quarantine, and raises
+        Runaway instead of failing.
+        """
+        known = self._remembered.get(what)
+        if known is None:
+            self._journal.end_handles()
+            result, reads, error = self._run(action, steps)
+            if error is not None:
+                result = otherwise
+                self.record_failure(what, error, steps)
             known = self._remembered[what] = (result, reads)
         return known[0]
 
-    def attempt(self, action: Callable[[], Any], steps: int = 0) -> tuple[Any, Reads, BaseException | None]:
+    def attempt(self, what: str, action: Callable[[], Any], steps: int = 0) -> tuple[Any, Reads, BaseException | None]:
         """Run author code that may only read. Returns its result, the fields that it read, and the error that ended it, if
-        any. Raises ApplyHalted for errors that are not the author's.
+        any; that may be ReadAborted. Raises ApplyHalted for errors that are not the author's.
         """
+        self._journal.end_handles()
+        try:
+            return self._run_guarded(what, action, steps)
+        except ReadAborted as aborted:
+            self.aborts += 1
+            return None, frozenset(self._root.names()), aborted
+
+    def _run_guarded(self, what: str, action: Callable[[], Any], steps: int) -> tuple[Any, Reads, BaseException | None]:
+        """`_run` under the quarantine. Raises ReadAborted instead of Runaway."""
+        return QUARANTINE.run((self._declaration.cls.__module__, self._identity, what), partial(self._run, action, steps))
+
+    def _run(self, action: Callable[[], Any], steps: int) -> tuple[Any, Reads, BaseException | None]:
+        """Run author code under the meter, with the state read-only. Raises Runaway or another ApplyHalted."""
         journal, document = self._journal, self.document
         outer = document._moot_root
         recording = ReadTrackingRoot(self._root)
         document._moot_root = recording
-        METER.begin(steps or self._settings.steps_max, self._settings.call_depth_max, self._declaration.semantics)
-        journal.end_handles()
         journal.read_only = True
         result: Any = None
         failed: BaseException | None = None
-        try:
+        try:  # the guard may raise anywhere between `begin` and `end`
+            METER.begin(steps or self._settings.steps_max, self._settings.call_depth_max, self._declaration.semantics)
             try:
                 result = action()
-            finally:
-                check_no_fault()
-            if METER.limit or METER.refusal is not None:
-                failed = METER.refusal or Exhausted(METER.limit)
-        except FAULTS as error:
-            raise halt_for(error, "a gate, policy or view") from error
-        except (Exception, Exhausted) as error:
-            failed = error
-        finally:
-            journal.read_only = False
+                if METER.limit or METER.refusal is not None:
+                    failed = METER.refusal or Exhausted(METER.limit)
+            except FAULTS:
+                raise
+            except (Exception, Exhausted) as error:
+                failed = error
             self.steps += METER.end()
+            check_no_fault()
+        except FAULTS as error:
+            self.steps += METER.end()
+            raise halt_for(error, "a gate, policy or view") from error
+        finally:
+            METER.end()
+            journal.read_only = False
             document._moot_root = outer
         return result, frozenset(recording.fields), failed
 
@@ -395,18 +478,24 @@ class Evaluator:
         """
         name = f"{self._identity}\0{what}".encode()
         error_id = hashlib.blake2b(name, person=b"moot.view", digest_size=8).hexdigest()
-        if isinstance(error, Exhausted):
+        if isinstance(error, ReadAborted):
+            text = error.told
+        elif isinstance(error, Exhausted):
             text = budget_error(error, self._files, self._settings, steps)
         else:
-            METER.begin(ROW_STEPS_MAX, self._settings.call_depth_max, self._declaration.semantics)
-            try:
-                text = traceback_of(error, self._files, function)
-            finally:
-                self.steps += METER.end()
+            text = self._traceback(what, error, function)
         if self._last_texts.get(what) != text and len(self.failures) < FAILURES_MAX:
             self._last_texts[what] = text
             self.failures.append(ReadFailure(what, error_id, text))
         return error_id
+
+    def _traceback(self, what: str, error: BaseException, function: Callable[..., Any] | None) -> str:
+        """The traceback of an error. The author's code may make its text, so that runs as a read."""
+        try:
+            text, _, _ = self._run_guarded(what, partial(traceback_of, error, self._files, function), ROW_STEPS_MAX)
+        except ReadAborted as aborted:
+            return aborted.told
+        return shortened(text or type(error).__name__)
 
 
 def verdict_of(said: object) -> bool:

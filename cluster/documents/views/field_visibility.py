@@ -54,6 +54,11 @@ class FieldPart:
         self._shown = shown
         self._kept = kept
 
+    @property
+    def present(self) -> bool:
+        """See Part."""
+        return self._shown
+
     def value(self, evaluator: Evaluator) -> Any:
         """See Part."""
         if not self._shown:

@@ -39,7 +39,7 @@ class Source(Protocol):
     policies: tuple[Policy, ...]
 
     def make(self, evaluator: Evaluator, who: Principal, arguments: Arguments) -> Part:
-        """The member as `who` sees it now."""
+        """The member as `who` sees it now. Raises ReadAborted."""
         ...
 
 
@@ -47,7 +47,14 @@ class Part(Protocol):
     """One member of the view, as it is seen now."""
 
     @property
-    def failed(self) -> str: ...
+    def failed(self) -> str:
+        """The id of the error because of which the member is absent; empty if there is none."""
+        ...
+
+    @property
+    def present(self) -> bool:
+        """Whether the view has the member."""
+        ...
 
     def value(self, evaluator: Evaluator) -> Any:
         """The JSON form, or ABSENT. Only valid while the part is up to date."""
@@ -55,13 +62,39 @@ class Part(Protocol):
 
     def advance(self, evaluator: Evaluator, changes: list[Changes], written: Reads, who: Principal) -> tuple[Part, Patch]:
         """The part after `changes`, as `who` sees it, and the patch that leads there. This part must not be used
-        afterwards.
+        afterwards. Raises ReadAborted.
         """
         ...
 
     def copy(self) -> Part:
         """A part that can be advanced independently."""
         ...
+
+
+class AbortedPart:
+    """A member whose read was aborted. It is absent, and made anew at each change."""
+
+    __slots__ = ("_arguments", "_name", "failed")
+
+    present = False
+
+    def __init__(self, name: str, arguments: Arguments, failed: str) -> None:
+        self._name = name
+        self._arguments = arguments
+        self.failed = failed
+
+    def value(self, evaluator: Evaluator) -> Any:
+        """See Part."""
+        return ABSENT
+
+    def advance(self, evaluator: Evaluator, changes: list[Changes], written: Reads, who: Principal) -> tuple[Part, Patch]:
+        """See Part."""
+        now = evaluator.part(self._name, who, self._arguments)
+        return now, [{"op": "add", "path": f"/{self._name}", "value": now.value(evaluator)}] if now.present else []
+
+    def copy(self) -> AbortedPart:
+        """See Part."""
+        return self
 
 
 def members(name: str, value: Any) -> dict[str, Any]:

@@ -70,7 +70,7 @@ class DocumentProjection:
             self._revision = evaluator.revision
             written = frozenset().union(*(change.fields for change in changes))
             for name, part in parts.items():
-                parts[name], more = part.advance(evaluator, changes, written, who)
+                parts[name], more = evaluator.advance(name, part, changes, written, who, self._arguments)
                 patch += more
             if arguments is not None and arguments != self._arguments.canonical:
                 patch += self._change_arguments(evaluator.arguments(arguments), who)

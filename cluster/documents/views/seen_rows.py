@@ -1,8 +1,8 @@
 """Which rows of a table a policy lets one viewer see, kept while the document changes.
 
 To ask about every row of a large table takes as long as hundreds of commands. So the answers are kept for a viewer, whatever
-window of the table it looks at, and the policy runs again only for rows that were written. The first time, the work can be done
-in slices.
+window of the table it looks at, and the policy runs again only for rows that were written. The work can be done in slices,
+which are measured in steps. All slices of one pass share one budget.
 
 Invariant: after `follow`, `rows` is what the policy says now about each row that was asked about.
 """
@@ -14,10 +14,12 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 from weakref import WeakValueDictionary
 
+from cluster.documents.quarantine import ReadAborted
 from cluster.documents.state import Changes
 from cluster.ids import Principal
 
 if TYPE_CHECKING:
+    from cluster.documents.views.budget import FieldBudget
     from cluster.documents.views.evaluator import Evaluator
     from cluster.documents.views.tables import TableSource
 
@@ -28,8 +30,10 @@ SEEN_ROWS_MAX: Final = 1_000_000
 """Rows of all viewers without a watch whose answers are kept."""
 VIEWER_ROWS: Final = 100
 """What a viewer counts besides, so that those who see few rows are forgotten too."""
-SLICE_ROWS: Final = 2_000
-"""Rows that `prepare` asks about at once: some milliseconds."""
+SLICE_STEPS: Final = 50_000
+"""Steps of one slice: some ten milliseconds."""
+CALL_STEPS: Final = 20
+"""What a run of the policy counts towards a slice beside its own steps."""
 RESTARTS_MAX: Final = 2
 """A policy may read fields that are written all the time. After so many new beginnings all rows are asked about at once."""
 
@@ -37,21 +41,25 @@ RESTARTS_MAX: Final = 2
 class SeenRows:
     """What one viewer may see of a table.
 
-    rows: the rows that were admitted, in the order of the table. asked: the fields that the policy has read, beside the row.
-    counted: what `Viewers` has counted for this one.
+    rows: the rows that were admitted, with a window in the order of the table. asked: the fields that the policy has read,
+    beside the row. counted: what `Viewers` has counted for this one. was_costly: whether a pass has taken more than a slice.
     """
 
     __slots__ = (
         "__weakref__",
+        "_aborted",
+        "_budget",
         "_disordered",
         "_restarts",
         "_revision",
+        "_slice_left",
         "_source",
         "_unasked",
         "_who",
         "asked",
         "counted",
         "rows",
+        "was_costly",
     )
 
     def __init__(self, source: TableSource, who: Principal) -> None:
@@ -65,18 +73,44 @@ class SeenRows:
         self.rows: Rows = {}
         self.asked: frozenset[str] = frozenset()
         self.counted = 0
+        self.was_costly = False
+        self._budget: FieldBudget | None = None
+        """That of the pass in progress."""
+        self._slice_left = 0
+        self._aborted: tuple[int, ReadAborted] | None = None
+        """The revision at which `prepare` was aborted, and why. `follow` raises it instead of repeating the work."""
 
     def prepare(self, evaluator: Evaluator) -> bool:
-        """Ask about some more rows. Returns whether the rest can be done at once."""
-        self._catch_up(evaluator)
-        if self._restarts < RESTARTS_MAX:
-            self._ask(evaluator, SLICE_ROWS)
+        """Ask about the rows of one slice. Returns whether `follow` should do the rest at once."""
+        if self._aborted is not None and self._aborted[0] == evaluator.revision:
+            return True
+        try:
+            self._work(evaluator, sliced=True)
+        except ReadAborted as aborted:
+            self._aborted = evaluator.revision, aborted.with_traceback(None)
         return not self._unasked or self._restarts >= RESTARTS_MAX
 
     def follow(self, evaluator: Evaluator) -> None:
-        """Bring `rows` up to date."""
-        self._catch_up(evaluator)
-        self._ask(evaluator, len(self._unasked))
+        """Bring `rows` up to date. Raises ReadAborted."""
+        aborted, self._aborted = self._aborted, None
+        if aborted is not None and aborted[0] == evaluator.revision:
+            raise aborted[1]
+        self._work(evaluator, sliced=False)
+
+    def _work(self, evaluator: Evaluator, *, sliced: bool) -> None:
+        """Ask about rows. Raises ReadAborted; then all answers are forgotten."""
+        self._slice_left = SLICE_STEPS
+        try:
+            self._catch_up(evaluator)
+            self._ask(evaluator, sliced=sliced)
+        except ReadAborted:
+            self._revision = self._restarts = -1
+            self._unasked, self.rows = [], {}
+            raise
+        finally:
+            self.was_costly |= self._slice_left <= 0
+            if not self._unasked:
+                self._budget = None
 
     def _catch_up(self, evaluator: Evaluator) -> None:
         if self._revision == evaluator.revision:
@@ -91,43 +125,55 @@ class SeenRows:
         self._restarts += 1
         self._unasked = list(reversed(evaluator.rows(self._source.name)))
         self._disordered = False
+        self._budget = None
         self.rows, self.asked = {}, frozenset()
 
     def _admits(self, row: Any, evaluator: Evaluator) -> bool:
         assert self._source.policy is not None
-        admitted, asked = evaluator.evaluate_row_policy(self._source.policy, row, self._who)
+        budget = self._budget = self._budget or evaluator.budget(self._source.name, self._who)
+        steps, cpu_ms = budget.steps, budget.cpu_ms
+        admitted, asked = evaluator.evaluate_row_policy(self._source.policy, row, self._who, budget)
+        # A look of the guard ends the slice too, because the policy may take time for which it is not charged.
+        self._slice_left -= CALL_STEPS + budget.steps - steps if budget.cpu_ms == cpu_ms else SLICE_STEPS
         if not asked <= self.asked:
             self.asked |= asked
         return admitted
 
-    def _ask(self, evaluator: Evaluator, count: int) -> None:
-        """Ask about so many rows that nobody has asked about yet."""
+    def _ask(self, evaluator: Evaluator, *, sliced: bool) -> None:
+        """Ask about the rows that are not asked about yet: all, or those that fit into the slice."""
         if not self._unasked:
             return
         rows, seen, unasked = evaluator.rows(self._source.name), self.rows, self._unasked
-        for _ in range(min(count, len(unasked))):
+        while unasked and (self._slice_left > 0 or not sliced):
             name = unasked.pop()
             row = rows.get(name)
             if row is not None and name not in seen and self._admits(row, evaluator):
                 seen[name] = None
         if not unasked:
             self._restarts = -1
-            if self._disordered:
+            if self._disordered and self._source.window is not None:
                 self._sort(evaluator)
 
     def _ask_again(self, names: Any, put: set[Any], evaluator: Evaluator) -> None:
         """Ask about rows that were written. put: those that were added or removed, and so may have another place."""
         rows, seen = evaluator.rows(self._source.name), self.rows
-        admitted = []
+        admitted, unasked = [], len(self._unasked)
         for name in names:
             row = rows.get(name)
+            if row is not None and self._slice_left <= 0:  # it waits for a later slice
+                seen.pop(name, None)
+                self._unasked.append(name)
+                self._disordered = True
+                continue
             is_seen = row is not None and self._admits(row, evaluator)
             if name in seen and (not is_seen or name in put):
                 del seen[name]
             if is_seen:
                 admitted.append(name)
+        self._restarts += len(self._unasked) > unasked  # or a writer could keep ahead of the slices for ever
         new = [name for name in admitted if name not in seen]
-        if not new:
+        if not new or self._source.window is None:
+            seen.update(dict.fromkeys(new))
             return
         order = evaluator.order(self._source.name)
         for name in new:
@@ -162,7 +208,10 @@ class Viewers:
 
     def add(self, changes: Changes) -> None:
         """The state has changed."""
-        self._changes.append(changes)
+        if self._seen:
+            self._changes.append(changes)
+        else:
+            self._changes.clear()
 
     def newest(self, count: int) -> list[Changes] | None:
         """The last so many changes. None if they are not known any more."""
@@ -176,6 +225,12 @@ class Viewers:
         if seen is None:
             seen = self._seen[source.name, who] = SeenRows(source, who)
         return seen
+
+    def release(self, source: TableSource, who: Principal) -> None:
+        """Forget what a viewer may see, unless a watch keeps it."""
+        seen = self._last.pop((source.name, who), None)
+        if seen is not None:
+            self._counted -= seen.counted
 
     def keep(self, source: TableSource, who: Principal, seen: SeenRows) -> None:
         """Remember this for the next time, and forget who has not read for the longest time if that is too much."""

@@ -81,8 +81,8 @@ class TableSource:
         return part
 
     def asks_rows(self, evaluator: Evaluator, who: Principal) -> bool:
-        """Whether a view of this viewer needs to know which rows of a window it may see."""
-        if self.window is None or self.policy is None or not evaluator.is_set(self.name):
+        """Whether a view of this viewer needs to know which rows a policy admits."""
+        if self.policy is None or not evaluator.is_set(self.name):
             return False
         return self.guard is None or evaluator.allows(self.guard, who)
 
@@ -129,7 +129,7 @@ class TablePart:
 
     present: whether the table is seen at all.
     asked: the fields that the policy of the rows read, beside the row itself.
-    seen: which rows the viewer may see. Only with a policy and a window; otherwise all rows or `shown` tell it.
+    seen: which rows the viewer may see. None without a policy.
     shown: the rows that are shown. The values are their JSON forms when the rows are redacted, else None.
     """
 
@@ -158,15 +158,14 @@ class TablePart:
         if self._wanted is not None:
             chosen = self._choose(self._wanted, evaluator, who)
         elif source.policy is not None:
-            chosen, asked = evaluator.visible_rows(source.policy, rows, who)
-            self.asked |= asked
+            chosen = filter(self._visible(evaluator, who).__contains__, rows)
         redactor = source.redactor
         self.shown = {name: None if redactor is None else source.json(evaluator, rows[name], who) for name in chosen}
         if self._wanted is not None:
             self._order = source.order(self.shown)
 
     def _visible(self, evaluator: Evaluator, who: Principal) -> Rows:
-        """With a window: all rows that the viewer may see now."""
+        """All rows that the viewer may see now."""
         if self._source.policy is None:
             return evaluator.rows(self._source.name)
         self.seen = evaluator.seen_rows(self._source, who)
@@ -236,10 +235,10 @@ class TablePart:
         self, touched: TableWrites, rows: Rows, evaluator: Evaluator, who: Principal
     ) -> Iterator[dict[str, Any]]:
         """Without a window: update the rows that were written."""
+        visible = self._visible(evaluator, who)
         for name in touched.names:
-            row = rows.get(name)
-            if row is not None and self._admits(row, evaluator, who):
-                yield from self._shown(name, row, touched, evaluator, who)
+            if name in visible:
+                yield from self._shown(name, rows[name], touched, evaluator, who)
             elif name in self.shown:
                 yield self._gone(name)
 
@@ -297,14 +296,6 @@ class TablePart:
     def _all_rows(self, rows: Rows) -> dict[str, Any]:
         """The window as a whole: an older row came into it, because a newer one has gone."""
         return {"op": "replace", "path": pointer((self._source.name, "rows")), "value": self._json(rows, self.shown)}
-
-    def _admits(self, row: Any, evaluator: Evaluator, who: Principal) -> bool:
-        policy = self._source.policy
-        if policy is None:
-            return True
-        admitted, asked = evaluator.evaluate_row_policy(policy, row, who)
-        self.asked |= asked
-        return admitted
 
     def _patch_to(self, now: TablePart, touched: TableWrites, evaluator: Evaluator, who: Principal) -> Iterator[dict[str, Any]]:
         """The patch from this part to `now`, for which the policy was asked about every row."""

@@ -55,8 +55,10 @@ NAMES = (
     CLUSTER_FILE,
     POWER_FILE,
     "native",
+    "reading.page",
     "running.page",
     "stuck.txt",
+    "stuck_reads.json",
     "suspects.json",
     "*.draft",
 )

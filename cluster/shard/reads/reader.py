@@ -61,7 +61,7 @@ LIST_BYTES_MAX = 4 * 1024 * 1024
 """The same for the bytes of these records, and one record more."""
 READS_WAITING_MAX = 65_536
 READS_AT_ONCE = 64
-"""Reads that are answered before the time is looked at, unless one of them is of a large document."""
+"""Reads that are answered before the time is looked at, unless one of them is of a large document or runs code."""
 
 
 def _with_code(answer: bytes, code_hash: bytes) -> bytes:
@@ -79,7 +79,7 @@ class Unanswered(Struct):
     missing: for the creation of their document; each with the reply for when it is not created.
     begun: for a later turn, because their view takes long to make.
     confirmed: whether this replica led when the reads had arrived, so that it knows whether a document is missing.
-    met_large: whether a large document was read. Then it is time to look at the clock.
+    met_large: whether a large document was read, or one whose reads run code. Then it is time to look at the clock.
     """
 
     outdated: list[Waiting] = []
@@ -88,6 +88,11 @@ class Unanswered(Struct):
     begun: list[Waiting] = []
     confirmed: bool = False
     met_large: bool = False
+
+    @property
+    def waiting(self) -> list[Waiting]:
+        """All of them."""
+        return [*self.outdated, *self.shelved, *self.begun, *[(stream, operation) for stream, operation, _ in self.missing]]
 
 
 class Reader:
@@ -209,7 +214,7 @@ class Reader:
                 raise DocumentDeleted(f"{live.id} was deleted")
             raise UnknownDocument(f"{live.id} was never created")
         self._cache.read(live)
-        unanswered.met_large |= live.weighed_bytes >= LARGE_BYTES
+        unanswered.met_large |= live.weighed_bytes >= LARGE_BYTES or live.instance.reads_run_code
         return live
 
     def _awaits_upgrade(self, live: LiveDocument, stream: StreamKey, operation: Operation, unanswered: Unanswered) -> bool:
@@ -241,7 +246,7 @@ class Reader:
             self._on_read(live, who)
             raise PermissionDenied("the document's gate says no")
         instance = live.instance
-        if awaited and operation.channel != HTTP_CHANNEL and not self._prepares(live, who, stream, operation, unanswered):
+        if operation.channel != HTTP_CHANNEL and not self._prepares(live, who, stream, operation, unanswered):
             return None
         try:
             if operation.channel == HTTP_CHANNEL:

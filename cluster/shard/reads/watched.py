@@ -30,6 +30,8 @@ class WatchedDocument:
     instance: the instance that the viewers' classes come from. If the document gets another one, because it was created again
         or upgraded, all classes are computed again. Otherwise a viewer could see what only others may see.
     before: the instance before the newest upgrade, until viewers are served after it.
+    incomplete_at: the last position at which a read was aborted. Viewers of one class may hold different views up to there, so
+        no patch can begin there.
     shown: what connections show each other; None if the document's class has no presence.
     told: whether the document wants, or wanted, to know its connections.
     unheard: the nodes that fell silent while they had viewers here, before that. They may be back.
@@ -43,6 +45,7 @@ class WatchedDocument:
         "_rights",
         "before",
         "crowds",
+        "incomplete_at",
         "instance",
         "live",
         "members",
@@ -66,6 +69,7 @@ class WatchedDocument:
         self._holders: Counter[Sight] = Counter()
         """How many viewers hold each view."""
         self.before: Instance | None = None
+        self.incomplete_at = (0, -1)
         self.viewers: dict[tuple[StreamKey, int], Viewer] = {}
         self.projections: dict[Sight, tuple[int, int, Projection]] = {}
         self.shown = _shown_in(live.instance)

@@ -62,7 +62,7 @@ def act(stage: Any, source: random.Random) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
 def test_it_is_what_the_policy_says_now(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(seen_rows, "SLICE_ROWS", 5)
+    monkeypatch.setattr(seen_rows, "SLICE_STEPS", 5 * seen_rows.CALL_STEPS)
     monkeypatch.setattr(seen_rows, "CHANGES_MAX", 20)
     source = random.Random(seed)
     stage = Stage(BOARD)
@@ -76,7 +76,8 @@ def test_it_is_what_the_policy_says_now(seed: int, monkeypatch: pytest.MonkeyPat
             evaluator.prepare(ANN)
             continue
         rows = evaluator.rows("rows")
-        expected = [name for name, row in rows.items() if evaluator.evaluate_row_policy(table.policy, row, ANN)[0]]
+        budget = evaluator.budget("rows", ANN)
+        expected = [name for name, row in rows.items() if evaluator.evaluate_row_policy(table.policy, row, ANN, budget)[0]]
         assert list(evaluator.seen_rows(table, ANN).rows) == expected
         if source.random() < 0.2:
             evaluator.viewers._last.clear()
@@ -101,7 +102,7 @@ def test_the_policy_is_asked_once_about_each_row_however_the_viewer_scrolls(monk
 
 
 def test_a_policy_that_reads_what_is_always_written_is_asked_at_once_in_the_end(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(seen_rows, "SLICE_ROWS", 1)
+    monkeypatch.setattr(seen_rows, "SLICE_STEPS", 1)
     stage = Stage(BOARD)
     stage.create()
     for place in range(0, 70, 7):
