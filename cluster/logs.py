@@ -22,12 +22,14 @@ from collections.abc import Mapping
 from datetime import datetime
 from typing import Any, Final, TextIO
 
-from cluster.errors import ClusterError
+from cluster.errors import ClusterError, shortened
 
 TEXT: Final = "%(asctime)s %(levelname)-8s %(name)s: %(message)s"
 REMEMBERED: Final = {logging.INFO: 1000, logging.WARNING: 500}
 """How many last lines are kept that are at least so severe: many of little importance must not replace a warning."""
 TEXT_CHARACTERS_MAX: Final = 500
+WRITTEN_CHARACTERS_MAX: Final = 32 * 1024
+"""Of the text of a line, and of its traceback."""
 OTHER: Final = "other"
 """The event of lines that other packages write."""
 
@@ -47,11 +49,23 @@ def _fields(record: logging.LogRecord) -> Mapping[str, object]:
     return record.args if isinstance(record.args, Mapping) and "event" in record.args else {}
 
 
+def _within_limit(value: object) -> object:
+    return shortened(str(value), WRITTEN_CHARACTERS_MAX) if isinstance(value, str | BaseException) else value
+
+
 class TextLines(logging.Formatter):
     """Lines for people."""
 
     def __init__(self) -> None:
         super().__init__(TEXT)
+
+    def formatMessage(self, record: logging.LogRecord) -> str:
+        """Within the size limit."""
+        return shortened(super().formatMessage(record), WRITTEN_CHARACTERS_MAX)
+
+    def formatException(self, ei: Any) -> str:
+        """Within the size limit."""
+        return shortened(super().formatException(ei), WRITTEN_CHARACTERS_MAX)
 
     def formatTime(self, record: logging.LogRecord, datefmt: str | None = None) -> str:
         """With the time zone, so that the logs of all machines can be compared."""
@@ -76,9 +90,9 @@ class JsonLines(TextLines):
             "level": record.levelname.lower(),
             "event": OTHER,
             "node": self._node,
-            **_fields(record),
+            **{name: _within_limit(value) for name, value in _fields(record).items()},
             "logger": record.name,
-            "text": record.getMessage(),
+            "text": shortened(record.getMessage(), WRITTEN_CHARACTERS_MAX),
         }
         return row | {"error": self.formatException(record.exc_info)} if record.exc_info else row
 

@@ -8,6 +8,7 @@
 | `native_code.py` | compiles modules of WebAssembly in a child process, and keeps the result |
 | `long_steps.py` | sends heartbeats while one step of a turn takes long |
 | `own_clock.py` | logs that the clock of this machine is wrong |
+| `halt_log.py` | logs each halt of a replica |
 | `long_turns.py` | logs what the node did in a turn that took long |
 | `backend.py` | the node as the gateway sees it |
 | `membership/` | finds the cluster at start, follows who belongs to it |
@@ -20,6 +21,7 @@
 | `guard.py` | interrupts author code that uses too much time or memory |
 | `poison.py` | finds commands that end the process or do not end |
 | `power_loss.py` | finds out whether the machine went down while the node ran |
+| `stuck_reads.py` | finds reads that end the process, and has them refused |
 | `public_pages.py` | which spaces may have pages for everybody |
 | `resource_usage.py` | measures disk and memory |
 | `disk_space.py` | says when the disk is too full for commands |

@@ -8,8 +8,10 @@ from __future__ import annotations
 import logging
 from collections import Counter, deque
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Final
 
+from cluster.errors import shortened
 from cluster.logs import log_event, named
 from cluster.shard.apply.applier import HandlerFailure
 
@@ -35,7 +37,7 @@ class HandlerFailures:
     def note(self, failure: HandlerFailure) -> None:
         """Code has failed."""
         space = failure.document.space
-        self.recent.append(failure)
+        self.recent.append(replace(failure, traceback=shortened(failure.traceback)))
         self.by_space[space] += 1
         self.flows[space] += failure.flow_waits
         if self._clock() - self._logged_ms < LOGGED_EVERY_MS:

@@ -47,6 +47,7 @@ from cluster.node.disk_space import DiskSpace
 from cluster.node.divergence_hook import loader_for
 from cluster.node.figures import Figures, Sources
 from cluster.node.guard import Guard
+from cluster.node.halt_log import HaltLog
 from cluster.node.handler_failures import HandlerFailures
 from cluster.node.leader_transfer import keep_drained, transfer_all
 from cluster.node.long_steps import LongSteps
@@ -78,6 +79,7 @@ from cluster.node.poison import PageMarker, Watchdog
 from cluster.node.power_loss import PowerLossDetector, kernel_boot_id
 from cluster.node.public_pages import PublicPages
 from cluster.node.resource_usage import MEBIBYTE, ResourceUsage, coarse, measure
+from cluster.node.stuck_reads import StuckReads
 from cluster.node.system_document import SystemDocumentClient
 from cluster.placement.rules import PlacementRules
 from cluster.pump.archiving.config import ArchiveConfig
@@ -178,9 +180,12 @@ class Node:
         self._power = PowerLossDetector(directory_path, self.generation, kernel_boot_id())
         self._marker = PageMarker(directory_path, config.poison_hook)
         self._watchdog = Watchdog(self._marker, config.watchdog_ms)
+        self._stuck_reads = StuckReads(directory_path, self.guard, was_stuck=self._marker.was_stuck)
         if self._owns_process:
             self.guard.install(self._marker.stack_file)
+            self._stuck_reads.attach()
         self.pump = self._build_pump()
+        HaltLog().attach(self.pump)
         self._pages = PublicPages(self.pump.directory, self.pump.bundle)
         self._held_links = DelayedLinks()
         self.transport = TcpPeerTransport(
@@ -374,6 +379,7 @@ class Node:
             )
         self._engine.close()
         self.guard.uninstall()
+        self._stuck_reads.close()
         self._marker.close()
         gc.enable()
         if self._ended is not None and not self._ended.done():

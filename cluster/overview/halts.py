@@ -15,6 +15,7 @@ REMEDIES: Final = {
     "system": "remove the cause (memory, release), delete suspects.json in the data directory of {node_id}, and restart it",
     "code": "restart {node_id} with a release, packages and memory that can run the code",
     "log": "restart {node_id}; if this recurs, replace its replica: moot shards move {shard} --from {node_id} --to NODE",
+    "failed": "restart {node_id}, and report the traceback in its log as a bug: moot support bundle",
     "damaged": "wait: the shard's leader rebuilds the replica",
     "diverged": "moot doc divergences",
     "stalled": "wait; if it lasts, start the nodes that are down: they may have the code",

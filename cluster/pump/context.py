@@ -30,6 +30,7 @@ class PumpContext:
         turn, so that messages and heartbeats come between. Takes another length than usual in milliseconds.
     replica_changed: call it after every event that a replica handles outside of the turn's own steps: it updates whatever
         depends on the replica's state, such as timers and the list of shards that this node leads.
+    contain: call it with an unexpected exception of a replica (see `cluster.pump.replicas.failures`).
     """
 
     node: NodeId
@@ -46,3 +47,4 @@ class PumpContext:
     turn: Turn
     slice: Callable[..., Callable[[], bool]]
     replica_changed: Callable[[ShardReplica, float], None]
+    contain: Callable[[ShardReplica, Exception], None]

@@ -264,7 +264,7 @@ class Inbox:
 
     def _on_transfer(self, node: NodeId, item: TransferItem | PullItem, now_ms: float) -> None:
         replica = self._context.replicas.get(item.shard)
-        if replica is None or not replica.members.admits(item.sender, node):
+        if replica is None or replica.health.failed or not replica.members.admits(item.sender, node):
             return
         replica.members.heard(item.sender, node)
         self._transfers.on_item(replica, item, now_ms, self._context.turn)
@@ -327,9 +327,7 @@ class Inbox:
         self._streams.answered(item.stream, node, item.deltas, item.replies, now_ms)
 
     def _on_grant(self, node: NodeId, item: GrantItem, now_ms: float) -> None:
-        replica = self._context.replicas.get(item.shard)
-        if replica is not None:
-            replica.fanout.grant((node, item.stream), item.watch, item.credit_bytes, self._context.turn)
+        self._routes.grant_here(item.shard, (node, item.stream), item.watch, item.credit_bytes)
 
     def _on_close(self, node: NodeId, item: CloseItem, now_ms: float) -> None:
         self._context.schedule.close_stream(self._context.replicas, (node, item.stream))

@@ -86,7 +86,7 @@ class HistoryCutter:
         the disk does not tell which document is next.
         """
         stored = replica.stored
-        if replica.id == SYSTEM_SHARD or stored.lacking is not None or replica.health.damaged:
+        if replica.id == SYSTEM_SHARD or stored.lacking is not None or replica.health.damaged or replica.health.failed:
             return None
         if self._settings.cuts_history:
             stored.note_cut(self._turn.batch)

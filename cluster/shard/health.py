@@ -14,10 +14,14 @@ from collections.abc import Mapping
 from enum import Enum, auto
 from typing import NamedTuple
 
+from cluster.errors import shortened
+
 
 class Condition(Enum):
     """What can be wrong. The first that holds is what operators are told."""
 
+    FAILED = auto()
+    """Moot's own code has raised an unexpected exception, so the state in memory is unknown. Only a restart ends this."""
     DAMAGED = auto()
     """Stored state cannot be read, or is known to be wrong as a whole."""
     HALTED = auto()
@@ -78,9 +82,11 @@ class HealthEvent(Enum):
     LOG_CONTRADICTED = auto()
     LOG_LOST = auto()
     STOPPED = auto()
+    EXCEPTION_RAISED = auto()
 
 
 FORBIDS: Mapping[Condition, frozenset[Ability]] = {
+    Condition.FAILED: frozenset(Ability),
     Condition.DAMAGED: frozenset(Ability) - {Ability.VOTE},
     Condition.HALTED: frozenset({Ability.LEAD, Ability.PROPOSE, Ability.APPLY, Ability.COMPARE}),
     Condition.SILENT: frozenset(Ability) - {Ability.READ},
@@ -118,13 +124,14 @@ TRANSITIONS: Mapping[HealthEvent, Transition] = {
     HealthEvent.LOG_CONTRADICTED: Transition(begins=(Condition.HALTED, Condition.SILENT)),
     HealthEvent.LOG_LOST: Transition(begins=(Condition.LOG_LOST,), keeps_reason=True),
     HealthEvent.STOPPED: Transition(begins=(Condition.SILENT,)),
+    HealthEvent.EXCEPTION_RAISED: Transition(begins=(Condition.FAILED,)),
 }
 
 
 class Health:
     """An immutable value: `after` returns the next one. All replicas that are well share `WELL`.
 
-    damaged, halted, diverged, stalled, no_room, log_lost: the reason of each condition; empty while it does not hold.
+    failed, damaged, halted, diverged, stalled, no_room, log_lost: the reason of each condition; empty while it does not hold.
     cause: what is wrong with this replica so that it takes no commands; empty if nothing is, or only its node's disk is full.
     suspected_offset: the command within its entry at which apply halted, if that is known.
 
@@ -136,6 +143,7 @@ class Health:
         "cause",
         "damaged",
         "diverged",
+        "failed",
         "halted",
         "log_lost",
         "may_apply",
@@ -153,6 +161,7 @@ class Health:
     def __init__(self, reasons: Mapping[Condition, str], suspected_offset: int | None = None) -> None:
         self._reasons = reasons
         self.suspected_offset = suspected_offset
+        self.failed = reasons.get(Condition.FAILED, "")
         self.damaged = reasons.get(Condition.DAMAGED, "")
         self.halted = reasons.get(Condition.HALTED, "")
         self.diverged = reasons.get(Condition.DIVERGED, "")
@@ -177,7 +186,7 @@ class Health:
         reasons = {condition: why for condition, why in self._reasons.items() if condition not in ends}
         for condition in begins:
             if condition not in reasons or not keeps_reason:
-                reasons[condition] = reason
+                reasons[condition] = shortened(reason)
         if Condition.HALTED in begins:
             offset = suspected_offset
         else:

@@ -655,6 +655,7 @@ class ShardReplica:
         except (ApplyHalted, CodeMissing, StorageDamaged) as error:
             self._stop_apply(error, now_ms, turn)
             return False
+        turn.complete = len(turn.batch.operations)  # clients are answered, so the history must have the entry
         for interrupted in self._applier.interrupted:
             parking.park(self, interrupted, turn)
         if proposed is not None:

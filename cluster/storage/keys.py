@@ -110,6 +110,13 @@ def after_prefix(prefix: bytes) -> bytes:
     return stripped[:-1] + bytes((stripped[-1] + 1,))
 
 
+def shard_of(family: Family, key: bytes) -> ShardId | None:
+    """The shard to which a key belongs; None if it belongs to the node."""
+    if family is Family.BUNDLES or (family is Family.META and key[0] == 0):
+        return None
+    return ShardId(int.from_bytes(key[1:5] if family is Family.META else key[:4]))
+
+
 def shard_meta(shard: ShardId, kind: int) -> bytes:
     """The META key of a single value of a shard."""
     return _SHARD_KIND.pack(1, shard, kind)

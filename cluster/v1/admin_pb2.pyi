@@ -4361,7 +4361,7 @@ class Halted(_message.Message):
     """The kind of halt, which determines the remedy; empty before release 0.4. At a command: "asking" (the other replicas),
     "rebuilding" (from one that has applied it), "command" (it must be isolated), "isolating", "quorum" (too few voters to
     isolate it), "system" (it is in shard 0). Otherwise: "code" (this node cannot run it), "log" (it contradicts Raft's
-    guarantees), "damaged", "diverged", "stalled", "lost", "lagging".
+    guarantees), "failed" (an error in Moot), "damaged", "diverged", "stalled", "lost", "lagging".
     """
     @_builtins.property
     def document(self) -> _documents_pb2.Document:

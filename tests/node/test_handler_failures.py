@@ -27,6 +27,13 @@ def test_the_log_names_an_error_as_the_client_does_and_counts_the_rest(caplog):
     assert (failures.by_space, len(failures.recent)) == ({"shop": 5}, 5)
 
 
+def test_a_huge_text_is_kept_without_its_middle():
+    failures = HandlerFailures(lambda: 0.0)
+    failures.note(HandlerFailure("e", DocumentId("shop", "a"), 0, 1, "buy", "ann@acme", 0, f"line 3{'x' * 3_000_000}end"))
+    text = failures.recent[0].traceback
+    assert (text[:6], text[-3:], len(text) <= 8192) == ("line 3", "end", True)
+
+
 def test_flows_that_do_not_go_on_are_counted_apart():
     parcel = simulate(Parcel)
     parcel.visitor("ann@acme").pack()

@@ -34,6 +34,13 @@ def begin(monkeypatch):
     return begun
 
 
+@pytest.mark.parametrize("form", ["text", "json"])
+def test_a_line_and_its_traceback_have_a_size_limit(begin, form):
+    stream, huge = begin(form), "x" * 3_000_000
+    logging.getLogger("cluster").error("%(why)s", log_event("failed", why=huge), exc_info=ValueError(huge))
+    assert len(stream.getvalue()) < 4 * logs.WRITTEN_CHARACTERS_MAX
+
+
 def test_every_line_names_its_event():
     found, nameless = set(), []
     for path in CLUSTER.rglob("*.py"):

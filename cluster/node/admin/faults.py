@@ -57,7 +57,7 @@ def _kind_of(pump: Pump, replica: ShardReplica) -> str:
     """Why a replica does not apply its log: see `Halted.kind` in admin.proto."""
     health = replica.health
     if not health.may_vote:
-        return "log"
+        return "failed" if health.failed else "log"
     if health.damaged:
         return "damaged"
     if health.suspected_offset is not None:

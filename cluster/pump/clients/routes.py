@@ -37,6 +37,7 @@ class Routes:
         self._schedule = context.schedule
         self._turn = context.turn
         self._traces = context.directory.traces
+        self._contain = context.contain
         self._used = used
         self.unreachable_leaders = UnreachableLeaders(context, self.reached, patience_ms, now_ms)
         self.storage_full = ""
@@ -49,7 +50,7 @@ class Routes:
     def leader(self, shard: ShardId) -> NodeId | None:
         """Who leads a shard, as far as a local replica tells, or else what its leader tells all peers."""
         replica = self._replicas.get(shard)
-        if replica is not None:
+        if replica is not None and not replica.health.failed:
             return self._node if replica.leads else self._followed(replica)
         return self._liveness.leader_of(shard, self._connected) or self._router.hinted(shard)
 
@@ -80,6 +81,8 @@ class Routes:
     def locate(self, shard: ShardId) -> NodeId | None:
         """Where the leader of a shard is believed to be, for a client that uses it; None when no candidate is reachable."""
         replica = self._replicas.get(shard)
+        if replica is not None and replica.health.failed:  # it knows no leader any more, and can only refuse
+            return self._liveness.leader_of(shard, self._reachable) or self._node
         if replica is not None and replica.leads:
             return self._node
         reachable = self._reachable
@@ -111,9 +114,17 @@ class Routes:
             if node in self._connected:
                 self._turn.send_now(node, GrantItem(shard, stream, watch, credit_bytes))
             return
+        self.grant_here(shard, (node, stream), watch, credit_bytes)
+
+    def grant_here(self, shard: ShardId, stream: StreamKey, watch: int, credit_bytes: int) -> None:
+        """Give credit of a watch to this node's replica of a shard. The viewer may catch up at once."""
         replica = self._replicas.get(shard)
         if replica is not None:
-            replica.fanout.grant((node, stream), watch, credit_bytes, self._turn)
+            self._turn.complete = len(self._turn.batch.operations)
+            try:
+                replica.fanout.grant(stream, watch, credit_bytes, self._turn)
+            except Exception as error:
+                self._contain(replica, error)
 
     def submit_here(self, shard: ShardId, stream: StreamKey, operations: list[Operation]) -> None:
         """Give operations to this node's replica of a shard, or refuse them."""

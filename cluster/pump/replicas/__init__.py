@@ -10,6 +10,7 @@
 | `lagging.py` | finds replicas that lack entries and do not get them from their leader |
 | `halts.py` | finds the remedy for a replica that has halted at a command, and isolates the command |
 | `aborts.py` | decides whether a command that a node has interrupted is aborted or run again |
+| `failures.py` | stops a replica that raises an unexpected exception, and reports every halt |
 | `old_logs.py` | has logs cut that rest |
 | `unquiesce.py` | wakes quiescent groups, some at a time |
 | `lost_logs.py` | takes down replicas that lost their logs, and has them replaced |

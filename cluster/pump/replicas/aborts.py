@@ -96,7 +96,7 @@ class Aborts:
         """Tell another replica how far the one here is with a command, after a promise if its leader wants one."""
         query, turn = item.command, self._context.turn
         replica = self._context.replicas.get(query.shard)
-        if replica is None or replica.replica != query.receiver:
+        if replica is None or replica.replica != query.receiver or replica.health.failed:  # its promise would not be written
             return
         if query.wants_promise:
             self._promise(replica, query, item.cause)

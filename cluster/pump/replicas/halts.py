@@ -193,7 +193,7 @@ class Halts:
     def on_query(self, node: NodeId, item: HaltQuery, now_ms: float) -> None:
         """Tell a halted replica how far the replica here is, after a promise if it wants one."""
         replica = self._context.replicas.get(item.shard)
-        if replica is None or replica.replica != item.receiver:
+        if replica is None or replica.replica != item.receiver or replica.health.failed:  # its promise would not be written
             return
         if item.wants_promise:
             self._promise(replica, item)

@@ -102,6 +102,10 @@ class HeldReplicas:
         self.unnamed.pop(shard, None)
         self._liveness.delist(shard)
         self._schedule.forget(shard)
+        self.disconnect(shard)
+
+    def disconnect(self, shard: ShardId) -> None:
+        """Drop a replica's unsent messages, and end its transfers and streams."""
         self._transfers.forget(shard)
         self._outbox.forget(shard)
         self._document_streams.forget(shard)

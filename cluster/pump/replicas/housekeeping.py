@@ -6,6 +6,8 @@ its own, because heartbeats bring turns often enough.
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from cluster.pump.context import PumpContext
 from cluster.pump.divergence.detector import DivergenceDetector
 from cluster.pump.placement.agent import PlacementAgent
@@ -15,6 +17,7 @@ from cluster.pump.replicas.lifecycle import ReplicaLifecycle
 from cluster.pump.replicas.old_logs import OldLogs
 from cluster.pump.snapshot.transfers import Transfers
 from cluster.raft.events import LivenessChanged
+from cluster.shard.replica import ShardReplica
 
 EVERY_MS = 1_000.0
 
@@ -77,19 +80,30 @@ class Housekeeping:
         while untidy:
             shard = next(iter(untidy))
             replica = context.replicas[shard]
-            if replica.wants_snapshot and replica.leader_node is None:
-                # It has no election timer, at which others find a sleeping leader again.
-                replica.handle(LivenessChanged(), now_ms, context.turn)
-            if replica.incomplete:
-                self._transfers.look_after(replica, now_ms, context.turn)
-            if not replica.health.damaged:
-                if not replica.housekeep(now_ms, context.turn, expired):
+            context.turn.complete = len(context.turn.batch.operations)
+            try:
+                if not replica.health.failed and not self._look_after(replica, now_ms, expired):
                     return
-                self._divergences.housekeep(replica, now_ms, context.turn)
+            except Exception as error:
+                context.contain(replica, error)
             del untidy[shard]
-            self._halts.look_after(replica, now_ms)
             if self._placement.look_at(replica, now_ms) or replica.needs_housekeeping:
                 context.schedule.moved[shard] = None
             context.replica_changed(replica, now_ms)
             if expired():
                 return
+
+    def _look_after(self, replica: ShardReplica, now_ms: float, expired: Callable[[], bool]) -> bool:
+        """The housekeeping of one replica. False if it stopped when `expired()`."""
+        turn = self._context.turn
+        if replica.wants_snapshot and replica.leader_node is None:
+            # It has no election timer, at which others find a sleeping leader again.
+            replica.handle(LivenessChanged(), now_ms, turn)
+        if replica.incomplete:
+            self._transfers.look_after(replica, now_ms, turn)
+        if not replica.health.damaged:
+            if not replica.housekeep(now_ms, turn, expired):
+                return False
+            self._divergences.housekeep(replica, now_ms, turn)
+        self._halts.look_after(replica, now_ms)
+        return True

@@ -213,7 +213,7 @@ class SplitExecutor:
             del self._erasing[shard]
             self._given.pop(shard, None)
             return
-        if replica.health.damaged:
+        if replica.health.damaged or any(each.health.failed for each in self._replicas.values()):  # an heir could not write
             self._waiting.add(shard)
             return
         leaving.heir = self._as_now(leaving.heir)

@@ -352,6 +352,7 @@ class Turn(Struct):
     round_needed: start a round of heartbeats at once, because a read waits for it.
     files_kept: uploads whose bytes are durable on this node with everything that was written so far.
     sync_needed: make everything durable that was written so far, also if this batch is empty or nothing waits for it.
+    complete: how many operations of the batch stay if the replica that runs now raises (`cluster.pump.replicas.failures`).
     """
 
     batch: Batch = field(default_factory=Batch)
@@ -365,6 +366,7 @@ class Turn(Struct):
     round_needed: bool = False
     files_kept: list[str] = []
     sync_needed: bool = False
+    complete: int = 0
 
     def take(self) -> Turn:
         """Take everything out of this turn. It is empty afterwards, and can be used again by all who hold it."""

@@ -1,0 +1,31 @@
+"""Writes one log line for each halt of a replica on this node."""
+
+from __future__ import annotations
+
+import logging
+
+from cluster.ids import ShardId
+from cluster.logs import log_event
+from cluster.pump.pump import Pump
+
+_log = logging.getLogger(__name__)
+
+
+class HaltLog:
+    """See `cluster.pump.replicas.failures.HaltReporter`."""
+
+    def attach(self, pump: Pump) -> None:
+        """Log the halts of a pump, also those that it found when it opened its replicas. From now on it contains exceptions."""
+        pump.failures.reporter = self
+        for replica in pump.replicas.values():
+            pump.failures.look_at(replica)
+        for shard, record in pump.lost.items():
+            self.halted(shard, record.why, None)
+
+    def halted(self, shard: ShardId, cause: str, error: Exception | None) -> None:
+        """Log a halt, with the traceback of an unexpected exception."""
+        _log.error(
+            "shard %(shard)d has halted on this node: %(why)s; moot status shows the remedy",
+            log_event("shard_halted", shard=shard, why=cause),
+            exc_info=error,
+        )

@@ -1,0 +1,99 @@
+"""Contains an unexpected exception in a replica: that replica stops, and the other shards of the node go on.
+
+The state of such a replica is unknown, so it is treated as if it had crashed. Its incomplete writes and its unsent messages are
+dropped, it forgets its documents, and clients that wait are told to ask again. A restart opens it from the disk.
+
+Invariant: nothing that a replica does after the exception is written, and it takes no part in Raft.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Protocol
+
+from cluster.errors import StorageError, StorageFull
+from cluster.ids import ShardId
+from cluster.pump.context import PumpContext
+from cluster.shard.health import HealthEvent
+from cluster.shard.messages.turn import ITSELF, NOBODY
+from cluster.shard.replica import ShardReplica
+from cluster.storage import keys
+from cluster.storage.engine import Batch
+
+
+class HaltReporter(Protocol):
+    """Tells operators of halts."""
+
+    def halted(self, shard: ShardId, cause: str, error: Exception | None) -> None:
+        """A replica has halted. error: the unexpected exception, if that is the cause."""
+        ...
+
+
+class ReplicaFailures:
+    """The failed replicas of one node, and the reports of all its halts.
+
+    forget: drops the messages and transfers of a shard.
+    reporter: None in simulations and tests, where an unexpected exception must end the run. Nothing is contained then.
+    """
+
+    def __init__(self, context: PumpContext, forget: Callable[[ShardId], None]) -> None:
+        self._replicas = context.replicas
+        self._turn = context.turn
+        self._schedule = context.schedule
+        self._forget = forget
+        self.reporter: HaltReporter | None = None
+        self.failed: dict[ShardId, ShardReplica] = {}
+        self._kept: dict[ShardId, int] = {}
+        """For replicas that have failed in this turn, how many operations of its batch came before that."""
+        self._reported: dict[ShardId, str] = {}
+
+    def contain(self, replica: ShardReplica, error: Exception) -> None:
+        """Stop a replica that has raised. The caller has set `Turn.complete` before it called the replica.
+
+        Raises the error if it concerns the node: a fault of the storage engine, or a split whose other half is the node's.
+        """
+        if self.reporter is None or isinstance(error, StorageError | StorageFull):
+            raise error
+        if replica.health.failed or replica.interval_changed:
+            raise error
+        turn, cause = self._turn, f"an error in Moot: {type(error).__name__}"  # its text may quote a document
+        self._reported[replica.id] = cause
+        self.reporter.halted(replica.id, cause, error)
+        replica.health = replica.health.after(HealthEvent.EXCEPTION_RAISED, cause)
+        replica.resting = False
+        self.failed[replica.id] = replica
+        self._kept[replica.id] = turn.complete
+        _drop_writes(turn.batch, lambda shard, place: place >= turn.complete)
+        self._forget(replica.id)
+        replica.snapshots_wanted = []
+        replica.split_staging = replica.cache.on_change = None
+        replica.cache.discard()
+        replica.intake.abandon(turn)
+        turn.replies.pop(NOBODY, None)  # or the next replica would take them for its own
+        turn.replies.pop(ITSELF, None)
+        self._schedule.ready[replica.id] = None
+
+    def drop_writes(self) -> None:
+        """Take what failed replicas have written since then out of the turn's batch. Called before that is handed out."""
+        self.failed = {shard: replica for shard, replica in self.failed.items() if self._replicas.get(shard) is replica}
+        _drop_writes(self._turn.batch, lambda shard, place: shard in self.failed and place >= self._kept.get(shard, 0))
+        self._kept.clear()
+
+    def look_at(self, replica: ShardReplica) -> None:
+        """Report a halt once. Replicas that differ have reports of their own, and one that waits for code has not halted."""
+        health = replica.health
+        cause = health.failed or health.log_lost or health.damaged or health.halted
+        if not cause:
+            self._reported.pop(replica.id, None)
+        elif self.reporter is not None and self._reported.get(replica.id) != cause:
+            self._reported[replica.id] = cause
+            self.reporter.halted(replica.id, cause, None)
+
+
+def _drop_writes(batch: Batch, is_dropped: Callable[[ShardId, int], bool]) -> None:
+    """Drop operations by their shard and their place in the batch. Those of the node, such as bundles, stay."""
+    batch.operations[:] = [
+        operation
+        for place, operation in enumerate(batch.operations)
+        if (shard := keys.shard_of(operation[0], operation[1])) is None or not is_dropped(shard, place)
+    ]
