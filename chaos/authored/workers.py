@@ -15,7 +15,8 @@ import asyncio
 import copy
 import inspect
 import random
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Callable, Iterable
+from concurrent.futures import Future
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from typing import Any, Final, Protocol
@@ -33,9 +34,12 @@ from cluster.documents.runtime import OpenAsk
 from cluster.errors import ClusterError, InvalidPayload, TooLarge
 from cluster.ids import DocumentId, Principal
 from cluster.workers import functions
-from cluster.workers.attempts import Question, attempt, call, chosen
+from cluster.workers.attempts import Question, attempt, chosen
+from cluster.workers.calls import call
+from cluster.workers.desk import Step
 from cluster.workers.functions import Ask, Function
 from cluster.workers.in_memory import AnsweringDesk
+from cluster.workers.ledger import Ledger
 
 _MS: Final = timedelta(milliseconds=1)
 ANSWERS_MS: Final = (1.0, 800.0)
@@ -170,13 +174,14 @@ class _Work:
 
 
 class _Served(AnsweringDesk):
-    """The functions of one principal. See `cluster.workers.attempts.Desk`."""
+    """The functions of one principal. See `cluster.workers.desk.Desk`."""
 
     def __init__(self, workers: Workers, principal: str, functions: list[Function[..., Any]]) -> None:
         self.principal = principal
         self.loop = SimulatedLoop(workers.timetable, self._run)
         self._workers = workers
         self._functions = functions
+        self.ledger = Ledger()
         self._work: dict[str, _Work] = {}
         self._source = random.Random(f"{workers.seed}/{principal}")
 
@@ -204,7 +209,7 @@ class _Served(AnsweringDesk):
         """See Desk."""
         return self._source.random()
 
-    async def answer(self, ask: Ask, answer: bytes) -> str:
+    async def answer(self, who: str, ask: Ask, answer: bytes, since: datetime) -> ClusterError | None:
         """See Desk."""
         source = self._work[ask.id].source
         killed, late = source.random() < KILLED, source.random() < LATE
@@ -212,7 +217,7 @@ class _Served(AnsweringDesk):
             answer = await self._again(ask, answer)
         if late and ask.deadline < self._workers.ends:
             await asyncio.sleep((ask.deadline - self.now()).total_seconds())
-        return await super().answer(ask, answer)
+        return await super().answer(who, ask, answer, since)
 
     async def _again(self, ask: Ask, answer: bytes) -> bytes:
         """The process was killed before it could answer, and another one calls the function again. If that fails, the first
@@ -228,10 +233,10 @@ class _Served(AnsweringDesk):
         except Exception:
             return answer
 
-    async def submitted(self, ask: Ask, payload: bytes) -> ClusterError | None:
+    async def submitted(self, who: str, ask: Ask, payload: bytes) -> ClusterError | None:
         """See AnsweringDesk."""
         told: asyncio.Future[ClusterError | None] = asyncio.get_running_loop().create_future()
-        self._workers.send(self.principal, payload, self._work[ask.id].source, told.set_result)
+        self._workers.send(who, payload, self._work[ask.id].source, told.set_result)
         return await told
 
     def give_back(self, ask: Ask, after: timedelta) -> None:
@@ -239,13 +244,17 @@ class _Served(AnsweringDesk):
         work = self._work[ask.id]
         self._workers.after(after / _MS, self.begin, work.ask, work.source, ask.attempt + 1)
 
-    def later(self, after: timedelta, step: Callable[[], Awaitable[None]]) -> None:
+    def later(self, after: timedelta, step: Step) -> None:
         """See Desk."""
 
         async def taken() -> None:
             await step()
 
         self._workers.after(after / _MS, lambda: self.loop.begin(taken()))
+
+    def when_done(self, thread: Future[Any], step: Step) -> None:
+        """See Desk."""
+        raise AssertionError("a run has no threads: see _in_one_thread")
 
     def told(self, text: str) -> None:
         """See Desk. The log has no room for a traceback."""

@@ -127,7 +127,7 @@ class _Process:
 
     def _told(self, text: str) -> None:
         self._world.marks["cashiers_failed"] += 1
-        if text.startswith("nobody knows"):
+        if text.startswith("it is unknown whether"):
             self._cashiers.provider.lost |= {ask for ask in self._taken if ask in text}
 
     def kill(self) -> None:

@@ -24,7 +24,7 @@ from cluster.client.credentials import claims_of
 from cluster.client.working import Working
 from cluster.errors import ClusterError, InvalidName, UnknownSpace
 from cluster.ids import check_space
-from cluster.workers.attempts import traceback_of
+from cluster.workers.calls import traceback_of
 from cluster.workers.functions import Function
 from cluster.workers.loading import Project, load, worker_files
 

@@ -4,8 +4,8 @@
     working.serve(client, "shop", functions)      # for each space and principal
     await working.stop(grace_s=30)
 
-Invariant: at most `concurrency` functions run at a time. Each question is under a lease while its function runs. When `stop`
-returns, every question was answered, ended or given back.
+Invariant: at most `concurrency` functions run at a time, apart from threads that have exceeded their timeout. Each question is
+under a lease while its function runs. When `stop` returns, every question was answered, ended or given back.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ import math
 import random
 import time
 from collections.abc import Awaitable, Callable, Sequence
+from concurrent.futures import Future
 from contextlib import aclosing
 from datetime import UTC, datetime, timedelta
 from functools import partial
@@ -24,19 +25,13 @@ from typing import Any, Final
 from cluster.client import traces
 from cluster.client.asks import Ask as LeasedAsk
 from cluster.client.client import Client
-from cluster.errors import (
-    AnsweredError,
-    Applied,
-    AskClosed,
-    ClusterError,
-    DocumentDeleted,
-    HandlerRefused,
-    OutcomeUnknown,
-    RetryableError,
-)
+from cluster.errors import Applied, AskClosed, ClusterError, OutcomeUnknown, RetryableError
 from cluster.session.forgotten_keys import KEPT_MS
 from cluster.workers.attempts import Question, attempt
+from cluster.workers.delivery import CLOSED, Verdict, verdict_of
+from cluster.workers.desk import Step
 from cluster.workers.functions import Ask, Function
+from cluster.workers.ledger import Ledger
 
 LEASE_SPARE: Final = timedelta(minutes=1)
 """A lease lasts so much longer than an attempt may take: for waiting until there is room, and for the answer."""
@@ -44,8 +39,6 @@ RETRY_S: Final = 0.2
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 AGAIN_S: Final = 5.0
 """Pause after a stream of questions was refused, and the longest one before an answer is repeated."""
-_CLOSED: Final = (AskClosed, DocumentDeleted)
-"""The questions of a document end with it."""
 
 
 def _unix_ms() -> int:
@@ -69,11 +62,14 @@ class Working:
         self.slots = asyncio.Semaphore(concurrency)
         self.stopping = False
         self._streams: list[asyncio.Task[None]] = []
+        self._ledgers: list[Ledger] = []
         self._steps: set[asyncio.Task[None]] = set()
 
     def serve(self, client: Client, space: str, functions: Sequence[Function[..., Any]]) -> None:
         """Answer what documents of a space ask the principal of the client. functions: all those of that principal."""
-        self._streams.append(asyncio.ensure_future(_Desk(self, client, space, functions).run()))
+        desk = _Desk(self, client, space, functions)
+        self._ledgers.append(desk.ledger)
+        self._streams.append(asyncio.ensure_future(desk.run()))
 
     @property
     def busy(self) -> bool:
@@ -98,13 +94,15 @@ class Working:
         ends_s = loop.time() + grace_s
         while self._steps and (left_s := ends_s - loop.time()) > 0:  # a step that fails may want another one
             await asyncio.wait(self._steps, timeout=left_s)
+        for entry in [entry for ledger in self._ledgers for entry in ledger.entries.values()]:
+            self.told(f"the worker stops with unfinished work for question {entry.ask.id} of {entry.ask.document}")
         for task in (*self._steps, *self._streams):
             task.cancel()
         await asyncio.gather(*self._steps, *self._streams, return_exceptions=True)
 
 
 class _Desk:
-    """The questions of one space to one principal. See `cluster.workers.attempts.Desk`."""
+    """The questions of one space to one principal. See `cluster.workers.desk.Desk`."""
 
     def __init__(self, working: Working, client: Client, space: str, functions: Sequence[Function[..., Any]]) -> None:
         self._working = working
@@ -112,6 +110,7 @@ class _Desk:
         self._space = space
         self._functions = functions
         self._leased: dict[str, LeasedAsk] = {}
+        self.ledger = Ledger()
         self.told = working.told
 
     async def run(self) -> None:
@@ -134,12 +133,17 @@ class _Desk:
             await asyncio.sleep(AGAIN_S)
 
     async def _work(self, leased: LeasedAsk, begins_before: datetime) -> None:
-        async with self._working.slots:
-            if self._working.stopping or self.now() > begins_before:
-                self.give_back(_shown(leased), timedelta())
-                return
-            with traces.continued(leased.traceparent, space=self._space, handler=leased.handler):
-                await attempt(self._functions, Question(_shown(leased), leased.request, leased.age), self)
+        ask = _shown(leased)
+        self.ledger.acquire(ask)  # an earlier attempt may close the ask while this one waits for a slot
+        try:
+            async with self._working.slots:
+                if self._working.stopping or self.now() > begins_before:
+                    self.give_back(ask, timedelta())
+                    return
+                with traces.continued(leased.traceparent, space=self._space, handler=leased.handler):
+                    await attempt(self._functions, Question(ask, leased.request, leased.age), self)
+        finally:
+            self.ledger.release(ask)
 
     # -- what an attempt needs ---------------------------------------------------------------------------------------
 
@@ -151,53 +155,28 @@ class _Desk:
         """See Desk."""
         return self._working.source.random()
 
-    async def answer(self, ask: Ask, answer: bytes) -> str:
+    async def answer(self, who: str, ask: Ask, answer: bytes, since: datetime) -> ClusterError | None:
         """See Desk."""
-        try:
-            if not await self._answer(ask, answer):  # undoing it might take back what the document counts on
-                self.told(f"nobody knows any more whether {ask.document} took the answer to question {ask.id}: look there")
-        except _CLOSED:
-            why = "the question was closed"
-        except HandlerRefused as refused:  # the question is open still
-            why = refused.details.get("name") or refused.message
-            await self.refuse(ask, why)
-            return why
-        except AnsweredError as error:
-            why = "" if "kept" in error.details else error.message
-        else:
-            why = ""
-        self._finish(ask)
-        return why
-
-    async def _answer(self, ask: Ask, answer: bytes) -> bool:
-        """Returns whether it is known that the answer counts. Raises ClusterError if it does not."""
         give = partial(self._client.answer, ask.document.space, ask.document.key, ask.id, answer)
-        if await self._insist(partial(give, idempotency_key=key_of(ask, answer))):
-            return True
-        # If it was refused, the question is open still, and each attempt would meet the same forgotten key.
-        try:
-            return await self._insist(partial(give, idempotency_key=key_of(ask, self._working.source.randbytes(16))))
-        except _CLOSED:
-            return False
+        overdue = self.now() - since >= timedelta(milliseconds=KEPT_MS)
+        error = await self._insist(partial(give, idempotency_key=key_of(ask, answer)))
+        if isinstance(error, OutcomeUnknown):
+            # If it was refused, the question is open still, and each attempt would meet the same forgotten key.
+            again = await self._insist(partial(give, idempotency_key=key_of(ask, self._working.source.randbytes(16))))
+            return error if isinstance(again, CLOSED) else again
+        if isinstance(error, AskClosed) and overdue:
+            return OutcomeUnknown("another worker may have given the same answer, and its key has expired")
+        return error
 
-    async def refuse(self, ask: Ask, reason: str) -> bool:
+    async def refuse(self, who: str, ask: Ask, reason: str) -> ClusterError | None:
         """See Desk."""
         place = (ask.document.space, ask.document.key, ask.id)
-        key = key_of(ask, f" {reason}".encode(errors="replace"))
-        ended = True
-        try:
-            ended = await self._insist(partial(self._client.refuse, *place, reason, idempotency_key=key))
-        except _CLOSED:
-            ended = False
-        except AnsweredError:
-            pass  # the handler failed, and the question is over
-        self._finish(ask)
-        return ended
+        key = key_of(ask, f" {reason}".encode())
+        return await self._insist(partial(self._client.refuse, *place, reason, idempotency_key=key))
 
-    async def _insist(self, call: Callable[[], Awaitable[object]]) -> bool:
-        """Repeat a call until its outcome is known, however long the cluster is out of reach. Otherwise nobody would know
-        whether to undo an answer. Returns False if the document may have got the call, and forgotten how it ended.
-        Raises ClusterError.
+    async def _insist(self, call: Callable[[], Awaitable[object]]) -> ClusterError | None:
+        """Repeat a call until its outcome is known, however long the cluster is out of reach: that outcome decides whether an
+        answer is undone. Returns its error, which is OutcomeUnknown if the document may have got the call and forgotten it.
         """
         pause_s = RETRY_S
         protected_until_ms = math.inf
@@ -205,23 +184,22 @@ class _Desk:
             began_ms = self._working.clock_ms()
             try:
                 await call()
-                return True
-            except _CLOSED:
+                return None
+            except CLOSED as error:
                 if self._working.clock_ms() >= protected_until_ms:
-                    return False  # the key may be new again, and an earlier call may have closed the question
-                raise
-            except (RetryableError, OutcomeUnknown) as error:
+                    return OutcomeUnknown("the key may be new again, and an earlier call may have closed the question")
+                return error
+            except ClusterError as error:
                 if isinstance(error, OutcomeUnknown) and "key" in error.details:
-                    return False
+                    return error
+                # A rejection such as an expired token says nothing about an earlier call whose outcome is unknown.
+                in_doubt = protected_until_ms < math.inf and verdict_of(error) is Verdict.UNDECIDED
+                if not (in_doubt or isinstance(error, RetryableError | OutcomeUnknown)):
+                    return error
                 if error.applied is Applied.UNKNOWN:
                     protected_until_ms = min(protected_until_ms, began_ms + KEPT_MS)
                 await asyncio.sleep(max(pause_s, error.retry_after_ms / 1000))
                 pause_s = min(2 * pause_s, AGAIN_S)
-
-    def _finish(self, ask: Ask) -> None:
-        leased = self._leased.pop(ask.id, None)
-        if leased is not None and not self._working.stopping:  # then others would come in its place
-            leased.release()
 
     def give_back(self, ask: Ask, after: timedelta) -> None:
         """See Desk."""
@@ -229,15 +207,24 @@ class _Desk:
         if leased is not None:
             leased.release(after)
 
-    def later(self, after: timedelta, step: Callable[[], Awaitable[None]]) -> None:
+    def finish(self, ask: Ask) -> None:
         """See Desk."""
+        leased = self._leased.pop(ask.id, None)
+        if leased is not None and not self._working.stopping:  # then others would come in its place
+            leased.release()
 
-        async def taken() -> None:
-            await asyncio.sleep(after.total_seconds())
-            async with self._working.slots:
-                await step()
+    def later(self, after: timedelta, step: Step) -> None:
+        """See Desk."""
+        self._working.begin(self._after(partial(asyncio.sleep, after.total_seconds()), step))
 
-        self._working.begin(taken())
+    def when_done(self, thread: Future[Any], step: Step) -> None:
+        """See Desk."""
+        self._working.begin(self._after(partial(asyncio.wrap_future, thread), step))
+
+    async def _after(self, wait: Callable[[], Awaitable[object]], step: Step) -> None:
+        await wait()
+        async with self._working.slots:
+            await step()
 
 
 def key_of(ask: Ask, answer: bytes) -> str:

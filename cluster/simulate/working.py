@@ -6,7 +6,8 @@ Invariant: a function runs only while nothing else happens. So the same test has
 from __future__ import annotations
 
 import random
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
+from concurrent.futures import Future
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, Protocol
 
@@ -20,8 +21,10 @@ from cluster.session.failures import error_of
 from cluster.session.operations import Kind
 from cluster.simulate.document_time import DocumentTimeLoop
 from cluster.workers.attempts import Question, attempt
+from cluster.workers.desk import Step
 from cluster.workers.functions import Ask, Function, check
 from cluster.workers.in_memory import NodeDesk, run_to_end
+from cluster.workers.ledger import Ledger
 
 if TYPE_CHECKING:
     from cluster.simulate.document import Simulation
@@ -61,9 +64,9 @@ class SimulatedWorkers(NodeDesk):
             self._functions.setdefault(function.principal, []).append(function)
         self._random = random.Random(seed)
         self._tried: dict[str, _Work] = {}
-        self._steps: list[tuple[datetime, Callable[[], Awaitable[None]]]] = []
-        self._principal = ""
-        """Whose question is being answered."""
+        self._steps: list[tuple[datetime, Step]] = []
+        self._threads: dict[Future[Any], Step] = {}
+        self.ledger = Ledger()
         self._running = False
 
     @property
@@ -84,6 +87,7 @@ class SimulatedWorkers(NodeDesk):
             now = self.now()
             steps = [step for at, step in self._steps if at <= now]
             self._steps = [each for each in self._steps if each[0] > now]
+            steps += [self._threads.pop(thread) for thread in list(self._threads) if thread.done()]
             for step in steps:
                 run_to_end(step(), self._loop)
             asked = [(who, ask) for who in self._functions for ask in self._simulation.open_asks(Principal.parse(who))]
@@ -98,7 +102,6 @@ class SimulatedWorkers(NodeDesk):
     def _try(self, who: str, asked: OpenAsk) -> None:
         work = self._tried.setdefault(asked.id, _Work(self.now()))
         work.count += 1
-        self._principal = who
         ask = Ask(asked.id, self._simulation.document, EPOCH + timedelta(milliseconds=asked.due_ms), work.count)
         question = Question(ask, msgspec.json.decode(asked.request), self.now() - work.first)
         run_to_end(attempt(self._functions[who], question, self), self._loop)
@@ -116,18 +119,23 @@ class SimulatedWorkers(NodeDesk):
         """See Desk."""
         return self._random.random()
 
-    def submit(self, ask: Ask, payload: bytes) -> ClusterError | None:
+    def submit(self, who: str, ask: Ask, payload: bytes) -> ClusterError | None:
         """See NodeDesk."""
-        reply = self._simulation.visitor(self._principal)._reply(Kind.ANSWER, "", payload)
+        reply = self._simulation.visitor(who)._reply(Kind.ANSWER, "", payload)
         return None if reply.failure is None else error_of(reply.failure)
 
     def give_back(self, ask: Ask, after: timedelta) -> None:
         """See Desk."""
-        self._tried[ask.id].again = self.now() + after
+        if (work := self._tried.get(ask.id)) is not None:
+            work.again = self.now() + after
 
-    def later(self, after: timedelta, step: Callable[[], Awaitable[None]]) -> None:
+    def later(self, after: timedelta, step: Step) -> None:
         """See Desk."""
         self._steps.append((self.now() + after, step))
+
+    def when_done(self, thread: Future[Any], step: Step) -> None:
+        """See Desk. The step runs when the test next acts after that."""
+        self._threads[thread] = step
 
     def told(self, text: str) -> None:
         """See Desk. Pytest shows it if the test fails."""

@@ -7,9 +7,11 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Sequence
+from concurrent.futures import Future
 from dataclasses import dataclass
 from datetime import datetime, timedelta
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -23,9 +25,12 @@ from cluster.ids import DocumentId
 from cluster.session.failures import error_of
 from cluster.session.operations import Kind, Operation
 from cluster.web.development_node import DevelopmentNode
-from cluster.workers.attempts import Question, attempt, traceback_of
+from cluster.workers.attempts import Question, attempt
+from cluster.workers.calls import traceback_of
+from cluster.workers.desk import Step
 from cluster.workers.functions import Ask, Function
 from cluster.workers.in_memory import NodeDesk
+from cluster.workers.ledger import Ledger
 from cluster.workers.loading import forget, load, worker_files
 
 CONCURRENCY: Final = 50
@@ -53,9 +58,10 @@ class DevelopmentWorkers(NodeDesk):
         self._seen: dict[Path, int] = {}
         self._functions: dict[str, list[Function[..., Any]]] = {}
         self._work: dict[str, _Work] = {}
-        self._asked_by: dict[str, str] = {}
-        """The principals of the questions that functions work on."""
         self._tasks: set[asyncio.Task[None]] = set()
+        self._waiting: set[asyncio.Task[None]] = set()
+        """The steps that are not due yet. They do not count against CONCURRENCY."""
+        self.ledger = Ledger()
         self._random = random.Random()
 
     def look_at_files(self) -> None:
@@ -89,7 +95,6 @@ class DevelopmentWorkers(NodeDesk):
                     continue
                 work.again = None
                 work.count += 1
-                self._asked_by[asked.id] = who
                 ask = Ask(asked.id, document, EPOCH + timedelta(milliseconds=asked.due_ms), work.count)
                 self._begin(self._try(functions, Question(ask, msgspec.json.decode(asked.request), now - work.first)))
         self._work = {id: work for id, work in self._work.items() if id in open_ids or work.again is None}
@@ -98,12 +103,11 @@ class DevelopmentWorkers(NodeDesk):
         try:
             await attempt(functions, question, self)
         finally:
-            del self._asked_by[question.ask.id]
             work = self._work.get(question.ask.id)
             if work is not None and work.again is None:
                 work.again = self.now()
 
-    def _begin(self, step: Coroutine[Any, Any, None]) -> None:
+    def _begin(self, step: Awaitable[None]) -> None:
         task = asyncio.ensure_future(step)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -118,10 +122,9 @@ class DevelopmentWorkers(NodeDesk):
         """See Desk."""
         return self._random.random()
 
-    def submit(self, ask: Ask, payload: bytes) -> ClusterError | None:
+    def submit(self, who: str, ask: Ask, payload: bytes) -> ClusterError | None:
         """See NodeDesk."""
         place: DocumentId = ask.document
-        who = self._asked_by[ask.id]
         reply = self._node.ask(Operation(0, Kind.ANSWER.value, place.space, place.key, who, "", payload))
         self._changed()
         return None if reply.failure is None else error_of(reply.failure)
@@ -131,11 +134,19 @@ class DevelopmentWorkers(NodeDesk):
         if (work := self._work.get(ask.id)) is not None:
             work.again = self.now() + after
 
-    def later(self, after: timedelta, step: Callable[[], Awaitable[None]]) -> None:
+    def later(self, after: timedelta, step: Step) -> None:
         """See Desk."""
+        self._after(partial(asyncio.sleep, after.total_seconds()), step)
 
-        async def taken() -> None:
-            await asyncio.sleep(after.total_seconds())
-            await step()
+    def when_done(self, thread: Future[Any], step: Step) -> None:
+        """See Desk."""
+        self._after(partial(asyncio.wrap_future, thread), step)
 
-        self._begin(taken())
+    def _after(self, wait: Callable[[], Awaitable[object]], step: Step) -> None:
+        async def waited() -> None:
+            await wait()
+            self._begin(step())
+
+        task = asyncio.ensure_future(waited())
+        self._waiting.add(task)
+        task.add_done_callback(self._waiting.discard)

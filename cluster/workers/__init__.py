@@ -2,7 +2,11 @@
 
 functions.py   `worker` makes a function a worker; `Backoff` has the pauses between its attempts, `Final` ends them
 requests.py    which requests a function takes, and which of several functions takes one
-attempts.py    one attempt: calls the function, answers, and undoes what did not count
+attempts.py    one attempt: chooses and calls the function, and schedules the next attempt if it fails
+calls.py       calls a function with a timeout, in a thread unless it is `async`
+delivery.py    delivers the result to the document, or hands it to `undo`
+ledger.py      what a process remembers about the asks that it is working on
+desk.py        the interface to the source of asks
 in_memory.py   answers documents of a node in this process
 loading.py     finds the functions of a project
 

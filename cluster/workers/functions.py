@@ -109,7 +109,8 @@ class Function(Generic[P, R]):
         return f"<worker {self.name} for {self.principal}>"
 
     def undo(self, function: F) -> F:
-        """Call a function with (answer, request, ask) when an answer did not count: it came late, or the document refused it.
+        """Call a function with (answer, request, ask) when an answer did not count: it came late, could not be delivered, or
+        the document refused it.
 
         Also when there are no more attempts. Then the answer is None, and nobody knows what they have done: a request that
         timed out may have been carried out. Like the worker, it is called until it succeeds, and perhaps more than once.
@@ -147,7 +148,7 @@ def worker(
 
     retry: the pauses after attempts that raise something. within: the time for all attempts; None for as long as the document
     waits. Then, or when it raises Final, the question ends without an answer. timeout: the time for one attempt. After that an
-    `async` function is stopped, and somebody may get the question of another one again.
+    `async` function is stopped. Any other function is abandoned; if it returns later, its value is delivered or undone.
     Raises InvalidName, TypeError or ValueError.
     """
     if not isinstance(principal, str):

@@ -6,50 +6,45 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
+from datetime import datetime
 from typing import Protocol
 
 import msgspec
 
-from cluster.errors import AskClosed, ClusterError, HandlerRefused, InvalidPayload
+from cluster.errors import ClusterError
 from cluster.workers.functions import Ask
 
 
 class AnsweringDesk(Protocol):
     """The part of a `Desk` that answers."""
 
-    async def submitted(self, ask: Ask, payload: bytes) -> ClusterError | None:
-        """Send an answer in the name of who is asked. Returns the error with which it ended."""
+    async def submitted(self, who: str, ask: Ask, payload: bytes) -> ClusterError | None:
+        """Send an answer as the principal `who`. Returns the error with which it ended."""
         ...
 
-    async def answer(self, ask: Ask, answer: bytes) -> str:
+    async def answer(self, who: str, ask: Ask, answer: bytes, since: datetime) -> ClusterError | None:
         """See Desk."""
-        error = await self.submitted(ask, b'{"ask":%b,"value":%b}' % (msgspec.json.encode(ask.id), answer))
-        if isinstance(error, InvalidPayload):
-            raise error
-        if isinstance(error, HandlerRefused):
-            why = error.details.get("name") or error.message
-            await self.refuse(ask, why)
-            return why
-        if error is None or "kept" in error.details:  # a flow goes on with it later
-            return ""
-        return "the question was closed" if isinstance(error, AskClosed) else error.message
+        return await self.submitted(who, ask, b'{"ask":%b,"value":%b}' % (msgspec.json.encode(ask.id), answer))
 
-    async def refuse(self, ask: Ask, reason: str) -> bool:
+    async def refuse(self, who: str, ask: Ask, reason: str) -> ClusterError | None:
         """See Desk."""
-        error = await self.submitted(ask, msgspec.json.encode({"ask": ask.id, "refused": reason}))
-        return not isinstance(error, AskClosed)
+        return await self.submitted(who, ask, msgspec.json.encode({"ask": ask.id, "refused": reason}))
+
+    def finish(self, ask: Ask) -> None:
+        """See Desk. There are no leases in memory."""
+        return
 
 
 class NodeDesk(AnsweringDesk, Protocol):
     """The same, with a node that has the outcome at once."""
 
-    def submit(self, ask: Ask, payload: bytes) -> ClusterError | None:
+    def submit(self, who: str, ask: Ask, payload: bytes) -> ClusterError | None:
         """See `submitted`."""
         ...
 
-    async def submitted(self, ask: Ask, payload: bytes) -> ClusterError | None:
+    async def submitted(self, who: str, ask: Ask, payload: bytes) -> ClusterError | None:
         """See AnsweringDesk."""
-        return self.submit(ask, payload)
+        return self.submit(who, ask, payload)
 
 
 def run_to_end(step: Awaitable[None], loop: Callable[[], asyncio.AbstractEventLoop]) -> None:

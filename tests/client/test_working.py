@@ -13,10 +13,30 @@ from cluster.client.working import Working, _Desk
 from cluster.errors import Applied, AskClosed, ClusterError, DocumentDeleted, HandlerRefused, OutcomeUnknown, Unavailable
 from cluster.ids import DocumentId
 from cluster.v1 import documents_pb2 as wire
+from cluster.workers.attempts import Question, attempt
 from cluster.workers.functions import Ask, Function, worker
 
 ASK = Ask("7", DocumentId("shop", "main"), datetime(2030, 1, 1, tzinfo=UTC), 1)
 FORGOTTEN = OutcomeUnknown("the answer is forgotten", key="k")
+
+
+async def outcome(client: Any, clock_ms: Any = lambda: 0, *, fails: bool = False) -> tuple[list[str | None], bool]:
+    """Run one last attempt. Returns the values that were undone, and whether the worker reported an unknown outcome."""
+    told: list[str] = []
+    undone: list[str | None] = []
+
+    @worker("payments@acme", within=timedelta(milliseconds=1))
+    async def charge(cents: int) -> str:
+        if fails:
+            raise ConnectionError
+        return "receipt"
+
+    @charge.undo
+    async def refund(receipt: str | None, cents: int, ask: Ask) -> None:
+        undone.append(receipt)
+
+    await attempt([charge], Question(ASK, 5), _Desk(Working(1, told.append, clock_ms), client, "shop", []))
+    return undone, any(text.startswith("it is unknown whether") for text in told)
 
 
 class Forgetful:
@@ -49,16 +69,16 @@ class Forgetful:
 async def test_a_question_that_is_open_still_is_answered_under_another_key(
     then: ClusterError | None, why: str, unknown: bool
 ) -> None:
-    told: list[str] = []
     client = Forgetful(then)
-    assert await _Desk(Working(1, told.append), client, "shop", []).answer(ASK, b'"receipt"') == why
+    assert await outcome(client) == (["receipt"] if why else [], unknown)
     assert client.reasons == ([why] if why else [])
-    assert ["nobody knows" in text for text in told] == ([True] if unknown else [])
 
 
 async def test_a_forgotten_refusal_is_not_taken_for_the_end_of_the_question() -> None:
     """What the function did would be undone, though another answer may count."""
-    assert not await _Desk(Working(1, print), Forgetful(None), "shop", []).refuse(ASK, "no answer")
+    client = Forgetful(None)
+    assert await outcome(client, fails=True) == ([], False)
+    assert client.reasons == ["no answer after 1 attempts"]
 
 
 class CutOff:
@@ -84,11 +104,8 @@ async def test_an_answer_that_may_count_is_not_undone_when_its_key_is_too_old(
     away_ms: int, applied: Applied, undone: bool
 ) -> None:
     """After five minutes the key may be new again. The repeat found the question closed by its own answer, which was undone."""
-    told: list[str] = []
     client = CutOff(away_ms, applied)
-    why = await _Desk(Working(1, told.append, lambda: client.now_ms), client, "shop", []).answer(ASK, b'"receipt"')
-    assert why == ("the question was closed" if undone else "")
-    assert ["nobody knows" in text for text in told] == ([] if undone else [True])
+    assert await outcome(client, lambda: client.now_ms) == (["receipt"] if undone else [], not undone)
 
 
 class Deleted:

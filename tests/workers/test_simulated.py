@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 from collections.abc import Callable
 from datetime import timedelta
 from itertools import pairwise
@@ -169,6 +170,71 @@ def test_an_answer_that_comes_late_or_is_refused_is_undone_until_that_succeeds()
     assert undone == ["60", "3"]
 
 
+@pytest.mark.parametrize(
+    ("answer", "cause"),
+    [(object(), "has no JSON form"), ({"id": 17}, "the answer that paid takes"), (Receipt("x" * 1_100_000), "bytes")],
+    ids=["no JSON form", "wrong type", "too large"],
+)
+def test_an_answer_that_cannot_be_delivered_ends_the_question_and_is_undone_with_its_value(answer: Any, cause: str) -> None:
+    runs, undone = [], []
+
+    @worker(PAYMENTS)
+    async def charge(order: Order, ask: Ask) -> Any:
+        runs.append(ask.attempt)
+        if len(runs) > 1:
+            raise Final("it ran again")
+        return answer
+
+    @charge.undo
+    async def refund(receipt: Any, order: Order, ask: Ask) -> None:
+        undone.append(receipt)
+
+    shop = Shop.simulate()
+    shop.workers(charge)
+    shop.visitor("ann@acme").buy(cents=5)
+    (heard,) = shop.state["log"]
+    assert heard.startswith("unpaid: the answer could not be delivered: ")
+    assert cause in heard
+    shop.advance(timedelta(hours=2))
+    assert runs == [1]
+    assert [each is answer for each in undone] == [True]
+
+
+@pytest.mark.parametrize(
+    ("second", "log", "refunds"),
+    [(None, ["first"], []), ("first", ["first"], []), ("second", ["second"], ["first"])],
+    ids=["the question is still open", "an equal answer counts", "another answer counts"],
+)
+def test_the_value_of_a_thread_that_returns_after_its_timeout_is_consumed_or_undone(
+    second: str | None, log: list[str], refunds: list[str]
+) -> None:
+    hanging, go_on, undone = [], threading.Event(), []
+
+    @worker(PAYMENTS, timeout=timedelta(milliseconds=1), retry=Backoff(first=60, most=60))
+    def charge(order: Order, ask: Ask) -> Receipt:
+        if ask.attempt > 1:
+            return Receipt(second)
+        hanging.append(threading.current_thread())
+        go_on.wait()
+        return Receipt("first")
+
+    @charge.undo
+    async def refund(receipt: Receipt, order: Order, ask: Ask) -> None:
+        undone.append(receipt.number)
+
+    shop = Shop.simulate()
+    shop.workers(charge)
+    shop.visitor("ann@acme").buy(cents=5)
+    assert shop.state["log"] == []
+    charge.timeout = timedelta(minutes=5)
+    if second is not None:
+        shop.advance(timedelta(minutes=1))
+    go_on.set()
+    hanging[0].join()
+    shop.advance(timedelta(seconds=1))
+    assert (shop.state["log"], undone) == (log, refunds)
+
+
 def test_functions_sleep_by_the_time_of_the_document(capsys: pytest.CaptureFixture[str]) -> None:
     pauses_s = {1: 100, 2: 1_000}
 
@@ -203,6 +269,6 @@ def test_a_wrong_answer_and_a_request_of_no_type_are_told(capsys: pytest.Capture
     shop = Shop.simulate()
     shop.workers(charge)
     shop.visitor("ann@acme").buy(cents=5)
-    assert "InvalidPayload: the answer that paid takes" in capsys.readouterr().out
+    assert "could not be delivered: the answer that paid takes" in capsys.readouterr().out
     shop.visitor("ann@acme").send_off()
     assert "no function takes what shop/document asks: {'to': 'ann@acme'}" in capsys.readouterr().out

@@ -1,0 +1,98 @@
+"""Calls an author's function with a timeout.
+
+Python cannot stop a thread. So a synchronous function that exceeds its timeout is abandoned: the caller continues, and can
+still collect the result.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import importlib
+import inspect
+import os
+import threading
+import traceback
+from collections.abc import Callable
+from concurrent.futures import Future
+from datetime import timedelta
+from functools import partial
+from pathlib import Path
+from types import TracebackType
+from typing import Any, Final, NamedTuple
+
+_PACKAGE: Final = str(Path(__file__).parents[1]) + os.sep
+_NOT_THE_AUTHORS: Final = (_PACKAGE, asyncio.__file__.rpartition(os.sep)[0], importlib.__file__, "<frozen")
+
+
+class Ended(NamedTuple):
+    """The result of a thread. error: what the function raised; None if it returned `value`."""
+
+    value: Any = None
+    error: BaseException | None = None
+
+
+class Abandoned(TimeoutError):
+    """A synchronous function has exceeded its timeout. thread: completes if the function ever ends."""
+
+    def __init__(self, message: str, thread: Future[Ended]) -> None:
+        super().__init__(message)
+        self.thread = thread
+
+
+async def call(function: Callable[..., Any], arguments: tuple[Any, ...], limit: timedelta) -> Any:
+    """Call an author's function, in a thread unless it is `async`. Raises what it raises, or TimeoutError."""
+    limit_s = limit.total_seconds()
+    cause = f"after {limit_s:g} s, by `timeout` or the end of the question"
+    try:
+        if not inspect.iscoroutinefunction(function):
+            thread = _start(partial(function, *arguments))
+            waiting = asyncio.wrap_future(thread)
+            try:
+                await asyncio.wait([waiting], timeout=limit_s)
+            finally:
+                waiting.cancel()
+            if not thread.done():
+                raise Abandoned(f"gave up {cause}; the thread cannot be stopped", thread)
+            value, error = thread.result()
+            if error is not None:
+                raise error
+            return value
+        try:
+            async with asyncio.timeout(limit_s) as attempt:
+                return await function(*arguments)
+        except TimeoutError as error:
+            if attempt.expired():
+                raise TimeoutError(f"stopped {cause}") from error
+            raise
+    except SystemExit as error:
+        raise RuntimeError(f"the function wanted to end the process: {error!r}") from error
+    except asyncio.CancelledError as error:
+        task = asyncio.current_task()
+        if task is None or task.cancelling():
+            raise
+        raise RuntimeError("something that the function waited for was cancelled") from error
+
+
+def _start(function: Callable[[], Any]) -> Future[Ended]:
+    """Run a function in a daemon thread, which does not keep the process from exiting."""
+    thread: Future[Ended] = Future()
+    thread.set_running_or_notify_cancel()
+
+    def run() -> None:
+        try:
+            ended = Ended(function())
+        except BaseException as error:  # `call` raises it
+            ended = Ended(error=error)
+        thread.set_result(ended)
+
+    threading.Thread(target=contextvars.copy_context().run, args=(run,), daemon=True).start()
+    return thread
+
+
+def traceback_of(error: BaseException) -> str:
+    """The traceback from the author's first line on. Without such a line, only what is wrong."""
+    frames: TracebackType | None = error.__traceback__
+    while frames is not None and frames.tb_frame.f_code.co_filename.startswith(_NOT_THE_AUTHORS):
+        frames = frames.tb_next
+    return "".join(traceback.format_exception(type(error), error, frames)).rstrip()
