@@ -2,7 +2,6 @@
 
 mutant.py          a planted bug, and the patch that plants it
 reach.py           the seeds in which a bug can show
-disaster_reach.py  the same for the seeds with disasters
 meant.py           the checkers that are meant to find it
 hunt.py            runs seeds with a bug planted until a checker reports it
 results.py         keeps results in a file, and prints them as a table

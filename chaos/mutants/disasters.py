@@ -1,4 +1,4 @@
-"""Planted bugs that only disasters show. Each names the checker that must find it."""
+"""Planted bugs that only disasters show. Each names its episode, and the checker that must find it there."""
 
 from __future__ import annotations
 
@@ -7,18 +7,47 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from chaos.mutants.disaster_reach import ALL_HALT, ARCHIVE_EXCHANGED
 from chaos.mutants.mutant import Patch, collector
-from cluster.errors import ApplyHalted
+from chaos.mutants.reach import Reach
+from chaos.sim.batch import SCRIPTED
+from cluster.errors import ApplyHalted, LossIncomplete
+from cluster.ids import LogIndex, ReplicaId, ShardId
+from cluster.overview import recovery
+from cluster.placement import recovery_ranges
+from cluster.placement.recovery_sources import Sources
 from cluster.pump.archiving.archiver import Archiver
+from cluster.pump.archiving.identity import ArchiveIdentity
+from cluster.pump.archiving.lost_code import LostCode
+from cluster.pump.replicas import halts
+from cluster.raft.lineage import Lineage
+from cluster.restore import consistency, past
+from cluster.restore.cut import Cut
 from cluster.shard.apply.applier import Applier
 from cluster.shard.archived import LogHold
+from cluster.shard.messages.halts import Progress
+from cluster.shard.messages.turn import Turn
 from cluster.shard.replica import ShardReplica
+from cluster.shard.system import recoveries
 
 MUTANTS, mutant = collector()
 
 
-@mutant("a halt does not name its command, so the operator cannot isolate it", ALL_HALT, checker="repairs")
+def _in(episode: str) -> Reach:
+    return Reach(f"episode {episode}", lambda scenario: True, SCRIPTED[episode])
+
+
+# -- halts -------------------------------------------------------------------------------------------------------------------
+
+
+@mutant("an isolation assumes that a silent replica has not applied the command", _in("applied-on-lost-node"), checker="losses")
+def isolation_overrules_a_replica(patch: Patch) -> None:
+    def survey(halt: halts._Halt, now_ms: float) -> dict[ReplicaId, Progress]:
+        return {member: Progress.PROMISED if known is None else known for member, known in before(halt, now_ms).items()}
+
+    before = patch.set(halts._Halt, "survey", survey)
+
+
+@mutant("a halt does not name its command, so the operator cannot isolate it", _in("all-replicas-halt"), checker="repairs")
 def halt_without_a_remedy(patch: Patch) -> None:
     def apply(applier: Applier, *arguments: Any, **options: Any) -> Any:
         try:
@@ -29,9 +58,125 @@ def halt_without_a_remedy(patch: Patch) -> None:
     before = patch.set(Applier, "apply", apply)
 
 
-@mutant("a shard assumes that a new archive has what it shipped to the old one", ARCHIVE_EXCHANGED, checker="archives")
+@mutant("a replica that halts within an entry saves its documents", _in("halt-within-entry"), checker="states")
+def half_an_entry_saved(patch: Patch) -> None:
+    def apply(applier: Applier, index: LogIndex, payload: bytes, origins: Any, turn: Turn, *more: Any) -> Any:
+        unsaved = list(applier._cache.unsaved.values())
+        try:
+            return before(applier, index, payload, origins, turn, *more)
+        except ApplyHalted:
+            for live in unsaved:
+                applier._cache.save(live, turn.batch)
+            raise
+
+    before = patch.set(Applier, "apply", apply)
+
+
+# -- recoveries --------------------------------------------------------------------------------------------------------------
+
+
+@mutant("a recovery counts a replica that has stopped voting towards the quorum", _in("silent-voter"), checker="repairs")
+def silent_voter_counts(patch: Patch) -> None:
+    def has_quorum(sources: Sources, shard: ShardId) -> bool:
+        try:
+            return bool(before(sources, shard))
+        except LossIncomplete:
+            return True
+
+    before = patch.set(Sources, "has_quorum", has_quorum)
+
+
+@mutant("a survivor from before a split keeps the range of the new shard", _in("missed-split"), checker="owners")
+def survivor_cedes_nothing(patch: Patch) -> None:
+    patch.set(recovery_ranges._Walk, "_cede", lambda walk, child, at, *, creates: None)
+
+
+@mutant("after a recovery, a split reuses the id of a shard that was lost", _in("lost-split"), checker="meanings")
+def shard_id_reused(patch: Patch) -> None:
+    def above(now: Any, request: recoveries.Recover) -> Any:
+        return before(now, replace(request, next_shard=0))
+
+    before = patch.set(recoveries, "_above", above)
+
+
+@mutant("code that only lost nodes had is not fetched from the archive", _in("lost-code"), checker="repairs")
+def lost_code_not_fetched(patch: Patch) -> None:
+    patch.set(LostCode, "tick", lambda part, now_ms: None)
+
+
+@mutant("a recovery ignores survivors that cannot serve, however much they have", _in("unwell-survivor"), checker="losses")
+def unwell_survivor_ignored(patch: Patch) -> None:
+    def replicas(sources: Sources, shard: ShardId) -> Any:
+        return {node: replica for node, replica in before(sources, shard).items() if not replica.unwell}
+
+    before = patch.set(Sources, "replicas", replicas)
+
+
+@mutant("a recovery silently stops at a damaged object of the archive", _in("damaged-log-object"), checker="losses")
+def damaged_object_ends_the_log(patch: Patch) -> None:
+    patch.set(recovery, "_check_reaches_end", lambda *arguments: None)
+
+
+@mutant("the archive replaces a survivor that has the last copy of another range", _in("named-shard"), checker="losses")
+def unnamed_range_stranded(patch: Patch) -> None:
+    def best(sources: Sources, shard: ShardId, start: int, **options: Any) -> Any:
+        return before(sources, shard, start, **{**options, "loads": True})
+
+    before = patch.set(Sources, "best", best)
+
+
+@mutant("a range is given up while a recovered shard has yet to split it off", _in("pending-cession"), checker="losses")
+def pending_cession_given_up(patch: Patch) -> None:
+    def skip(walk: recovery_ranges._Walk, shard: ShardId, at: int) -> Any:
+        end = before(walk, shard, at)
+        walk._furthest = 0, shard
+        return end
+
+    def plan(walk: recovery_ranges._Walk) -> Any:
+        planned = walked(walk)
+        walk.sourceless.clear()  # the check for last copies would refuse the plan too
+        return planned
+
+    before = patch.set(recovery_ranges._Walk, "_skip", skip)
+    walked = patch.set(recovery_ranges._Walk, "plan", plan)
+
+
+# -- restores and the archive ------------------------------------------------------------------------------------------------
+
+
+@mutant(
+    "new lines are numbered by counting, so a lost line's epochs are reused", _in("unarchived-recovery"), checker="meanings"
+)
+def lines_counted(patch: Patch) -> None:
+    def forked(lineage: Lineage, index: LogIndex, line: int = 0) -> Any:
+        return before(lineage, index)
+
+    before = patch.set(Lineage, "forked", forked)
+
+
+@mutant("a restore fills a gap with entries that a recovery abandoned", _in("gap-after-recovery"), checker="states")
+def abandoned_entries_restored(patch: Patch) -> None:
+    patch.set(past, "is_inherited", lambda lineage, index: bool(lineage.forks))
+
+
+@mutant("a restore ends each shard at its newest archived entry", _in("payment-in-flight"), checker="states")
+def restore_without_a_cut(patch: Patch) -> None:
+    patch.set(consistency, "newest_cut", lambda logs, read: Cut({log.shard: log.last for log in logs}, {}))
+
+
+@mutant("a shard assumes that a new archive has what it shipped to the old one", _in("archive-replaced"), checker="archives")
 def new_archive_counts_as_complete(patch: Patch) -> None:
     def start_over(archiver: Archiver, replica: ShardReplica, hold: LogHold, now_ms: float) -> None:
         archiver._note(replica, hold, replace(hold.archived, archive=archiver.identity.id), math.inf)
 
     patch.set(Archiver, "_start_over", start_over)
+
+
+@mutant("a running node never checks whether its archive was emptied", _in("archive-emptied"), checker="archives")
+def emptied_archive_not_noticed(patch: Patch) -> None:
+    def answered(identity: ArchiveIdentity, found: bytes | Exception, now_ms: float) -> None:
+        before(identity, found, now_ms)
+        if identity.id:
+            identity.deadline_ms = math.inf
+
+    before = patch.set(ArchiveIdentity, "_answered", answered)

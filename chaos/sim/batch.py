@@ -8,10 +8,12 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wait
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import islice
 
 from chaos.sim.coverage import DISASTER_MARKS, MARKS
-from chaos.sim.disasters.draw import draw_disasters
+from chaos.sim.disasters.draw import draw_disasters, draw_episode
+from chaos.sim.disasters.episodes import EPISODES
 from chaos.sim.run import Outcome, run
 from chaos.sim.scenario import Scenario, draw
 
@@ -42,6 +44,8 @@ class Suite:
 
 ORDINARY = Suite(draw, "", tuple(MARKS))
 DISASTERS = Suite(draw_disasters, "--disasters", DISASTER_MARKS)
+SCRIPTED = {name: Suite(partial(draw_episode, name), f"--episode {name}", ("episodes",)) for name in EPISODES}
+"""The suite of each episode, by its name."""
 
 
 @dataclass(slots=True)

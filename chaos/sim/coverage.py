@@ -166,6 +166,7 @@ MARKS |= {f"site_{name}": f"done at an odd moment: {name.replace('_', ' ')}" for
 """What a sweep should meet: the name of each mark and its meaning. A run may also count other refusals: told_ and the reason.
 """
 DISASTER_MARKS = (
+    "episodes",
     "majorities_lost",
     "lost_nodes_returned",
     "recoveries",
@@ -178,7 +179,7 @@ DISASTER_MARKS = (
     "clusters_lost",
     "restores",
 )
-"""The marks of runs with disasters. Their episodes, operator and checkers count them."""
+"""The marks of runs with disasters. Their disasters, operator and checkers count them."""
 
 
 class Coverage(Checker):

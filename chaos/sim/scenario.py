@@ -278,7 +278,7 @@ def draw(seed: int, story: StoryPlan | None = None) -> Scenario:
     clients = streams.named("clients").randint(2, 4)
     limits = draw_limits(streams, clients=clients, leased=LEASED.get(theme, LEASES))
     if story is not None:
-        limits = _resized(limits, NODES_AT_START[story.story])
+        limits = resized(limits, NODES_AT_START[story.story])
     names = node_names(limits.nodes)
     drawn = draw_faults(streams, names, clients, theme, steady=limits.lease_reads)
     pauses_ms = tuple(map(_pause_around, filter(_is_leader_cut, drawn))) if theme is Theme.LEASES else ()
@@ -378,7 +378,7 @@ def draw_authored(seed: int, plan: AuthoredPlan) -> Scenario:
     return Scenario(seed, limits, actors, faults, (), errands, splits_ms=draw_splits(streams), authored=plan)
 
 
-def _resized(limits: Limits, nodes: int) -> Limits:
+def resized(limits: Limits, nodes: int) -> Limits:
     """Fit limits to a cluster that starts with this many nodes. Where machines leave, no leader may stay faulty as well."""
     drift, skew_ms = [(rates * nodes)[:nodes] for rates in (limits.drift, limits.skew_ms)]
     return replace(limits, nodes=nodes, drift=drift, skew_ms=skew_ms, replication_factor=3, leader_fault=None)

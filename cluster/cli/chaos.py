@@ -25,6 +25,9 @@ Jobs = Annotated[int, typer.Option("--jobs", help="Processes to use.", min=1, ma
 Disasters = Annotated[
     bool, typer.Option("--disasters", help="Use the seeds with disasters, which a simulated operator repairs.")
 ]
+Episode = Annotated[
+    str, typer.Option("--episode", help="Use one scripted disaster, such as lost-code. Seeds vary its timing.", metavar="NAME")
+]
 
 
 @command
@@ -42,6 +45,7 @@ def sim(
     ] = False,
     jobs: Jobs = 2,
     disasters: Disasters = False,
+    episode: Episode = "",
 ) -> Exit:
     """Simulate clusters under faults, and check their promises.
 
@@ -50,17 +54,19 @@ def sim(
     replicas must be equal. The same seed on the same commit always gives the same run.
 
     With --disasters a majority or the whole cluster is destroyed, a command halts replicas, or the archive is replaced. A
-    simulated operator follows `moot status`, and no repair may lose more than it announces.
+    simulated operator follows `moot status`, and no repair may lose more than it announces. --episode runs one short, scripted
+    disaster instead of random ones.
 
     With FILE::CLASS the users and the checks are those of a chaos test of your own document. What fails is reduced to the few
     faults and steps that it needs, and the command that repeats only these is printed.
 
-    Exit codes: 0 all checks passed. 1 a seed failed; the command that repeats it is printed. 2 there is no such test.
+    Exit codes: 0 all checks passed. 1 a seed failed; the command that repeats it is printed. 2 no such test or episode.
 
     Example: moot chaos sim --seeds 200 --jobs 2; moot chaos sim --seed 42; moot chaos sim test_cards.py::Table
     """
-    if test and disasters:
-        raise WrongUsage("--disasters has its own workload and cannot run an author's test", next_step="leave one of them out")
+    if test and (disasters or episode):
+        option = "--episode" if episode else "--disasters"
+        raise WrongUsage(f"{option} has its own workload and cannot run an author's test", next_step="leave one of them out")
     if test:
         from cluster.cli.chaos_authored import run_again, run_test
 
@@ -70,7 +76,7 @@ def sim(
             return run_test(test, range(first, first + seeds) if seed is None else range(seed, seed + 1), jobs)
     if only or debug:
         raise WrongUsage("--only and --pdb repeat one run of an author's test", next_step="add FILE::CLASS and --seed")
-    suite = _suite(disasters=disasters)
+    suite = _suite(episode, disasters=disasters)
     if seed is not None:
         return _one(seed, suite)
     from chaos.sim.batch import sweep
@@ -97,10 +103,14 @@ def sim(
     return Exit.NO if totals.failures else Exit.DONE
 
 
-def _suite(*, disasters: bool) -> Suite:
-    from chaos.sim.batch import DISASTERS, ORDINARY
+def _suite(episode: str, *, disasters: bool) -> Suite:
+    from chaos.sim.batch import DISASTERS, ORDINARY, SCRIPTED
 
-    return DISASTERS if disasters else ORDINARY
+    if not episode:
+        return DISASTERS if disasters else ORDINARY
+    if episode not in SCRIPTED:
+        raise WrongUsage(f"there is no episode {episode!r}", next_step=f"choose one of {', '.join(sorted(SCRIPTED))}")
+    return SCRIPTED[episode]
 
 
 def _one(seed: int, suite: Suite) -> Exit:
@@ -150,6 +160,7 @@ def shrink(
     runs: Annotated[int, typer.Option("--runs", help="How many runs to use at most.", min=1)] = 400,
     mutant: Annotated[str, typer.Option("--mutant", help="Add this known bug first; see moot chaos mutants.")] = "",
     disasters: Disasters = False,
+    episode: Episode = "",
 ) -> None:
     """Reduce a failing seed to the few faults and calls that it needs to fail.
 
@@ -167,7 +178,7 @@ def shrink(
 
     if mutant and mutant not in MUTANTS:
         raise WrongUsage(f"there is no mutant {mutant!r}", next_step="moot chaos mutants")
-    suite = MUTANTS[mutant].reach.suite if mutant and not disasters else _suite(disasters=disasters)
+    suite = MUTANTS[mutant].reach.suite if mutant and not (disasters or episode) else _suite(episode, disasters=disasters)
     scenario = suite.draw(seed)
     with MUTANTS[mutant].planted() if mutant else nullcontext(), progress("runs", runs) as advance:
         try:

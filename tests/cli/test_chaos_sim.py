@@ -58,7 +58,28 @@ def test_shrink_removes_the_disasters_that_a_failure_does_not_need(halts_fail, t
     assert [each.partition("(")[0] for each in small["disasters"]] == ["CommandHalts"]
 
 
-def test_disasters_are_refused_for_the_test_of_an_author(tmp_path):
-    refused = called("chaos", "sim", "test_cards.py::Table", "--disasters", "--json", cwd=tmp_path)
+def test_a_failing_episode_is_reported_with_the_commands_that_repeat_it(monkeypatch, tmp_path):
+    def run(scenario):
+        (disaster,) = scenario.disasters.disasters
+        return Outcome(scenario.seed, f"broken in {disaster.episode}", "repairs", 100, 1000.0, 0.0, "", faults={}, marks={})
+
+    monkeypatch.setattr("chaos.sim.batch.run", run)
+    shown = called("chaos", "sim", "--episode", "lost-code", "--seeds", "1", "--jobs", "1", cwd=tmp_path)
+    assert shown.code == 1
+    assert "broken in lost-code" in shown.out
+    assert "replay: moot chaos sim --seed 1 --episode lost-code\n" in shown.out
+
+
+@pytest.mark.parametrize("command", [("sim",), ("shrink", "1")])
+def test_an_unknown_episode_is_refused_with_the_known_ones(command, tmp_path):
+    refused = called("chaos", *command, "--episode", "flood", cwd=tmp_path)
     assert refused.code == 2
-    assert "--disasters" in refused.json["error"]["message"]
+    assert "there is no episode 'flood'" in refused.err
+    assert "lost-code" in refused.err
+
+
+@pytest.mark.parametrize("option", [("--disasters",), ("--episode", "lost-code")])
+def test_disasters_are_refused_for_the_test_of_an_author(option, tmp_path):
+    refused = called("chaos", "sim", "test_cards.py::Table", *option, "--json", cwd=tmp_path)
+    assert refused.code == 2
+    assert option[0] in refused.json["error"]["message"]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import pairwise
 from typing import TYPE_CHECKING
 
 from chaos.checkers.checker import Checker
@@ -30,21 +31,33 @@ class Owners(Checker):
             if start != replica.shard.start:
                 raise Violation("meanings", f"shard {shard} began at {start:08x}, and now begins at {replica.shard.start:08x}")
 
+    def overlap(self) -> Violation | None:
+        """Two shards that serve the same hash. Unlike a hole, that is wrong even while a shard has no leader."""
+        for ((_, end), shard), ((start, _), other) in pairwise(self._served()):
+            if start < end and shard != other:
+                return Violation("owners", f"shards {shard} and {other} both serve {start:08x}")
+        return None
+
     def unsettled(self) -> Violation | None:
         """What is wrong with the ranges of the leaders, or with a node's shard map. A split excuses that briefly."""
-        nodes = [node for node in self.world.machines.existing if node.up]
-        served: list[tuple[Interval, ShardId]] = sorted(
-            (replica.cache.interval, shard)
-            for node in nodes
-            for shard, replica in node.pump.replicas.items()
-            if shard != SYSTEM_SHARD and replica.serves
-        )
+        served = self._served()
         shown = ", ".join(f"shard {shard} {start:08x}-{end:08x}" for (start, end), shard in served)
         if [start for (start, _), _ in served] + [HASH_SPACE] != [0] + [end for (_, end), _ in served]:
             return Violation("owners", f"the ranges of the leaders overlap or have a hole: {shown}")
-        for node in nodes:
+        for node in self._running():
             if [((each.start, each.end), each.shard) for each in node.pump.router.map.shards[1:]] != served:
                 return Violation(
                     "owners", f"the leaders serve {shown}, and {node.name} has the map {node.pump.router.map.shards}"
                 )
         return None
+
+    def _running(self) -> list[SimulatedNode]:
+        return [node for node in self.world.machines.existing if node.up]
+
+    def _served(self) -> list[tuple[Interval, ShardId]]:
+        return sorted(
+            (replica.cache.interval, shard)
+            for node in self._running()
+            for shard, replica in node.pump.replicas.items()
+            if shard != SYSTEM_SHARD and replica.serves
+        )

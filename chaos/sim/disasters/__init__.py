@@ -9,7 +9,9 @@ run.py         the phases of a run
 world.py       the world, and nodes that a command can halt
 machines.py    machines that join, are destroyed, or are restored from the archive
 admin.py       AdminService of a node, and the operator's connection to it
-episodes.py    carries out the disasters
+strikes.py     carries out the random disasters
+episodes.py    scripted disasters, by name
+stage.py       the steps from which episodes are written
 traffic.py     clients, splits, moves and deployments
 operator.py    follows the recommendations of `moot status`
 

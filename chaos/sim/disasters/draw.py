@@ -1,4 +1,4 @@
-"""Draws the scenario of a seed with disasters."""
+"""Draws the scenario of a seed with disasters, or of one episode."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import random
 from dataclasses import replace
 
 from chaos.sim import faults
+from chaos.sim.disasters.episodes import EPISODES
 from chaos.sim.disasters.plan import (
     ArchiveExchanged,
     Change,
@@ -14,30 +15,91 @@ from chaos.sim.disasters.plan import (
     DisasterPlan,
     EverythingLost,
     MajorityLost,
+    Scripted,
 )
 from chaos.sim.fault_plan import Theme, draw_faults
 from chaos.sim.randomness import Streams
-from chaos.sim.scenario import Scenario, draw_limits, node_names
+from chaos.sim.scenario import Limits, Scenario, draw_limits, node_names, resized
 from chaos.sim.store import ArchivePlan
 from cluster.documents.runtime import Settings
 from cluster.placement.rules import PlacementRules
 from cluster.pump.archiving.config import ArchiveConfig
 from cluster.pump.snapshot.sender import CHUNK_BYTES
+from cluster.shard.model.entries import COMMANDS_MAX
 
 ARCHIVED = 0.8
 """Share of the seeds with an archive."""
+SCRIPTED = 0.2
+"""Share of the seeds that begin with an episode."""
 FAULTY = 0.4
-"""Share of the seeds that also have ordinary faults."""
+"""Share of the other seeds that also have ordinary faults."""
 ORDINARY = (faults.Crash, faults.LeaderCrash, faults.PowerLoss, faults.Pause, faults.Partition, faults.Slow, faults.Break)
 """Faults that end by themselves and destroy no synced data."""
+RULES = PlacementRules(dead_after_ms=1_500.0, warm_up_ms=1_000.0, balance_after_ms=60_000.0, away_share_max=0.4)
+EPISODE_DEAD_AFTER_MS = 8_000.0
+"""The placement controller must not replace a replica while an episode keeps it partitioned."""
+EPISODE_REPAIR_MS = 15_000.0
 
 
 def draw_disasters(seed: int) -> Scenario:
     """The scenario of a seed."""
     streams = Streams(seed)
     source = streams.named("disasters")
-    limits = draw_limits(streams, clients=1, leased=0.0)
+    limits = _draw_limits(streams, source)
+    archive = _draw_archive(source) if source.random() < ARCHIVED else None
+    disasters = [_draw_disaster(source, archived=archive is not None) for _ in range(source.choice((1, 2, 2, 3)))]
+    disasters[0] = replace(disasters[0], interrupts=False, after_ms=round(source.uniform(300, 2_000)))
+    plan = DisasterPlan(tuple(disasters), RULES, source.random() < 0.7, source.choice((0.0, 0.0, 0.15)))
+    drawn = draw_faults(streams, node_names(limits.nodes), 1, Theme.MIXED, steady=False) if source.random() < FAULTY else ()
+    ordinary = tuple(fault for fault in drawn if isinstance(fault, ORDINARY))
+    scenario = Scenario(seed, limits, 0, ordinary, (), archive=archive, disasters=plan)
+    source = streams.named("scripted")
+    if source.random() >= SCRIPTED:
+        return scenario
+    episode = source.choice(sorted(EPISODES))
+    later = [_draw_disaster(source, archived=EPISODES[episode].archive is not None) for _ in range(source.choice((0, 1)))]
+    return _with_episode(scenario, episode, replace(plan, disasters=tuple(later)))
+
+
+def draw_episode(episode: str, seed: int) -> Scenario:
+    """The scenario of one episode and nothing else. The seed varies only the timing."""
     limits = replace(
+        _draw_limits(Streams(0), random.Random(0)),
+        append_bytes_max=1 << 20,
+        window_appends=4,
+        tail_bytes_max=1 << 20,
+        every_entries=16,
+        kept_entries=8,
+        lagging_entries=8,
+        cache_bytes_max=1 << 20,
+        drift=(1.0,),
+        skew_ms=(0.0,),
+        sync_ms=0.0,
+        checkpoints=True,
+        commands_max=COMMANDS_MAX,
+        snapshot_chunk_bytes=CHUNK_BYTES,
+    )
+    plan = DisasterPlan((), RULES, uses_archive=True, impatience=0.0, busy=False, repair_ms=EPISODE_REPAIR_MS)
+    return _with_episode(Scenario(seed, limits, 0, (), (), sites=False), episode, plan)
+
+
+def _with_episode(scenario: Scenario, name: str, plan: DisasterPlan) -> Scenario:
+    """A scenario with the cluster that an episode needs, and with the episode before the disasters of `plan`."""
+    episode = EPISODES[name]
+    archive = None if episode.archive is None else ArchivePlan(episode.archive, 1.0, 0.0, (), restored=False, outlived=False)
+    plan = replace(
+        plan,
+        disasters=(Scripted(after_ms=0.0, episode=name), *plan.disasters),
+        rules=replace(plan.rules, dead_after_ms=EPISODE_DEAD_AFTER_MS),
+        uses_archive=episode.uses_archive,
+    )
+    limits = replace(resized(scenario.limits, episode.nodes), shards=episode.shards)
+    return replace(scenario, limits=limits, faults=(), archive=archive, disasters=plan)
+
+
+def _draw_limits(streams: Streams, source: random.Random) -> Limits:
+    limits = draw_limits(streams, clients=1, leased=0.0)
+    return replace(
         limits,
         skew_ms=tuple(skew_ms / 10 for skew_ms in limits.skew_ms),  # a node whose clock is off by seconds cannot join
         shards=source.choice((1, 2, 2)),
@@ -51,14 +113,6 @@ def draw_disasters(seed: int) -> Scenario:
         invariants_checked=False,
         leader_fault=None,
     )
-    archive = _draw_archive(source) if source.random() < ARCHIVED else None
-    disasters = [_draw_disaster(source, archived=archive is not None) for _ in range(source.choice((1, 2, 2, 3)))]
-    disasters[0] = replace(disasters[0], interrupts=False, after_ms=round(source.uniform(300, 2_000)))
-    rules = PlacementRules(dead_after_ms=1_500.0, warm_up_ms=1_000.0, balance_after_ms=60_000.0, away_share_max=0.4)
-    plan = DisasterPlan(tuple(disasters), rules, source.random() < 0.7, source.choice((0.0, 0.0, 0.15)))
-    drawn = draw_faults(streams, node_names(limits.nodes), 1, Theme.MIXED, steady=False) if source.random() < FAULTY else ()
-    ordinary = tuple(fault for fault in drawn if isinstance(fault, ORDINARY))
-    return Scenario(seed, limits, 0, ordinary, (), archive=archive, disasters=plan)
 
 
 def _draw_archive(source: random.Random) -> ArchivePlan:

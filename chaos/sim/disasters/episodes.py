@@ -1,200 +1,311 @@
-"""Carries out the disasters of a run, one after another."""
+"""Episodes: short scripted disasters, each of which forces a situation that random ones rarely reach.
+
+An episode only causes the disaster. The operator then repairs it, and the checkers judge the run like any other.
+"""
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Callable
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Coroutine
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
 
-from chaos.sim.disasters.plan import ArchiveExchanged, Change, CommandHalts, Disaster, EverythingLost, MajorityLost
-from chaos.sim.disasters.traffic import KEYS, SPACE, Traffic
-from chaos.sim.disasters.world import Halt
-from chaos.sim.network import SILENCE_MS
+from chaos.sim.disasters.plan import BACKLOG_BYTES, BACKLOG_COMMANDS
 from cluster.archive.names import BASES
-from cluster.errors import ClusterError, StorageDamaged
+from cluster.errors import QuorumStands
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
-from cluster.pump.pump import Pump
-from cluster.shard.replica import ShardReplica
+from cluster.pump.archiving.config import ArchiveConfig
+from cluster.shardmap.hashing import HASH_SPACE
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.world import DisasterWorld
-    from chaos.sim.node import SimulatedNode
+    from chaos.sim.disasters.stage import Stage
 
-LOOK_S = 0.05
-HALT_S = 0.6
-ELECTION_S = 0.8
-CHANGES_S = 6.0
-STORE_FAILS_EARLIER_MS = 400.0
-
-
-class Episodes:
-    """Each disaster is adapted to the cluster as it is then. One that would leave nothing to repair from is skipped."""
-
-    def __init__(self, world: DisasterWorld, traffic: Traffic) -> None:
-        self._world = world
-        self._machines = world.machines
-        self._traffic = traffic
-        self._source = world.streams.named("disasters/episodes")
-
-    async def cause(self, disaster: Disaster) -> None:
-        """Return when the disaster has struck."""
-        self._world.note("disaster", type(disaster).__name__, str(disaster))
-        if isinstance(disaster, MajorityLost):
-            self._traffic.changes = not disaster.missed
-            await self._lose_majority(disaster)
-            self._traffic.changes = True
-        elif isinstance(disaster, CommandHalts):
-            await self._halt(disaster)
-        elif isinstance(disaster, ArchiveExchanged):
-            await self._exchange_archive(disaster)
-        else:
-            assert isinstance(disaster, EverythingLost)
-            await self._lose_everything(disaster)
-
-    async def _lose_majority(self, disaster: MajorityLost) -> None:
-        world, source = self._world, self._source
-        await asyncio.sleep(ELECTION_S if disaster.missed else 0.0)  # a change that has begun can end
-        replicas = [each for each in self._replicas() if each.id != SYSTEM_SHARD and each.raft.configuration.voters]
-        if not replicas:
-            return
-        chosen = source.choice(replicas)
-        survivor = world.nodes[chosen.node]
-        others = [node for node in self._machines.existing if node is not survivor]
-        links = [link for other in others for link in ((survivor.name, other.name), (other.name, survivor.name))]
-        for link in links if disaster.behind_ms else ():
-            world.network.cut(link, SILENCE_MS)
-        await asyncio.sleep(max(0.0, disaster.behind_ms - STORE_FAILS_EARLIER_MS) / 1000)
-        voters = [node for _, node in chosen.raft.configuration.places]
-        try:
-            await asyncio.wait_for(self._change(disaster.missed, chosen, voters), CHANGES_S)
-        except (ClusterError, TimeoutError) as error:
-            world.note("unchanged", f"shard {chosen.id}", repr(error))
-        self._fail_store(disaster.store_away_ms)
-        self._fail_store(disaster.store_away_ms + disaster.bases_slow_ms, BASES)
-        await asyncio.sleep(min(disaster.behind_ms, STORE_FAILS_EARLIER_MS) / 1000)
-        others = [node for node in self._machines.existing if node is not survivor]
-        source.shuffle(others)
-        others.sort(key=lambda node: node.name not in voters)
-        victims = others[: 2 + disaster.more]
-        if disaster.silences and len(victims) > 1 and victims[0].up:
-            victims.pop(0).ask(lambda pump, now_ms: _silence(pump, chosen.id, now_ms))
-        if victims and self._is_repairable([node for node in self._machines.existing if node not in victims]):
-            self._machines.destroy(victims)
-            world.marks["majorities_lost"] += 1
-            if disaster.returns:
-                world.loop.begin(self._return(victims[0]))
-        for link in links if disaster.behind_ms else ():
-            world.network.break_off(world.network.links[link])  # frames that the partition held back are lost too
-            world.network.mend(link)
-
-    async def _change(self, changes: tuple[Change, ...], behind: ShardReplica, voters: list[NodeId]) -> None:
-        """Change a shard while one of its replicas is partitioned. Raises ClusterError."""
-        traffic, names = self._traffic, [node.name for node in self._machines.existing]
-        places = [place for name, place in zip(names, self._machines.places, strict=True) if name != behind.node]
-        unused = [name for name in names if name not in voters]
-        if not changes or not places:
-            return
-        await asyncio.sleep(ELECTION_S)
-        if Change.REPLACED in changes and Change.CHILD_MOVED not in changes and unused:
-            await traffic.move(places[0], behind.id, behind.node, unused[0])
-        if Change.SPLIT in changes:
-            child = await traffic.split(places[0], behind.id, behind.cache.interval)
-            await until(lambda: any(each.id == child and each.serves for each in self._replicas()))
-            await asyncio.sleep(ELECTION_S)
-            for leaving, joining in (
-                zip(sorted(voters, key=lambda name: name != behind.node), unused, strict=False)
-                if Change.CHILD_MOVED in changes
-                else ()
-            ):
-                await traffic.move(places[0], child, leaving, joining)
-        if Change.DEPLOYED in changes:
-            await traffic.deploy()
-            await asyncio.gather(*[traffic.send(key, "note", traffic.next_number()) for key in KEYS])
-
-    async def _return(self, node: SimulatedNode) -> None:
-        """Start a destroyed machine once the cluster has removed it. It must not take part any more."""
-        cluster = self._machines.cluster
-
-        def removed() -> bool:
-            known = [each.pump.directory.decisions.nodes for each in self._machines.existing if each.up]
-            return bool(known) and all(any(each.node == node.name and not each.belongs for each in nodes) for nodes in known)
-
-        await until(removed)
-        if self._machines.cluster == cluster:
-            self._machines.revive(node)
-            self._world.marks["lost_nodes_returned"] += 1
-
-    async def _halt(self, disaster: CommandHalts) -> None:
-        world, traffic = self._world, self._traffic
-        key, number = self._source.choice(KEYS), traffic.next_number()
-        holders = [
-            replica.node for replica in self._replicas() if replica.id != SYSTEM_SHARD and replica.cache.owns(SPACE, key)
-        ]
-        weak = None if disaster.replicas is None else self._source.sample(holders, min(disaster.replicas, len(holders)))
-        world.halts[number] = Halt(None if weak is None else frozenset(weak), crashes=disaster.crashes)
-        # The commands before it may share its entry.
-        for _ in range(3):
-            world.loop.begin(traffic.send(key, "note", traffic.next_number()))
-        world.loop.begin(traffic.send(key, "halt", number))
-        world.marks["commands_halting"] += 1
-        await asyncio.sleep(HALT_S)
-        if disaster.restarts:
-            self._restart_halted(holders)
-            await asyncio.sleep(HALT_S)
-        if disaster.passes:
-            world.halts[number] = Halt(frozenset(), crashes=False)
-            self._restart_halted(holders)
-
-    def _restart_halted(self, names: list[NodeId]) -> None:
-        for name in names:
-            node = self._world.nodes[name]
-            if node.up and any(replica.health.halted for replica in node.pump.replicas.values()):
-                node.kill(1.0)
-                node.restart()
-
-    async def _exchange_archive(self, disaster: ArchiveExchanged) -> None:
-        world = self._world
-        world.archives.exchanging = True
-        if disaster.emptied:
-            world.stores.bucket.objects.clear()
-        else:
-            world.stores.replace()
-            for node in self._machines.existing:
-                node.kill(1.0)
-                node.restart()
-                await asyncio.sleep(0.3)
-        world.archives.exchanged(emptied=disaster.emptied)
-        world.marks["archives_exchanged"] += 1
-
-    async def _lose_everything(self, disaster: EverythingLost) -> None:
-        self._fail_store(disaster.store_away_ms)
-        await asyncio.sleep(disaster.store_away_ms / 4_000)
-        if self._is_repairable([]):
-            self._machines.destroy(self._machines.existing)
-            self._world.marks["clusters_lost"] += 1
-
-    def _fail_store(self, for_ms: float, prefix: str = "") -> None:
-        until_ms = self._world.stores.bucket.rejects_until_ms
-        until_ms[prefix] = max(until_ms.get(prefix, 0.0), self._world.now_ms + for_ms)
-
-    def _replicas(self) -> list[ShardReplica]:
-        return [replica for node in self._machines.existing if node.up for replica in node.pump.replicas.values()]
-
-    def _is_repairable(self, survivors: list[SimulatedNode]) -> bool:
-        """Whether the operator would have spare machines, and a system shard or an archive to begin with."""
-        system = [node.pump.replicas.get(SYSTEM_SHARD) for node in survivors if node.up]
-        has_system = any(each is not None and each.raft.configuration.voters and not each.health.cause for each in system)
-        return self._machines.spares >= 3 and (has_system or self._world.archives.was_complete)
+Script = Callable[["Stage"], Coroutine[Any, Any, None]]
+N1, N2, N3, N4, N5 = (NodeId(f"n{number}") for number in range(1, 6))
+FIRST, SECOND = ShardId(1), ShardId(2)
+"""The first shard begins on n1, n2 and n3."""
+PROMPT = ArchiveConfig(every_ms=100.0)
+SMALL_BACKLOG = ArchiveConfig(every_ms=100.0, backlog_bytes=BACKLOG_BYTES)
 
 
-def _silence(pump: Pump, shard: ShardId, now_ms: float) -> None:
-    replica = pump.replicas.get(shard)
-    if replica is not None:
-        replica.silence(StorageDamaged("the leader contradicts a committed entry (asked for by the simulation)"), pump._turn)
-        pump.replica_changed(replica, now_ms)
+@dataclass(frozen=True, slots=True)
+class Episode:
+    """A script, and the cluster that it needs. uses_archive: see `DisasterPlan`."""
+
+    script: Script
+    nodes: int
+    shards: int
+    archive: ArchiveConfig | None
+    uses_archive: bool
 
 
-async def until(holds: Callable[[], bool]) -> None:
-    """Wait until a condition holds."""
-    while not holds():  # noqa: ASYNC110 - there is no event to wait for
-        await asyncio.sleep(LOOK_S)
+EPISODES: dict[str, Episode] = {}
+"""By name: that of the script, with hyphens."""
+
+
+def _episode(
+    *, nodes: int = 3, shards: int = 1, archive: ArchiveConfig | None = None, uses_archive: bool = True
+) -> Callable[[Script], Script]:
+    def add(script: Script) -> Script:
+        EPISODES[script.__name__.replace("_", "-")] = Episode(script, nodes, shards, archive, uses_archive)
+        return script
+
+    return add
+
+
+# -- halts -------------------------------------------------------------------------------------------------------------------
+
+
+@_episode()
+async def one_replica_halts(stage: Stage) -> None:
+    """A follower halts at a command. The others acknowledge it and later ones."""
+    await stage.elect(FIRST, N1)
+    await stage.halt(FIRST, [N3])
+    await stage.write()
+
+
+@_episode()
+async def applied_on_lost_node(stage: Stage) -> None:
+    """Both followers halt at a command. The leader acknowledges it, and is destroyed."""
+    await stage.elect(FIRST, N1)
+    await stage.halt(FIRST, [N2, N3])
+    stage.destroy(N1)
+
+
+@_episode()
+async def all_replicas_halt(stage: Stage) -> None:
+    """A command halts every replica, also after a restart."""
+    await stage.halt(FIRST)
+    stage.restart(N1, N2, N3)
+
+
+@_episode()
+async def halt_within_entry(stage: Stage) -> None:
+    """All replicas halt at the second command of an entry. They are restarted when the cause is gone."""
+    await stage.write(times=2)  # the second command is not saved yet
+    stage.remove_cause(await stage.halt(FIRST))
+    stage.restart(N1, N2, N3)
+
+
+# -- recoveries --------------------------------------------------------------------------------------------------------------
+
+
+@_episode()
+async def silent_voter(stage: Stage) -> None:
+    """One voter is destroyed, and another has stopped voting."""
+    await stage.write()
+    stage.destroy(N3)
+    stage.silence(FIRST, N2)
+    if isinstance(await stage.try_recovery(N3), QuorumStands):
+        await stage.write()  # the operator was told that there is nothing to repair
+
+
+@_episode(nodes=5)
+async def missed_split(stage: Stage) -> None:
+    """The only survivor of a shard has missed a split, and the new shard keeps its majority on other nodes."""
+    await stage.write()
+    stage.partition(N1)
+    child = await stage.split(FIRST, HASH_SPACE // 2)
+    await stage.move(child, N1, N4)
+    await stage.move(child, N2, N5)
+    await stage.write()
+    stage.destroy(N2, N3)
+
+
+@_episode()
+async def lost_split(stage: Stage) -> None:
+    """A recovery loses a split and the id of its new shard. Then the shard is split elsewhere."""
+    stage.partition(N1)
+    await stage.split(FIRST, HASH_SPACE // 2)
+    stage.destroy(N2, N3)
+    await stage.recover()
+    await stage.split(FIRST, HASH_SPACE // 4)
+
+
+@_episode(archive=PROMPT)
+async def lost_code(stage: Stage) -> None:
+    """The archive has commands and their code, but not the deployment. The survivor has none of them."""
+    await stage.elect(SYSTEM_SHARD, N2)
+    await stage.elect(FIRST, N3)
+    await stage.complete_archive()
+    stage.partition(N1)
+    stage.stall_uploads(N2)
+    await stage.traffic.deploy()
+    await stage.write(times=2)
+    stage.expect_no_loss()
+    await stage.ship()
+    stage.destroy(N2, N3)
+
+
+@_episode(nodes=4, archive=PROMPT)
+async def replaced_before_split(stage: Stage) -> None:
+    """The only survivor was replaced before a split, so only the archive has both halves."""
+    await stage.write()
+    stage.partition(N1)
+    await stage.move(FIRST, N1, N4)
+    await stage.split(FIRST, HASH_SPACE // 2)
+    await stage.write()
+    stage.expect_no_loss()
+    await stage.ship()
+    stage.destroy(N2, N3, N4)
+
+
+# -- last copies -------------------------------------------------------------------------------------------------------------
+
+
+@_episode(archive=PROMPT)
+async def unwell_survivor(stage: Stage) -> None:
+    """The only survivor has more than the archive, but cannot serve until it is restarted."""
+    await stage.elect(FIRST, N1)
+    await stage.write()
+    await stage.complete_archive()
+    stage.stall_uploads(N1, N2, N3)
+    await stage.write()
+    stage.expect_no_loss()
+    stage.destroy(N2, N3)
+    stage.break_code(FIRST, N1)
+    await stage.try_recovery(N2, N3)
+    stage.resume_uploads(N1)
+
+
+@_episode(archive=PROMPT)
+async def unwell_voter_replaced(stage: Stage) -> None:
+    """The only survivor has voted and cannot serve. The archive has all of its entries, and replaces it."""
+    await stage.elect(FIRST, N1)
+    await stage.elect(FIRST, N2)
+    await stage.write()
+    stage.expect_no_loss()
+    await stage.complete_archive()
+    stage.destroy(N2, N3)
+    stage.break_code(FIRST, N1)
+    await stage.try_recovery(N2, N3)
+
+
+@_episode(archive=PROMPT)
+async def damaged_log_object(stage: Stage) -> None:
+    """A damaged object hides newer entries from a recovery. The operator then restores the object from a copy."""
+    await stage.elect(FIRST, N2)
+    await stage.complete_archive()
+    stage.partition(N1)
+    await stage.write()
+    await stage.ship()
+    objects, path = stage.world.stores.bucket.objects, stage.archived_logs(N2)[-1]
+    await stage.write()
+    stage.expect_no_loss()
+    await stage.ship()
+    stage.destroy(N2, N3)
+    intact, objects[path] = objects[path], objects[path][:-5]
+    await stage.try_recovery(N2, N3)
+    objects[path] = intact
+
+
+@_episode(nodes=5)
+async def pending_cession(stage: Stage) -> None:
+    """A recovery is repeated before its survivor, which has missed two splits, has split off the last copy of a range."""
+    await stage.elect(FIRST, N1)
+    await stage.write()
+    stage.expect_no_loss()
+    stage.partition(N1)
+    await stage.split(FIRST, HASH_SPACE // 2)
+    between = await stage.split(FIRST, HASH_SPACE // 4)
+    await stage.move(between, N1, N4)
+    await stage.move(between, N2, N5)
+    stage.destroy(N2, N3)
+    await stage.interrupt_recovery(FIRST, N2, N3)
+    await stage.try_recovery(N2, N3)
+
+
+@_episode(archive=SMALL_BACKLOG)
+async def named_shard(stage: Stage) -> None:
+    """The operator recovers one shard by name. The archive has more of it, but only its survivor has the range of its child."""
+    stage.stall_uploads(N1, N2, N3)
+    await stage.elect(SYSTEM_SHARD, N2)
+    await stage.elect(FIRST, N1)
+    await stage.write()
+    stage.expect_no_loss()
+    await stage.elect(FIRST, N3)
+    stage.partition(N1)
+    await stage.elect(await stage.split(FIRST, HASH_SPACE // 2), N3)
+    await stage.cut_log(FIRST)
+    await stage.elect(FIRST, N2)
+    stage.resume_uploads(N2)
+    await stage.housekeep()
+    await stage.ship()
+    stage.destroy(N2, N3)
+    await stage.try_recovery(N2, N3, only=[SYSTEM_SHARD, FIRST])
+    stage.resume_uploads(N1)
+
+
+# -- restores ----------------------------------------------------------------------------------------------------------------
+
+
+@_episode(archive=PROMPT)
+async def unarchived_recovery(stage: Stage) -> None:
+    """A recovered cluster acknowledges commands, and is destroyed before the archive has heard of the recovery."""
+    await stage.write()
+    await stage.ship()
+    await stage.complete_archive()
+    stage.stall_uploads(*stage.world.first_names)
+    stage.destroy(N2, N3)
+    await stage.recover()
+    await stage.write()
+    stage.destroy_all()
+
+
+@_episode(archive=SMALL_BACKLOG, uses_archive=False)
+async def gap_after_recovery(stage: Stage) -> None:
+    """A recovery abandons archived entries. The new line reaches the archive with a gap and no base, and all is destroyed."""
+    keys = [stage.key_in(FIRST)]
+    await stage.elect(SYSTEM_SHARD, N2)
+    await stage.elect(FIRST, N2)
+    await stage.write(keys)
+    await stage.complete_archive()
+    stage.partition(N1)
+    await stage.write(keys, times=BACKLOG_COMMANDS + 10)
+    await stage.ship()
+    stage.stall_uploads(N1)
+    stage.destroy(N2, N3)
+    await stage.recover()
+    await stage.cut_log(FIRST)
+    await stage.let_operator_work(lambda: stage.world.archives.has_gap)
+    stage.stall_uploads(*stage.world.names, prefix=BASES)
+    await stage.write(keys)
+    await stage.ship()
+    stage.destroy_all()
+
+
+@_episode(shards=2, archive=PROMPT)
+async def payment_in_flight(stage: Stage) -> None:
+    """All is destroyed when the archive has the receipt of a payment, but not the command that sent it."""
+    payer, payee = stage.key_in(FIRST), stage.key_in(SECOND)
+    await stage.elect(FIRST, N1)
+    await stage.elect(SECOND, N2)
+    await stage.write([payer, payee])
+    await stage.complete_archive()
+    stage.stall_uploads(N1)
+    await stage.traffic.send(payer, "pay", stage.traffic.next_number(), payee=payee)
+    await stage.ship()
+    stage.destroy_all()
+
+
+# -- the archive -------------------------------------------------------------------------------------------------------------
+
+
+@_episode(archive=PROMPT)
+async def archive_replaced(stage: Stage) -> None:
+    """The nodes are restarted with another archive."""
+    await stage.write()
+    await stage.complete_archive()
+    stage.world.stores.replace()
+    stage.restart(N1, N2, N3)
+    stage.world.archives.exchanged(emptied=False)
+    await stage.complete_archive()
+
+
+@_episode(archive=PROMPT)
+async def archive_emptied(stage: Stage) -> None:
+    """The archive is emptied while the nodes run."""
+    await stage.write()
+    await stage.complete_archive()
+    stage.world.stores.bucket.objects.clear()
+    stage.world.archives.exchanged(emptied=True)
+    await stage.complete_archive()

@@ -24,6 +24,8 @@ if TYPE_CHECKING:
 
 SPARE = "it has not joined yet"
 ZONE = "a"
+STALL_MS = 50.0
+"""How often a stalled upload checks whether it may continue."""
 
 
 class Machines(Observer):
@@ -123,13 +125,14 @@ class Machines(Observer):
 class Stores(Archiving):
     """The object stores. A process uses the one that was configured when it started.
 
-    bucket: the one that is configured now.
+    bucket: the one that is configured now. stalled: by node, the prefix of the objects whose uploads hang.
     """
 
     def __init__(self, world: DisasterWorld) -> None:
         super().__init__(world)
         self._machines = world.machines
         self._used: dict[NodeId, ObjectStore] = {}
+        self.stalled: dict[NodeId, str] = {}
 
     def configure(self, node: SimulatedNode) -> None:
         """A process has started, and read its configuration."""
@@ -137,6 +140,12 @@ class Stores(Archiving):
 
     def store_of(self, node: SimulatedNode) -> ObjectStore:
         return self._used[node.name]
+
+    def _create(self, node: SimulatedNode, life: int, store: ObjectStore, name: str, body: bytes) -> None:
+        if node.name not in self.stalled or not name.startswith(self.stalled[node.name]):
+            super()._create(node, life, store, name, body)
+        elif life == node.lives:
+            self._world.after(STALL_MS, "call", self._create, node, life, store, name, body)
 
     def replace(self) -> None:
         """Configure another, empty bucket."""

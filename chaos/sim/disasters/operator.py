@@ -9,23 +9,26 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from chaos.checkers.violation import Violation
-from cluster.errors import ArchiveDamaged, ClusterError, IsolationUnsafe, LossIncomplete, NothingSurvives
+from cluster.errors import ArchiveDamaged, ClusterError, InvalidRequest, IsolationUnsafe, LossIncomplete, NothingSurvives
 from cluster.ids import NodeId, ShardId
 from cluster.overview.calls import ask_one
 from cluster.overview.isolation import isolate
 from cluster.overview.recovery import Recovery, RecoveryInterrupted
 from cluster.overview.status import overview_data
 from cluster.placement.recovery_plan import ShardRecovery
-from cluster.restore.restore import plan_restore
+from cluster.restore.catalog import Archive
+from cluster.restore.restore import Plan, plan_restore
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.world import DisasterWorld
 
 LOOK_S = 0.4
 JOIN_S = 3.0
+EARLIER_MS = (0, 100, 200, 400, 800, 1_600, 3_200)
 REASON = "a simulated disaster"
 Remedy = Callable[..., Awaitable[bool]]
 """Gets the groups of its pattern. Returns whether it applied."""
@@ -37,7 +40,7 @@ class Interrupted(Exception):
 
 class DisasterOperator:
     """repairs: how many repairs she has begun. healthy_ms: when the last look began that found the cluster healthy.
-    trouble: what the last look found, and the last error of a command.
+    trouble: what the last look found, and the last error of a command. present: whether she looks at all.
     """
 
     def __init__(self, world: DisasterWorld) -> None:
@@ -45,11 +48,12 @@ class DisasterOperator:
         self._machines = world.machines
         self._source = world.streams.named("disasters/operator")
         self._lacks_copies = False
+        self.present = True
         self.repairs = 0
         self.healthy_ms = 0.0
         self.trouble = self._error = ""
         self._remedies: dict[str, Remedy] = {
-            r"moot shards recover --lost (\S+)": self._recover,
+            r"moot shards recover --lost (\S+)": self.recover,
             r"moot shards isolate (\d+) (\d+) (\d+)": self._isolate,
             r"^restart (\w+)": self._restart,
             r"moot backup release": self._release,
@@ -62,7 +66,8 @@ class DisasterOperator:
         while True:
             await asyncio.sleep(LOOK_S)
             try:
-                await self._look()
+                if self.present:
+                    await self._look()
             except (ClusterError, RecoveryInterrupted, Interrupted, TimeoutError) as error:
                 self._error = f"{type(error).__name__}: {error}"
                 self._world.note("operator", "fails", self._error)
@@ -90,26 +95,29 @@ class DisasterOperator:
         self.repairs += 1
         self._world.note("operator", "types", command)
 
-    async def _recover(self, names: str) -> bool:
+    async def recover(self, names: str, only: frozenset[ShardId] = frozenset()) -> bool:
+        """Run `moot shards recover`, and return whether there was anything to do. Raises what the command raises."""
         lost = frozenset(map(NodeId, names.split(",")))
         if not lost <= self._machines.destroyed:
             return False  # a node that is only down comes back
         world = self._world
         uses_archive = world.plan.uses_archive or self._lacks_copies
         open_archive = (lambda cluster: world.stores.archive_of(bytes.fromhex(cluster))) if uses_archive else None
-        work = Recovery(self._machines.places, lost, open_archive=open_archive if world.scenario.archive else None)
+        work = Recovery(self._machines.places, lost, only, open_archive if world.scenario.archive else None)
         try:
             plan = await work.plan()
         except LossIncomplete as error:
             missing = error.details["missing"]
-            return bool(missing) and await self._recover(",".join([*sorted(lost), *missing.split(", ")]))
-        except NothingSurvives:
+            return bool(missing) and await self.recover(",".join([*sorted(lost), *missing.split(", ")]), only)
+        except NothingSurvives as error:
+            if advice := re.search(r"(\w+) has more of shard .*: restart it", error.message):
+                return await self._restart(advice[1])
             if uses_archive or not work.archives:
                 raise
             plan = None
         if plan is None or (plan.dead and work.archives and not uses_archive):
             self._lacks_copies = True  # the command recommends --archive
-            return await self._recover(names)
+            return await self.recover(names, only)
         if plan.done:
             return False
         self._types(f"moot shards recover --lost {names}: " + "; ".join(map(_described, plan.shards)))
@@ -122,7 +130,7 @@ class DisasterOperator:
             world.journals.excuse_payments()
         world.marks["recoveries"] += 1
         world.marks.update(f"recovered_from_{each.origin}" for each in plan.shards)
-        world.marks["ranges_ceded"] += any(each.cessions for each in plan.shards)
+        world.marks.update("ranges_ceded" for each in plan.shards if each.cessions)
         return True
 
     def _step_done(self, step: str) -> None:
@@ -135,7 +143,7 @@ class DisasterOperator:
         archive = world.stores.archive_of(world.archives.complete_cluster)
         self._types("moot backup restore")
         try:
-            plan = plan_restore(archive)
+            plan = self._plan_restore(archive)
             self._machines.restore(archive, plan)
         except ArchiveDamaged as error:
             raise Violation("archives", f"the archive was complete, and cannot be restored: {error.message}") from error
@@ -145,6 +153,18 @@ class DisasterOperator:
         if plan.unverified:
             world.journals.excuse_payments()
         world.marks["restores"] += 1
+
+    def _plan_restore(self, archive: Archive) -> Plan:
+        """After a reported gap, the operator tries earlier moments, from the last at which the archive was complete."""
+        archives = self._world.archives
+        try:
+            return plan_restore(archive)
+        except ArchiveDamaged:
+            for earlier_ms in EARLIER_MS if archives.has_gap else ():
+                self._types(f"moot backup restore --at {archives.complete_wall_ms - earlier_ms}")
+                with suppress(ArchiveDamaged, InvalidRequest):
+                    return plan_restore(archive, archives.complete_wall_ms - earlier_ms)
+            raise
 
     async def _isolate(self, *place: str) -> bool:
         world, (shard, index, offset) = self._world, map(int, place)

@@ -9,6 +9,9 @@ from cluster.placement.rules import PlacementRules
 
 SPARES = 7
 """Machines that the operator can add."""
+BACKLOG_BYTES = 2_000
+BACKLOG_COMMANDS = 40
+"""A small backlog for the archive, and enough commands to exceed it."""
 
 
 class Change(Enum):
@@ -82,15 +85,25 @@ class EverythingLost(Disaster):
     store_away_ms: float
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Scripted(Disaster):
+    """An episode of `episodes.py`. It needs the cluster as it began, so it is the first disaster of its run."""
+
+    episode: str
+
+
 @dataclass(frozen=True, slots=True)
 class DisasterPlan:
     """The disasters of a run, in order.
 
     uses_archive: whether the operator gives `--archive` to a recovery. impatience: the probability that the operator interrupts
-    a recovery at each of its steps.
+    a recovery at each of its steps. busy: whether clients and an administrator work all the time. repair_ms: a cluster that is
+    not healthy after this time never will be.
     """
 
     disasters: tuple[Disaster, ...]
     rules: PlacementRules
     uses_archive: bool
     impatience: float
+    busy: bool = True
+    repair_ms: float = 60_000.0

@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable
 
 from chaos.checkers.violation import Violation
-from chaos.sim.disasters.episodes import LOOK_S, Episodes
+from chaos.sim.disasters.episodes import EPISODES
 from chaos.sim.disasters.operator import DisasterOperator
+from chaos.sim.disasters.plan import Scripted
+from chaos.sim.disasters.stage import Stage
+from chaos.sim.disasters.strikes import LOOK_S, Strikes
 from chaos.sim.disasters.traffic import KEYS, Traffic
 from chaos.sim.disasters.world import DisasterWorld
 from cluster.errors import DocumentFrozen
 
-REPAIR_MS = 60_000.0
-"""A cluster that is not healthy after this time never will be."""
 NOTICE_MS = 4_000.0
 """If the operator has begun no repair after this time, a disaster that is to interrupt one strikes anyway."""
 
@@ -39,8 +41,9 @@ class _Phases:
 
     async def run(self) -> None:
         world, operator = self._world, self._operator
-        episodes = Episodes(world, self._traffic)
-        self._traffic.start()
+        strikes = Strikes(world, self._traffic)
+        if world.plan.busy:
+            self._traffic.start()
         world.loop.begin(operator.watch())
         repairs = 0
         for place, disaster in enumerate(world.plan.disasters):
@@ -49,21 +52,34 @@ class _Phases:
             elif place:
                 await self._repaired()
             await asyncio.sleep(disaster.after_ms / 1000)
-            await episodes.cause(disaster)
+            world.journals.preserved_ms = -math.inf
+            await (self._play(disaster.episode) if isinstance(disaster, Scripted) else strikes.cause(disaster))
             repairs = operator.repairs
         await self._repaired()
         self._traffic.stop()
         await self._audit()
 
+    async def _play(self, episode: str) -> None:
+        world, operator, traffic = self._world, self._operator, self._traffic
+        world.note("episode", episode, "")
+        world.marks["episodes"] += 1
+        operator.present = traffic.changes = False
+        script = world.loop.begin(EPISODES[episode].script(Stage(world, traffic, operator)))
+        if not await self._within(world.plan.repair_ms, script.done):
+            what = f"the episode {episode} has not ended in {world.plan.repair_ms:.0f} ms: {operator.trouble}"
+            raise world.owners.overlap() or Violation("repairs", what)
+        operator.present = traffic.changes = True
+
     async def _repaired(self) -> None:
         """Wait until `moot status` calls the cluster healthy, and it takes commands for every document."""
         world, operator = self._world, self._operator
-        ends_ms, refused = world.now_ms + REPAIR_MS, ""
+        ends_ms, refused = world.now_ms + world.plan.repair_ms, ""
         while True:
             since_ms = world.now_ms
             if not await self._within(ends_ms - since_ms, lambda since_ms=since_ms: operator.healthy_ms >= since_ms):  # type: ignore[misc]
                 trouble = refused or operator.trouble
-                raise Violation("repairs", f"the operator has followed `moot status` for {REPAIR_MS:.0f} ms: {trouble}")
+                what = f"the operator has followed `moot status` for {world.plan.repair_ms:.0f} ms: {trouble}"
+                raise world.owners.overlap() or Violation("repairs", what)
             refused = "; ".join(filter(None, await asyncio.gather(*map(self._probe, KEYS))))
             if not refused:
                 world.note("repaired", "cluster", "")
@@ -79,7 +95,7 @@ class _Phases:
     async def _audit(self) -> None:
         """Wait for the messages and splits in flight, then check the final state."""
         world = self._world
-        ends_ms = world.now_ms + REPAIR_MS
+        ends_ms, pause_s = world.now_ms + world.plan.repair_ms, 5 * LOOK_S
         while True:
             replies = await asyncio.gather(*map(self._traffic.read, KEYS))
             unread = [f"{key} cannot be read" for key, reply in zip(KEYS, replies, strict=True) if reply.failure is not None]
@@ -88,7 +104,8 @@ class _Phases:
                 return
             if world.now_ms > ends_ms:
                 raise violation
-            await asyncio.sleep(5 * LOOK_S)
+            await asyncio.sleep(pause_s)
+            pause_s *= 1.5
 
     async def _within(self, limit_ms: float, holds: Callable[[], bool]) -> bool:
         ends_ms = self._world.now_ms + limit_ms

@@ -52,13 +52,14 @@ def halting_number(command: Command) -> int:
 class Traffic:
     """Runs until `stop`. Every call is repeated under one idempotency key for a limited time.
 
-    changes: whether the administrator splits, moves and deploys at random.
+    changes: whether the administrator splits, moves and deploys at random. avoided: nodes that clients do not reach.
     """
 
     def __init__(self, world: DisasterWorld) -> None:
         self._world = world
         self._source = world.streams.named("disasters/traffic")
         self.changes = True
+        self.avoided: set[NodeId] = set()
         self._number = 0
         self._deployments = 0
         self._tasks: list[asyncio.Task[None]] = []
@@ -79,10 +80,11 @@ class Traffic:
         self._number += 1
         return self._number
 
-    async def send(self, key: str, channel: str, number: int, **more: object) -> Reply:
-        """Send a command, and report its acknowledgement to the checker."""
+    async def send(self, key: str, channel: str, number: int, *, keyed: bool = True, **more: object) -> Reply:
+        """Send a command, and report its acknowledgement to the checker. keyed: whether it has an idempotency key."""
         payload = msgspec.json.encode({"number": number, **more})
-        reply = await self._call(Operation(0, Kind.SEND, SPACE, key, CLIENT, channel, payload, self._source.randbytes(16)))
+        idempotency_key = self._source.randbytes(16) if keyed else b""
+        reply = await self._call(Operation(0, Kind.SEND, SPACE, key, CLIENT, channel, payload, idempotency_key), once=not keyed)
         if reply.failure is None:
             self._world.journals.acknowledged(key, number, reply)
         return reply
@@ -112,24 +114,26 @@ class Traffic:
                 return
             await asyncio.sleep(step.retry_after_ms / 1000)
 
-    async def split(self, place: Place, shard: ShardId, interval: Interval) -> ShardId:
-        """Plan a split near the middle of a shard, and return the id of the new one. Raises ClusterError."""
+    def near_middle(self, interval: Interval) -> int:
+        """A random hash at which a range can be split."""
         start, end = interval
-        planned = await ask_one(
-            place, "SplitShard", shard_id=shard, at=round(start + (end - start) * self._source.uniform(0.3, 0.7))
-        )
+        return round(start + (end - start) * self._source.uniform(0.3, 0.7))
+
+    async def split(self, place: Place, shard: ShardId, at: int) -> ShardId:
+        """Plan a split, and return the id of the new shard. Raises ClusterError."""
+        planned = await ask_one(place, "SplitShard", shard_id=shard, at=at)
         self._world.marks["disaster_splits"] += 1
         return ShardId(planned.child_shard_id)
 
-    async def _call(self, operation: Operation) -> Reply:
+    async def _call(self, operation: Operation, *, once: bool = False) -> Reply:
         answer: asyncio.Future[Reply] = asyncio.get_running_loop().create_future()
 
         def answered(reply: Reply) -> None:
             if not answer.done():
                 answer.set_result(reply)
 
-        nodes = [node.name for node in self._world.machines.existing] or self._world.names
-        UnaryCall(self._world, self._source, operation, answered, patience_ms=PATIENCE_MS, gateways=nodes).start()
+        nodes = [node.name for node in self._world.machines.existing if node.name not in self.avoided] or self._world.names
+        UnaryCall(self._world, self._source, operation, answered, once=once, patience_ms=PATIENCE_MS, gateways=nodes).start()
         return await answer
 
     async def _repeat(self, action: Callable[[], Coroutine[Any, Any, object]], pause_s: float) -> None:
@@ -164,4 +168,4 @@ class Traffic:
             if others and source.random() < 0.5:
                 await self.move(place, shard.shard_id, source.choice(holders), source.choice(others))
             elif len(shards) < SHARDS_MAX:
-                await self.split(place, shard.shard_id, (shard.hash_begin, shard.hash_end))
+                await self.split(place, shard.shard_id, self.near_middle((shard.hash_begin, shard.hash_end)))

@@ -52,12 +52,6 @@ def test_a_planted_bug_is_found(layer: str) -> None:
     assert caught.checker
 
 
-def test_a_disaster_shows_a_planted_bug_to_its_checker():
-    """The hunt begins at the seed that last found the bug, and continues if the code has changed that run."""
-    caught = hunt("new_archive_counts_as_complete", 28, 10)
-    assert (caught.caught, caught.checker) == (True, "archives")
-
-
 def test_only_the_checker_that_a_bug_names_catches_it(monkeypatch):
     monkeypatch.setattr(hunting, "run", judged("broken", "repairs"))
     monkeypatch.setattr(hunting, "fails_by_itself", lambda seed, suite: False)

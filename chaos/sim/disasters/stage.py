@@ -1,0 +1,245 @@
+"""The steps from which episodes are written."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from chaos.sim.disasters.operator import DisasterOperator, Interrupted
+from chaos.sim.disasters.plan import BACKLOG_COMMANDS
+from chaos.sim.disasters.strikes import LOOK_S, links_of, silence, until
+from chaos.sim.disasters.traffic import KEYS, SPACE, Traffic
+from chaos.sim.disasters.world import Halt
+from chaos.sim.network import SILENCE_MS
+from cluster.archive.names import parse_log_name
+from cluster.errors import ApplyHalted, ClusterError, NodeAlive
+from cluster.ids import NodeId, ShardId
+from cluster.overview.calls import Place
+from cluster.overview.recovery import RecoveryInterrupted
+from cluster.pump.pump import Pump
+from cluster.shard.replica import ShardReplica
+from cluster.shardmap.hashing import key_hash
+
+if TYPE_CHECKING:
+    from chaos.sim.disasters.world import DisasterWorld
+    from chaos.sim.node import SimulatedNode
+
+GATHER_S = 0.05
+"""Commands that clients send at the same time have all reached their leader after this time."""
+UPLOAD_S = 0.1
+RETRY_S = 0.4
+HOUSEKEEPING_S = 1.1
+
+
+class Stage:
+    """Each step returns when it has taken effect. The operator does nothing unless a step says so."""
+
+    def __init__(self, world: DisasterWorld, traffic: Traffic, operator: DisasterOperator) -> None:
+        self.world = world
+        self.traffic = traffic
+        self._operator = operator
+
+    # -- clients -----------------------------------------------------------------------------------------------------
+
+    def key_in(self, shard: ShardId) -> str:
+        """The key of a document of this shard."""
+        start, end = self._replicas(shard)[0].cache.interval
+        return next(key for key in KEYS if start <= key_hash(SPACE, key) < end)
+
+    async def write(self, keys: Iterable[str] = KEYS, times: int = 1) -> None:
+        """Have commands acknowledged by each of these documents."""
+
+        async def write_to(key: str) -> None:
+            for _ in range(times):
+                while (await self.traffic.send(key, "note", self.traffic.next_number())).failure is not None:  # noqa: ASYNC110
+                    await asyncio.sleep(LOOK_S)
+
+        await asyncio.gather(*map(write_to, keys))
+
+    def expect_no_loss(self) -> None:
+        """A copy will survive of every command that has been acknowledged, so even an announced loss of one is a violation."""
+        self.world.journals.preserved_ms = self.world.now_ms
+
+    async def halt(self, shard: ShardId, nodes: Iterable[NodeId] | None = None) -> int:
+        """Send a command that halts these replicas, or all. It is in the middle of an entry. Returns its number."""
+        world, traffic, key = self.world, self.traffic, self.key_in(shard)
+        leader = await self.leader(shard)
+        leader.freeze()
+        life, number = leader.lives, traffic.next_number()
+        world.halts[number] = Halt(None if nodes is None else frozenset(nodes), crashes=False)
+        for channel, each in (("note", traffic.next_number()), ("halt", number), ("note", traffic.next_number())):
+            world.loop.begin(traffic.send(key, channel, each, keyed=each == number))  # a key would hide a second run
+            await asyncio.sleep(GATHER_S)
+        leader.thaw(life)
+        await until(lambda: any(replica.health.halted for replica in self._replicas(shard)))
+        await asyncio.sleep(GATHER_S)
+        world.marks["commands_halting"] += 1
+        return number
+
+    def remove_cause(self, number: int) -> None:
+        """The command with this number halts no replica any more."""
+        self.world.halts[number] = Halt(frozenset(), crashes=False)
+
+    # -- shards ------------------------------------------------------------------------------------------------------
+
+    async def leader(self, shard: ShardId) -> SimulatedNode:
+        """The node that serves a shard, apart from partitioned ones."""
+        await until(lambda: any(each.serves for each in self._replicas(shard)))
+        return self.world.nodes[next(each.node for each in self._replicas(shard) if each.serves)]
+
+    async def elect(self, shard: ShardId, name: NodeId) -> None:
+        """Transfer the leadership of a shard."""
+
+        def transfer(pump: Pump, now_ms: float) -> None:
+            with suppress(ClusterError):
+                pump.changes.transfer(shard, name, now_ms)
+
+        while (leader := await self.leader(shard)).name != name:
+            leader.ask(transfer)
+            await asyncio.sleep(LOOK_S)
+
+    async def split(self, shard: ShardId, at: int) -> ShardId:
+        """Split a shard at a hash, and return the id of the new one."""
+        while True:
+            with suppress(ClusterError):
+                await self.traffic.split(self._place, shard, at)
+            await asyncio.sleep(2 * LOOK_S)
+            shards = (await self.leader(shard)).pump.router.map.shards
+            if child := next((each.shard for each in shards if each.start == at), None):
+                await self.leader(child)
+                return child
+
+    async def move(self, shard: ShardId, leaving: NodeId, joining: NodeId) -> None:
+        """Move a replica."""
+        while leaving in dict((await self.leader(shard)).pump.replicas[shard].raft.configuration.places).values():
+            with suppress(ClusterError):
+                await self.traffic.move(self._place, shard, leaving, joining)
+            await asyncio.sleep(LOOK_S)
+
+    def silence(self, shard: ShardId, name: NodeId) -> None:
+        """A replica stops voting until its node is restarted."""
+        self.world.nodes[name].ask(lambda pump, now_ms: silence(pump, shard, now_ms))
+
+    def break_code(self, shard: ShardId, name: NodeId) -> None:
+        """A replica cannot run the code of its documents until its node is restarted."""
+
+        def halt(pump: Pump, now_ms: float) -> None:
+            replica = pump.replicas[shard]
+            replica._halt(ApplyHalted("the code cannot be loaded (asked for by the simulation)"), pump._turn)
+            pump.replica_changed(replica, now_ms)
+
+        self.world.nodes[name].ask(halt)
+
+    def _replicas(self, shard: ShardId) -> list[ShardReplica]:
+        nodes = [node for node in self.world.machines.existing if node.up and node.name not in self.traffic.avoided]
+        return [node.pump.replicas[shard] for node in nodes if shard in node.pump.replicas]
+
+    @property
+    def _place(self) -> Place:
+        machines = self.world.machines
+        places = zip(machines.existing, machines.places, strict=True)
+        return next(place for node, place in places if node.name not in self.traffic.avoided)
+
+    # -- machines ----------------------------------------------------------------------------------------------------
+
+    def partition(self, name: NodeId) -> None:
+        """Cut a node off from its peers and from the clients, until `destroy`."""
+        self.world.note("partition", name, "")
+        self.traffic.avoided.add(name)
+        for link in links_of(name, self.world.names):
+            self.world.network.cut(link, SILENCE_MS)
+            self.world.network.break_off(self.world.network.links[link])
+
+    def destroy(self, *names: NodeId) -> None:
+        """Destroy these machines, and end all partitions."""
+        world = self.world
+        world.machines.destroy([world.nodes[name] for name in names])
+        for name in names:
+            for link in links_of(name, world.names):
+                world.network.break_off(world.network.links[link])
+        for name in sorted(self.traffic.avoided):
+            for link in links_of(name, world.names):
+                world.network.mend(link)
+        self.traffic.avoided.clear()
+
+    def destroy_all(self) -> None:
+        """Destroy the cluster. The object store takes the uploads of its successor."""
+        self.destroy(*[node.name for node in self.world.machines.existing])
+        self.resume_uploads(*[name for name in self.world.names if name not in self.world.machines.destroyed])
+        self.world.marks["clusters_lost"] += 1
+
+    def restart(self, *names: NodeId) -> None:
+        """Restart the processes of these nodes."""
+        for name in names:
+            self.world.nodes[name].kill(1.0)
+            self.world.nodes[name].restart()
+
+    # -- the archive and the operator --------------------------------------------------------------------------------
+
+    def stall_uploads(self, *names: NodeId, prefix: str = "") -> None:
+        """Only the uploads of objects with this prefix hang on these nodes. A failed upload would add a random backoff."""
+        self.world.stores.stalled.update(dict.fromkeys(names, prefix))
+
+    def resume_uploads(self, *names: NodeId) -> None:
+        """No upload hangs on these nodes any more."""
+        for name in names:
+            self.world.stores.stalled.pop(name, None)
+
+    async def cut_log(self, shard: ShardId) -> None:
+        """Write until a leader with a small backlog cuts entries that the archive lacks. Its uploads must be stalled."""
+        keys = [self.key_in(shard)]
+        await self.write(keys)
+        await self.ship()  # the object that hangs has none of the following entries
+        await self.write(keys, times=BACKLOG_COMMANDS)
+        await self.housekeep()
+
+    async def housekeep(self) -> None:
+        """Wait for the nodes' housekeeping, which cuts logs that exceed the archive's backlog, and begins bases."""
+        await asyncio.sleep(HOUSEKEEPING_S)
+
+    def archived_logs(self, name: NodeId) -> list[str]:
+        """The paths of the objects with log entries that a node has uploaded, oldest first."""
+        parsed = {path: parse_log_name(path.partition("/")[2]) for path in self.world.stores.bucket.objects}
+        return [path for path, log in parsed.items() if log is not None and log.node == name]
+
+    async def ship(self) -> None:
+        """Wait until the nodes that reach the object store have shipped what is committed."""
+        archive = self.world.scenario.archive
+        assert archive is not None, "the episode has an archive"
+        await asyncio.sleep(2 * archive.config.every_ms / 1000 + UPLOAD_S)
+
+    async def complete_archive(self) -> None:
+        """Wait until `moot status` calls the archive complete."""
+        await self.let_operator_work(lambda: self.world.archives.was_complete)
+
+    async def recover(self) -> None:
+        """Wait until the operator has recovered the shards without a majority."""
+        before = self.world.marks["recoveries"]
+        await self.let_operator_work(lambda: self.world.marks["recoveries"] > before)
+
+    async def try_recovery(self, *lost: NodeId, only: Iterable[ShardId] = ()) -> ClusterError | None:
+        """The operator types `moot shards recover` without asking `moot status`. Returns the error that refuses it."""
+        while True:
+            try:
+                await self._operator.recover(",".join(lost), frozenset(only))
+            except (NodeAlive, Interrupted, RecoveryInterrupted):
+                await asyncio.sleep(RETRY_S)
+            except ClusterError as error:
+                self.world.note("operator", "fails", f"{type(error).__name__}: {error}")
+                return error
+            else:
+                return None
+
+    async def interrupt_recovery(self, shard: ShardId, *lost: NodeId) -> None:
+        """The operator types `moot shards recover`, and presses Ctrl-C as soon as this shard has begun its new line."""
+        command = self.world.loop.begin(self.try_recovery(*lost))
+        await until(lambda: any(each.raft.configuration.lineage.forks for each in self._replicas(shard)))
+        command.cancel()
+
+    async def let_operator_work(self, done: Callable[[], bool]) -> None:
+        """The operator follows `moot status` until a condition holds."""
+        self._operator.present = True
+        await until(done)
+        self._operator.present = False

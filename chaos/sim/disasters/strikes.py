@@ -1,0 +1,206 @@
+"""Carries out the random disasters of a run."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from chaos.sim.disasters.plan import ArchiveExchanged, Change, CommandHalts, Disaster, EverythingLost, MajorityLost
+from chaos.sim.disasters.traffic import KEYS, SPACE, Traffic
+from chaos.sim.disasters.world import Halt
+from chaos.sim.faults import Link
+from chaos.sim.network import SILENCE_MS
+from cluster.archive.names import BASES
+from cluster.errors import ClusterError, StorageDamaged
+from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
+from cluster.pump.pump import Pump
+from cluster.shard.replica import ShardReplica
+
+if TYPE_CHECKING:
+    from chaos.sim.disasters.world import DisasterWorld
+    from chaos.sim.node import SimulatedNode
+
+LOOK_S = 0.05
+HALT_S = 0.6
+ELECTION_S = 0.8
+CHANGES_S = 6.0
+STORE_FAILS_EARLIER_MS = 400.0
+
+
+class Strikes:
+    """Each disaster is adapted to the cluster as it is then. One that would leave nothing to repair from is skipped."""
+
+    def __init__(self, world: DisasterWorld, traffic: Traffic) -> None:
+        self._world = world
+        self._machines = world.machines
+        self._traffic = traffic
+        self._source = world.streams.named("disasters/episodes")
+
+    async def cause(self, disaster: Disaster) -> None:
+        """Return when the disaster has struck."""
+        self._world.note("disaster", type(disaster).__name__, str(disaster))
+        if isinstance(disaster, MajorityLost):
+            self._traffic.changes = not disaster.missed
+            await self._lose_majority(disaster)
+            self._traffic.changes = True
+        elif isinstance(disaster, CommandHalts):
+            await self._halt(disaster)
+        elif isinstance(disaster, ArchiveExchanged):
+            await self._exchange_archive(disaster)
+        else:
+            assert isinstance(disaster, EverythingLost)
+            await self._lose_everything(disaster)
+
+    async def _lose_majority(self, disaster: MajorityLost) -> None:
+        world, source = self._world, self._source
+        await asyncio.sleep(ELECTION_S if disaster.missed else 0.0)  # a change that has begun can end
+        replicas = [each for each in self._replicas() if each.id != SYSTEM_SHARD and each.raft.configuration.voters]
+        if not replicas:
+            return
+        chosen = source.choice(replicas)
+        survivor = world.nodes[chosen.node]
+        links = links_of(survivor.name, [node.name for node in self._machines.existing])
+        for link in links if disaster.behind_ms else ():
+            world.network.cut(link, SILENCE_MS)
+        await asyncio.sleep(max(0.0, disaster.behind_ms - STORE_FAILS_EARLIER_MS) / 1000)
+        voters = [node for _, node in chosen.raft.configuration.places]
+        try:
+            await asyncio.wait_for(self._change(disaster.missed, chosen, voters), CHANGES_S)
+        except (ClusterError, TimeoutError) as error:
+            world.note("unchanged", f"shard {chosen.id}", repr(error))
+        self._fail_store(disaster.store_away_ms)
+        self._fail_store(disaster.store_away_ms + disaster.bases_slow_ms, BASES)
+        await asyncio.sleep(min(disaster.behind_ms, STORE_FAILS_EARLIER_MS) / 1000)
+        others = [node for node in self._machines.existing if node is not survivor]
+        source.shuffle(others)
+        others.sort(key=lambda node: node.name not in voters)
+        victims = others[: 2 + disaster.more]
+        if disaster.silences and len(victims) > 1 and victims[0].up:
+            victims.pop(0).ask(lambda pump, now_ms: silence(pump, chosen.id, now_ms))
+        if victims and self._is_repairable([node for node in self._machines.existing if node not in victims]):
+            self._machines.destroy(victims)
+            world.marks["majorities_lost"] += 1
+            if disaster.returns:
+                world.loop.begin(self._return(victims[0]))
+        for link in links if disaster.behind_ms else ():
+            world.network.break_off(world.network.links[link])  # frames that the partition held back are lost too
+            world.network.mend(link)
+
+    async def _change(self, changes: tuple[Change, ...], behind: ShardReplica, voters: list[NodeId]) -> None:
+        """Change a shard while one of its replicas is partitioned. Raises ClusterError."""
+        traffic, names = self._traffic, [node.name for node in self._machines.existing]
+        places = [place for name, place in zip(names, self._machines.places, strict=True) if name != behind.node]
+        unused = [name for name in names if name not in voters]
+        if not changes or not places:
+            return
+        await asyncio.sleep(ELECTION_S)
+        if Change.REPLACED in changes and Change.CHILD_MOVED not in changes and unused:
+            await traffic.move(places[0], behind.id, behind.node, unused[0])
+        if Change.SPLIT in changes:
+            child = await traffic.split(places[0], behind.id, traffic.near_middle(behind.cache.interval))
+            await until(lambda: any(each.id == child and each.serves for each in self._replicas()))
+            await asyncio.sleep(ELECTION_S)
+            for leaving, joining in (
+                zip(sorted(voters, key=lambda name: name != behind.node), unused, strict=False)
+                if Change.CHILD_MOVED in changes
+                else ()
+            ):
+                await traffic.move(places[0], child, leaving, joining)
+        if Change.DEPLOYED in changes:
+            await traffic.deploy()
+            await asyncio.gather(*[traffic.send(key, "note", traffic.next_number()) for key in KEYS])
+
+    async def _return(self, node: SimulatedNode) -> None:
+        """Start a destroyed machine once the cluster has removed it. It must not take part any more."""
+        cluster = self._machines.cluster
+
+        def removed() -> bool:
+            known = [each.pump.directory.decisions.nodes for each in self._machines.existing if each.up]
+            return bool(known) and all(any(each.node == node.name and not each.belongs for each in nodes) for nodes in known)
+
+        await until(removed)
+        if self._machines.cluster == cluster:
+            self._machines.revive(node)
+            self._world.marks["lost_nodes_returned"] += 1
+
+    async def _halt(self, disaster: CommandHalts) -> None:
+        world, traffic = self._world, self._traffic
+        key, number = self._source.choice(KEYS), traffic.next_number()
+        holders = [
+            replica.node for replica in self._replicas() if replica.id != SYSTEM_SHARD and replica.cache.owns(SPACE, key)
+        ]
+        weak = None if disaster.replicas is None else self._source.sample(holders, min(disaster.replicas, len(holders)))
+        world.halts[number] = Halt(None if weak is None else frozenset(weak), crashes=disaster.crashes)
+        # The commands before it may share its entry.
+        for _ in range(3):
+            world.loop.begin(traffic.send(key, "note", traffic.next_number()))
+        world.loop.begin(traffic.send(key, "halt", number))
+        world.marks["commands_halting"] += 1
+        await asyncio.sleep(HALT_S)
+        if disaster.restarts:
+            self._restart_halted(holders)
+            await asyncio.sleep(HALT_S)
+        if disaster.passes:
+            world.halts[number] = Halt(frozenset(), crashes=False)
+            self._restart_halted(holders)
+
+    def _restart_halted(self, names: list[NodeId]) -> None:
+        for name in names:
+            node = self._world.nodes[name]
+            if node.up and any(replica.health.halted for replica in node.pump.replicas.values()):
+                node.kill(1.0)
+                node.restart()
+
+    async def _exchange_archive(self, disaster: ArchiveExchanged) -> None:
+        world = self._world
+        world.archives.exchanging = True
+        if disaster.emptied:
+            world.stores.bucket.objects.clear()
+        else:
+            world.stores.replace()
+            for node in self._machines.existing:
+                node.kill(1.0)
+                node.restart()
+                await asyncio.sleep(0.3)
+        world.archives.exchanged(emptied=disaster.emptied)
+        world.marks["archives_exchanged"] += 1
+
+    async def _lose_everything(self, disaster: EverythingLost) -> None:
+        self._fail_store(disaster.store_away_ms)
+        await asyncio.sleep(disaster.store_away_ms / 4_000)
+        if self._is_repairable([]):
+            self._machines.destroy(self._machines.existing)
+            self._world.marks["clusters_lost"] += 1
+
+    def _fail_store(self, for_ms: float, prefix: str = "") -> None:
+        until_ms = self._world.stores.bucket.rejects_until_ms
+        until_ms[prefix] = max(until_ms.get(prefix, 0.0), self._world.now_ms + for_ms)
+
+    def _replicas(self) -> list[ShardReplica]:
+        return [replica for node in self._machines.existing if node.up for replica in node.pump.replicas.values()]
+
+    def _is_repairable(self, survivors: list[SimulatedNode]) -> bool:
+        """Whether the operator would have spare machines, and a system shard or an archive to begin with."""
+        system = [node.pump.replicas.get(SYSTEM_SHARD) for node in survivors if node.up]
+        has_system = any(each is not None and each.raft.configuration.voters and not each.health.cause for each in system)
+        return self._machines.spares >= 3 and (has_system or self._world.archives.was_complete)
+
+
+def links_of(name: NodeId, names: list[NodeId]) -> list[Link]:
+    """The links between a node and the others, in both directions."""
+    return [link for other in names if other != name for link in ((name, other), (other, name))]
+
+
+def silence(pump: Pump, shard: ShardId, now_ms: float) -> None:
+    """Make a replica stop voting, as one does whose log contradicts its leader's."""
+    replica = pump.replicas.get(shard)
+    if replica is not None:
+        replica.silence(StorageDamaged("the leader contradicts a committed entry (asked for by the simulation)"), pump._turn)
+        pump.replica_changed(replica, now_ms)
+
+
+async def until(holds: Callable[[], bool]) -> None:
+    """Wait until a condition holds."""
+    while not holds():  # noqa: ASYNC110 - there is no event to wait for
+        await asyncio.sleep(LOOK_S)

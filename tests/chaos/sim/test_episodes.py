@@ -1,0 +1,63 @@
+"""Each scripted disaster is repaired, and shows its planted bug to the intended checker. `make fuzz` varies the timing."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from chaos.mutants.disasters import MUTANTS
+from chaos.mutants.meant import MEANT
+from chaos.sim.batch import DISASTERS, SCRIPTED
+from chaos.sim.disasters.plan import Scripted
+from chaos.sim.report import failure_lines, verdict
+from chaos.sim.run import run
+from tests.seeds import first_seed, share
+
+RARER = (
+    "unwell_survivor_ignored",
+    "damaged_object_ends_the_log",
+    "unnamed_range_stranded",
+    "pending_cession_given_up",
+    "emptied_archive_not_noticed",
+)
+"""Variants of the other planted bugs. A gating run has time for only one of them."""
+BUGS = {mutant.name: mutant for mutant in MUTANTS}
+PLANTED = [*[name for name in BUGS if name not in RARER], *share(RARER, 1)]
+WITH_BUG = [episode for episode, suite in SCRIPTED.items() if any(BUGS[name].reach.suite is suite for name in PLANTED)]
+PLAYED = [*WITH_BUG, *share([episode for episode in SCRIPTED if episode not in WITH_BUG], 2)]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("episode", PLAYED)
+def test_the_operator_repairs_an_episode(episode):
+    outcome = run(SCRIPTED[episode].draw(first_seed()))
+    assert not outcome.failed, "\n".join(failure_lines(outcome, suite=SCRIPTED[episode]))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", PLANTED)
+def test_the_intended_checker_finds_a_planted_bug(name):
+    """The previous test runs the same scenario without the bug."""
+    mutant = BUGS[name]
+    with mutant.planted():
+        outcome = run(mutant.reach.suite.draw(first_seed()))
+    assert outcome.checker == mutant.checker, verdict(outcome)
+
+
+def test_every_checker_has_a_planted_bug():
+    assert {mutant.checker for mutant in MUTANTS} == set(MEANT["disasters"])
+
+
+def test_random_seeds_reach_every_episode():
+    unreached = set(SCRIPTED)
+    for seed in range(1, 2_000):
+        unreached -= {each.episode for each in DISASTERS.draw(seed).disasters.disasters if isinstance(each, Scripted)}
+        if not unreached:
+            break
+    assert not unreached
+
+
+def test_the_manual_lists_every_episode():
+    manual = (Path(__file__).parents[3] / "chaos" / "README.md").read_text()
+    assert [episode for episode in SCRIPTED if f"| `{episode}` |" not in manual] == []
