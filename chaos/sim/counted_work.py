@@ -5,6 +5,7 @@ club's history page by page. Time would say nothing here, so the work itself is 
 
 - Nothing is decoded that a refused stranger sends.
 - The policy of the rows is asked once for each row and viewer, and again only for a row that was written.
+- A read that spends its budget shows no rows, in however many slices it runs.
 - A page of history decodes what it shows, and at most one row more.
 """
 
@@ -21,7 +22,8 @@ import msgspec
 from chaos.checkers.violation import Violation
 from chaos.sim.clients import UnaryCall
 from cluster.documents.execution.program import DocumentProgram
-from cluster.documents.views.evaluator import Evaluator
+from cluster.documents.views.budget import FIELD_STEPS_MAX, FieldBudget
+from cluster.documents.views.evaluator import ERRORS_MEMBER, Evaluator
 from cluster.errors import PermissionDenied
 from cluster.ids import Principal
 from cluster.node.admin import documents
@@ -38,6 +40,8 @@ COUNTED: Final = 0.1
 SPACE, KEY = "club", "all"
 OWNER: Final = "owner@sim"
 VIEWERS: Final = ("ann@sim", "bob@sim")
+SPENDER: Final = "cat@sim"
+"""For this member, each run of the policy counts as a large part of the budget."""
 STRANGER: Final = "stranger@elsewhere"
 ROWS: Final = 12
 WRITES: Final = 36
@@ -95,6 +99,7 @@ class _Club:
                 self._intrude()
                 if place >= ROWS:
                     self._scroll(self._source.choice(VIEWERS))
+            self._overspend()
         self._read_history()
 
     def _write(self, number: int) -> None:
@@ -129,8 +134,16 @@ class _Club:
         if (shown, window["total"]) != (sorted(seen[-count:]), len(seen)):
             raise Violation("counted work", f"{who} is shown {shown} of {window['total']} as the last {count} of {seen}")
 
-    def _asked_policy(self, evaluator: Evaluator, policy: object, row: object, who: Principal, budget: object) -> None:
+    def _overspend(self) -> None:
+        reply = self._ask(Kind.READ, SPENDER, b"")
+        view = {} if reply.failure is not None else msgspec.json.decode(reply.payload)
+        if "rows" in view or "rows" not in view.get(ERRORS_MEMBER, ()):
+            raise Violation("counted work", f"a read that exceeds its budget is answered {reply.failure or list(view)}")
+
+    def _asked_policy(self, evaluator: Evaluator, policy: object, row: object, who: Principal, budget: FieldBudget) -> None:
         """A document that leaves the memory forgets the answers, so they are counted for each time that it is there."""
+        if str(who) == SPENDER:
+            budget.steps += 2 * FIELD_STEPS_MAX // ROWS
         if str(who) not in VIEWERS:
             return  # somebody looks at another document
         self._asked[(evaluator, who)] += 1

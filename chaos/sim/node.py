@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from chaos.authored.checks import fail_handler
 from chaos.checkers import balances, flows
 from chaos.checkers.violation import Violation
-from chaos.sim import overload, random_documents, remains, space_settings
+from chaos.sim import counted_work, overload, random_documents, remains, space_settings
 from chaos.sim.disk import Disk
 from chaos.sim.faults import Crash
 from chaos.sim.randomness import Streams
@@ -389,6 +389,8 @@ class SimulatedNode:
             return
         if failure.document.space in SPACES_WITH_LIMITS and LIMIT_REACHED in failure.traceback:
             self.world.marks["limits_reached"] += 1
+            return
+        if (failure.document.space, failure.sender) == (counted_work.SPACE, counted_work.SPENDER):
             return
         if self.world.scenario.authored is not None:
             fail_handler(failure)
