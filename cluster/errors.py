@@ -489,6 +489,7 @@ class BudgetExceeded(AnsweredError):
 
     limit: which of them; `time`, `memory`, `recursion` or `crash` after an interruption.
     where: the file and line at which it was interrupted, if that is known.
+    error_id: of an interrupted read; `moot space errors` shows its line.
     kept: as in HandlerFailed.
     """
 
