@@ -52,8 +52,8 @@ def second_version(bundle: bytes) -> bytes:
 
 
 def is_meant(traceback: str) -> bool:
-    """Whether a part fails on purpose, or a document keeps its code because a flow waits where the new one has nothing."""
-    return 'raise ValueError("meant")' in traceback or "handler run.pause is gone" in traceback
+    """Whether a part fails on purpose or waits for one that does, or a document keeps its code because of a waiting flow."""
+    return any(text in traceback for text in ('raise ValueError("meant")', "FlowBlocked", "handler run.pause is gone"))
 
 
 BUNDLE = from_path(Path(clock.__file__).with_name("errand.py")).encode()

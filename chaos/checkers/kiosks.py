@@ -1,5 +1,8 @@
 """Questions that functions answer: each ends once, and whoever has a ticket has paid for it, and got no money back.
 
+The worker's rule is checked too: a receipt that a function has returned is either consumed by the document or handed to `undo`
+itself, and a process does not run the function again while it has an undelivered receipt.
+
 Many questions are open at a time. Those with a long time are answered only if every one is handed out again after each failure,
 so one that a leader forgets keeps the run from its end.
 """
@@ -20,13 +23,15 @@ class Kiosks(WorkloadChecker):
     """See the module."""
 
     def behind(self) -> list[str]:
-        """Kiosks with open questions."""
+        """Kiosks with open questions. Functions that run again may keep them open for ever, so those are reported here."""
+        if repeated := self.world.cashiers.provider.repeated:
+            raise Violation("kiosks", f"a function ran again for {min(repeated)}, because its answer was not delivered")
         return [
             f"{'/'.join(name)} has open questions"
             for node in self.world.running()
             for shard, replica in node.pump.replicas.items()
             for name in (self.world.documents_of(shard) if replica.serves else ())
-            if name[0] == SPACE and waiting(replica, name).asked
+            if name[0] == SPACE and waiting(replica, name).due_ms is not None
         ]
 
     def finished(self) -> None:
@@ -47,3 +52,5 @@ class Kiosks(WorkloadChecker):
                 raise Violation("kiosks", f"{place}: {ask} has a ticket, and {what}")
             if not bought and ask in provider.paid - provider.refunded - provider.lost:
                 raise Violation("kiosks", f"{place}: {ask} ended with {ended!r}, and its money is gone")
+            if not bought and ask in provider.owed:
+                raise Violation("kiosks", f"{place}: {ask} ended with {ended!r}, and `undo` did not get its receipt")

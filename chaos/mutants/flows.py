@@ -24,10 +24,10 @@ def failed_part_forgotten(patch: Patch) -> None:
 
 @mutant("another result continues a flow whose part has failed, and that part runs again too", FLOWS)
 def failed_part_overtaken(patch: Patch) -> None:
-    def go_on(flows: DocumentFlows, ctx: Any, id: str, cause: str, value: Any, error: Exception | None) -> None:
+    def go_on(flows: DocumentFlows, ctx: Any, id: str, cause: str, value: Any, error: Exception | None, *more: bool) -> None:
         if cause and flows._flows[id].came:
             flows._flows[id].came = ()
-        original(flows, ctx, id, cause, value, error)
+        original(flows, ctx, id, cause, value, error, *more)
 
     original = patch.set(DocumentFlows, "_go_on", go_on)
 

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from datetime import timedelta
 from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import KIOSKS
 from cluster.client import working
+from cluster.documents.handlers import flows
 from cluster.documents.handlers.open_asks import OpenAsks
 from cluster.shard.proposals.ask_leases import AskLeases
+from cluster.workers import delivery
 
 MUTANTS, mutant = collector()
 
@@ -48,4 +51,30 @@ def answers_have_keys_of_their_own(patch: Patch) -> None:
 
 @mutant("what came too late is not undone if that fails at first", KIOSKS)
 def undone_once_at_most(patch: Patch) -> None:
-    patch.set(working._Desk, "later", lambda desk, after, step: None)
+    async def undo(job: delivery.Job, value: Any, why: str, number: int) -> None:
+        if number == 1:
+            await original(job, value, why, number)
+
+    original = patch.set(delivery, "_undo", undo)
+
+
+@mutant("an answer that cannot be delivered counts as a failed attempt, so the function runs again", KIOSKS)
+def undeliverable_runs_again(patch: Patch) -> None:
+    async def reject(job: delivery.Job, cause: str) -> str:
+        job.desk.give_back(job.ask, timedelta(milliseconds=50))
+        return ""
+
+    patch.set(delivery, "_reject", reject)
+
+
+@mutant("undo gets None in place of the answer that did not count", KIOSKS)
+def undone_without_value(patch: Patch) -> None:
+    async def undo(job: delivery.Job, value: Any, why: str, number: int) -> None:
+        await original(job, None, why, number)
+
+    original = patch.set(delivery, "_undo", undo)
+
+
+@mutant("a time limit cancels a flow that has kept an answer", KIOSKS)
+def kept_answer_cancelled(patch: Patch) -> None:
+    patch.set(flows.DocumentFlows, "_catch_up", lambda flows, ctx, ids: None)

@@ -1,7 +1,8 @@
 """Functions with @worker that answer kiosks: they fail, are tried again, come late, and give money back.
 
 All of it is the real code but the payment provider: the client's part, the gateway's streams for workers, and the leases of
-leaders. Processes are killed, and told to stop. `chaos.checkers.kiosks` compares what buyers have with what they paid.
+leaders. Processes are killed, and told to stop. Some receipts cannot be delivered, and the client pretends that some
+commands are aborted or find their document frozen. `chaos.checkers.kiosks` compares what buyers have with what they paid.
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, Callable
+from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
@@ -21,7 +23,7 @@ from chaos.sim.gateway import LIMITS, Stream, _Backend, _NodeStream
 from chaos.sim.observer import Observer
 from cluster.client.asks import Ask as LeasedAsk
 from cluster.client.working import Working
-from cluster.errors import ClusterError
+from cluster.errors import BudgetExceeded, ClusterError, DocumentFrozen, HandlerRefused, InvalidPayload, RetryableError
 from cluster.gateway import codec
 from cluster.gateway.backend import Deliver
 from cluster.gateway.identity import Caller
@@ -45,17 +47,31 @@ CONCURRENCY: Final = 3
 LIVES_MS: Final = 1_500.0
 """A process lives for about so long."""
 PATIENCE_MS: Final = 5_000.0
+POSTPONED_MS_MAX: Final = 3_000
+"""Like leases, the time for which a process holds a question is shortened to fit a run."""
+FROZEN: Final = 0.03
+"""Share of the calls that find their document frozen."""
 
 
 class Provider:
     """Takes money once for each question, and gives it back. lost: where nobody may know that it was taken, because a process
     was killed, the time was up before the next attempt, or the document has forgotten how an answer ended.
+
+    repeated: the questions for which a process ran the function again while it had an undelivered receipt.
     """
 
     def __init__(self) -> None:
         self.paid: set[str] = set()
         self.refunded: set[str] = set()
         self.lost: set[str] = set()
+        self.repeated: set[str] = set()
+        self.receipts: list[dict[str, object]] = []
+        """For each process: the receipts that it has returned and not handed to `undo`, by question."""
+
+    @property
+    def owed(self) -> set[str]:
+        """The questions whose receipts the document must have consumed."""
+        return {ask for receipts in self.receipts for ask in receipts}
 
 
 class Cashiers(Observer):
@@ -67,6 +83,8 @@ class Cashiers(Observer):
         self.provider = Provider()
         self.needed = any(work.space == SPACE for work in world.scenario.work)
         self.calm = False
+        self.sent: set[str] = set()
+        """The questions with a real answer or refusal. A frozen document would repeat its outcome."""
         self._processes: list[_Process] = []
         self._all: list[_Process] = []
         """Also those that have ended."""
@@ -115,6 +133,9 @@ class _Process:
         self._source = cashiers.source
         self.loop = SimulatedLoop(world)
         self._taken: set[str] = set()
+        self._receipts: dict[str, object] = {}
+        cashiers.provider.receipts.append(self._receipts)
+        self._client = _Client(cashiers)
         self.killed = False
         self.working: Working | None = None
         self.loop.begin(self._work())
@@ -122,18 +143,21 @@ class _Process:
     async def _work(self) -> None:
         world, source = self._world, self._source
         self.working = Working(CONCURRENCY, self._told, lambda: int(world.true_wall_ms), source)
-        client: Any = _Client(world, source)
+        client: Any = self._client
         self.working.serve(client, SPACE, [self._function()])
 
     def _told(self, text: str) -> None:
         self._world.marks["cashiers_failed"] += 1
-        if text.startswith("it is unknown whether"):
-            self._cashiers.provider.lost |= {ask for ask in self._taken if ask in text}
+        if text.startswith(("it is unknown whether", "the worker stops")):
+            for ask in [ask for ask in self._taken if ask in text]:
+                self._cashiers.provider.lost.add(ask)
+                self._receipts.pop(ask, None)
 
     def kill(self) -> None:
         """The process ends at once."""
         self.killed = True
         self._cashiers.provider.lost |= self._taken
+        self._receipts.clear()
         self.loop.end()
 
     def stop(self) -> None:
@@ -151,7 +175,10 @@ class _Process:
                 raise ConnectionError("the provider is down")
 
         @worker(PRINCIPAL, retry=Backoff(first=0.05, most=1.0), timeout=timedelta(seconds=2))
-        async def charge(number: int, ask: Ask) -> str:
+        async def charge(number: int, ask: Ask) -> object:
+            waits = self._world.true_wall_ms < ask.deadline.timestamp() * 1000
+            if waits and ask.id in self._receipts and ask.id not in self._client.closed:
+                provider.repeated.add(ask.id)
             await fail(0.3)
             if number % 11 == 10:
                 raise Declined("declined")
@@ -160,23 +187,36 @@ class _Process:
             provider.lost.add(ask.id)  # if there is no time for another attempt
             await fail(0.1)
             provider.lost.discard(ask.id)
-            return f"receipt {number}"
+            undeliverable = {3: _Unencodable(), 8: number}
+            self._receipts[ask.id] = receipt = undeliverable.get(number % 13, f"receipt {number}")
+            return receipt
 
         @charge.undo
-        async def refund(receipt: str | None, number: int, ask: Ask) -> None:
+        async def refund(receipt: object, number: int, ask: Ask) -> None:
             await fail(0.3)
             provider.refunded.add(ask.id)
+            if self._receipts.get(ask.id) == receipt:
+                self._receipts.pop(ask.id, None)
             self._world.marks["charges_undone"] += 1
 
         return charge
 
 
-class _Client:
-    """As much of `cluster.client.Client` as a worker uses."""
+@dataclass(frozen=True)
+class _Unencodable:
+    """A receipt without a JSON form."""
 
-    def __init__(self, world: World, source: random.Random) -> None:
-        self._world = world
-        self._source = source
+    amount: complex = 1j
+
+
+class _Client:
+    """As much of `cluster.client.Client` as a worker uses. closed: the questions that a reply has shown to be closed."""
+
+    def __init__(self, cashiers: Cashiers) -> None:
+        self._cashiers = cashiers
+        self._world = cashiers.world
+        self._source = cashiers.source
+        self.closed: set[str] = set()
 
     def asks(self, space: str, *, take: int, lease: timedelta) -> _Asks:
         opening = wire.WorkRequest()
@@ -185,12 +225,18 @@ class _Client:
         return _Asks(self._world, self._source, opening)
 
     async def answer(self, space: str, key: str, ask: str, value: bytes, *, idempotency_key: str) -> None:
-        await self._write(space, key, codec.answer_payload(ask, value), idempotency_key)
+        if value.endswith(b'5"'):
+            self._world.marks["answers_aborted"] += 1
+            raise BudgetExceeded.of("time")
+        await self._write(space, key, ask, codec.answer_payload(ask, value), idempotency_key)
 
     async def refuse(self, space: str, key: str, ask: str, reason: str, *, idempotency_key: str) -> None:
-        await self._write(space, key, codec.refusal_payload(ask, reason), idempotency_key)
+        await self._write(space, key, ask, codec.refusal_payload(ask, reason), idempotency_key)
 
-    async def _write(self, space: str, key: str, payload: bytes, once: str) -> None:
+    async def _write(self, space: str, key: str, ask: str, payload: bytes, once: str) -> None:
+        if not self._cashiers.calm and self._source.random() < FROZEN and ask not in self._cashiers.sent:
+            raise DocumentFrozen
+        self._cashiers.sent.add(ask)
         document = wire.Document(space=space, key=key)
         operation = codec.write_operation(Kind.ANSWER, document, "", payload, once.encode(), PRINCIPAL, LIMITS)
         told: asyncio.Future[Reply] = asyncio.get_running_loop().create_future()
@@ -201,8 +247,11 @@ class _Client:
 
         UnaryCall(self._world, self._source, operation, answered, patience_ms=PATIENCE_MS).start()
         reply = await told
-        if reply.failure is not None:
-            raise error_of(reply.failure)
+        error = None if reply.failure is None else error_of(reply.failure)
+        if not isinstance(error, RetryableError | InvalidPayload | HandlerRefused):
+            self.closed.add(ask)
+        if error is not None:
+            raise error
 
 
 class _Asks:
@@ -225,7 +274,7 @@ class _Asks:
         if self._stream is not None:
             frame = wire.WorkRequest()
             reference = frame.finished.add()
-            reference.ask, reference.after_ms = ask.id, after_ms
+            reference.ask, reference.after_ms = ask.id, min(after_ms, POSTPONED_MS_MAX)
             reference.document.space, reference.document.key = ask.document.space, ask.document.key
             self._stream.send(frame)  # type: ignore[arg-type]
 

@@ -12,7 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from chaos.authored.checks import fail_handler
-from chaos.checkers import balances, flows
+from chaos.checkers import balances, flows, kiosks
 from chaos.checkers.violation import Violation
 from chaos.sim import counted_work, overload, random_documents, remains, space_settings
 from chaos.sim.disk import Disk
@@ -381,7 +381,7 @@ class SimulatedNode:
         if failure.document.space in (random_documents.SPACE, balances.SPACE) and random_documents.FAULT in failure.traceback:
             self.world.marks["handlers_failed"] += 1
             return
-        if failure.document.space == flows.SPACE and flows.is_meant(failure.traceback):
+        if failure.document.space in (flows.SPACE, kiosks.SPACE) and flows.is_meant(failure.traceback):
             self.world.marks["parts_failed"] += 1
             return
         if failure.document.space in remains.SPACES and any(trap in failure.traceback for trap in remains.TRAPS):

@@ -2,9 +2,11 @@
 
 from datetime import timedelta
 
-from cluster import Command, Document, Maybe, Principal, Refused, anyone, field, on
+from cluster import Cancelled, Command, Document, Maybe, Principal, Refused, anyone, field, on
 
 CASHIER = Principal("cashier", "sim")
+BROKEN = timedelta(seconds=2)
+"""For this time after its question, a flow fails at the receipt. Its time limit ends sooner."""
 
 
 class SoldOut(Refused):
@@ -23,12 +25,35 @@ class Kiosk(Document, version=1):
     def sell(self, ctx: Command, count: int, within_ms: int) -> None:
         for _ in range(count):
             number = len(self.asked)
-            self.asked[ctx.ask(CASHIER, number, self.paid, timedelta(milliseconds=within_ms))] = number
+            within = timedelta(milliseconds=within_ms)
+            if number % 5 == 4:
+                ctx.start(self.order, number, within)
+            else:
+                self.asked[ctx.ask(CASHIER, number, self.paid, within)] = number
+
+    async def order(self, ctx: Command, number: int, within: timedelta) -> None:
+        await ctx.first(self.pay(ctx, number, within), ctx.sleep(BROKEN / 2))
+
+    async def pay(self, ctx: Command, number: int, within: timedelta) -> None:
+        question = ctx.ask(CASHIER, number, str, within)
+        id, mended = question.id, ctx.now + BROKEN
+        self.asked[id] = number
+        try:
+            receipt = await question
+        except Cancelled:
+            self.end(id, "cancelled")
+            return
+        if receipt.present and ctx.now < mended:
+            raise ValueError("meant")
+        self.end(id, receipt.get(ctx.refused or "late"))
 
     @on.answer
     def paid(self, ctx: Command, receipt: Maybe[str]) -> None:
         if receipt.present and self.asked[ctx.cause] % 7 == 6:
             raise SoldOut()
-        if ctx.cause in self.ended:
-            self.twice.append(ctx.cause)
-        self.ended[ctx.cause] = receipt.get(ctx.refused or "late")
+        self.end(ctx.cause, receipt.get(ctx.refused or "late"))
+
+    def end(self, ask: str, outcome: str) -> None:
+        if ask in self.ended:
+            self.twice.append(ask)
+        self.ended[ask] = outcome

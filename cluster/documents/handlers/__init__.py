@@ -5,6 +5,7 @@ alarms.py        alarms (`ctx.after`, `at`, `every`) and asks (`ctx.ask`): pendi
 flow_calls.py    what is called to start flows, to wait in them, and to cancel them (`ctx.start`, `ctx.sleep`, `ctx.all`)
 flows.py         flows: functions that wait, as data between their parts
 flow_status.py   shows them to operators
+kept_answers.py  finds the flows that hold an answer whose part has failed, so that nothing cancels them
 kept_values.py   the variables of flows as data
 open_asks.py     the open asks of each principal, in order, and how much they hold
 connections.py   the connections that a document was told about (`@on.connect`, `@on.disconnect`)

@@ -7,7 +7,8 @@ the same command. So a part between two awaits is a command like any other, and 
     start, begin -> part -> suspend                  the flow waits
     resume -> wake -> part -> suspend, or the end    then the flow above goes on, if one waits for this one
 
-If a part fails, it is undone, and what had come is kept. An alarm runs the part again, later each time.
+If a part fails, it is undone, and what had come is kept. An alarm runs the part again, later each time. Whatever
+would cancel a flow with a kept answer first runs that part, and is refused if it still fails (see kept_answers.py).
 
 Nothing is run again to find out where a flow was, as engines do that keep a history of results: the history would grow, and new
 code would have to repeat what the old code did. A frame of the interpreter cannot be stored, and differs between versions.
@@ -28,6 +29,7 @@ from cluster.documents.handlers.alarms import FLOWS_FIELD, needed_by
 from cluster.documents.handlers.context import Command, Maybe
 from cluster.documents.handlers.flow_calls import FLOWS_MAX, VARIABLES_BYTES_MAX, Cancelled, Group, Sent, Wait
 from cluster.documents.handlers.flow_status import retry_of
+from cluster.documents.handlers.kept_answers import blocked, has_priority, holders, holds_answer, is_ask, races, rivals
 from cluster.documents.handlers.kept_values import Packing, Rest, Restoring, with_places
 from cluster.documents.handlers.outbox import made_id
 from cluster.documents.meter import METER, charge, charge_items
@@ -300,6 +302,11 @@ class DocumentFlows:
     def resume(self, ctx: Command, value: Any) -> None:
         """Something has come. Continue the flow that waits for it."""
         charge(4)
+        if self._declaration.semantics >= 4 and (id := self._waits.get(ctx.cause, "")):
+            if is_ask(ctx.cause) and value.present:
+                self._check_in_time(id, ctx.cause)
+            elif not self._flows[id].came or self._flows[id].how in _ALL:
+                self._catch_up(ctx, rivals(self._flows, id, ctx.cause))
         id = self._waits.pop(ctx.cause, "")
         if id:  # else it has gone on meanwhile
             self._go_on(ctx, id, ctx.cause, value, None)
@@ -307,26 +314,57 @@ class DocumentFlows:
     def again(self, ctx: Command) -> None:
         """Run a part again that has failed."""
         charge(4)
+        if self._declaration.semantics >= 4 and (id := self._waits.get(ctx.cause, "")) and not holds_answer(self._flows[id]):
+            self._catch_up(ctx, rivals(self._flows, id, ctx.cause))
         id = self._waits.pop(ctx.cause, "")
         if id:
-            flow = self._flows[id]
-            came, flow.came = flow.came, ()
-            for at in range(0, len(came), 4):
-                cause, handler, payload, ctx._moot_refused = came[at : at + 4]
-                answering = self._declaration.answers.get(handler)
-                value = None if answering is None else answering.arguments(payload.encode())["value"]
-                self._go_on(ctx, id, cause, value, None)
+            self._retry(ctx, id)
 
-    def _go_on(self, ctx: Command, id: str, cause: str, value: Any, error: Exception | None) -> None:
+    def _retry(self, ctx: Command, id: str) -> None:
+        """Continue a flow with what it has kept."""
+        flow = self._flows[id]
+        overtakes = self._declaration.semantics >= 4 and has_priority(self._flows, id)
+        came, flow.came = flow.came, ()
+        for at in range(0, len(came), 4):
+            cause, handler, payload, ctx._moot_refused = came[at : at + 4]
+            answering = self._declaration.answers.get(handler)
+            value = None if answering is None else answering.arguments(payload.encode())["value"]
+            self._go_on(ctx, id, cause, value, None, overtakes)
+
+    def _check_in_time(self, id: str, ask: str) -> None:
+        """Refuse an answer if a competing branch has kept something: this one would lose, and its sender would not know."""
+        flows = self._flows
+        failed = [flow for flow, _ in races(flows, id, ask) if flow.came] + [flows[each] for each in rivals(flows, id, ask)]
+        if failed:
+            raise blocked(failed[0].at)
+
+    def _catch_up(self, ctx: Command, ids: Iterable[str]) -> None:
+        """Let flows consume the answers that they hold. Refuses the command if one of them fails again."""
+        refused = ctx._moot_refused
+        for id in ids:
+            if id in self._running or id not in self._flows or not self._flows[id].came:
+                continue  # an earlier one has continued or cancelled it
+            at = self._flows[id].at
+            self._drop(ctx, [retry_of(id)])
+            try:
+                self._retry(ctx, id)
+            except _HALTING:
+                raise
+            except Exception as error:
+                raise blocked(at) from error
+        ctx._moot_refused = refused
+
+    def _go_on(self, ctx: Command, id: str, cause: str, value: Any, error: Exception | None, overtakes: bool = False) -> None:
         """Continue a flow with a result or an error, then the flow above with what comes of it, and so on.
 
         cause: the one of the things it waits for that has come. Empty if it was cancelled, and waits for nothing any more.
+        overtakes: whether it is a kept answer, which was earlier than what the flows above have kept.
         """
         while True:
             if id in self._running:
                 raise RuntimeError("a flow cannot cancel what it is about to wait for")
             flow = self._flows[id]
-            if cause and flow.came and flow.how not in _ALL:
+            if cause and flow.came and flow.how not in _ALL and (not overtakes or holds_answer(flow)):
                 return  # something else was first, and its part runs again
             if error is None and not self._complete(id, cause, value):
                 return
@@ -387,6 +425,7 @@ class DocumentFlows:
 
     def cancel(self, ctx: Command, id: str) -> int:
         """Raise Cancelled where a flow waits, and in all flows below it. Returns how many there are of that id."""
+        self._consume_answers(ctx, id)
         if id not in self._running and id not in self._flows:
             return 0
         self._cancel(ctx, id, heard=True)
@@ -394,11 +433,18 @@ class DocumentFlows:
 
     def interrupt(self, ctx: Command, id: str) -> bool:
         """Raise Cancelled where a flow waits for this question or alarm. Returns False if none does."""
+        if id in self._waits and self._pending.next_ms(id) is not None:
+            self._consume_answers(ctx, self._waits[id])
         flow = self._waits.get(id, "")
         if not flow or self._pending.next_ms(id) is None:
             return False
         self._cancel(ctx, flow, heard=True)
         return True
+
+    def _consume_answers(self, ctx: Command, id: str) -> None:
+        """Prepare to cancel a flow: it and the flows below it consume the answers that they hold. That may end them."""
+        if self._declaration.semantics >= 4:
+            self._catch_up(ctx, holders(self._flows, [id]))
 
     def _cancel(self, ctx: Command, id: str, *, heard: bool) -> None:
         """heard: whether the flow above, if there is one, hears what comes of it."""
@@ -442,6 +488,9 @@ class DocumentFlows:
         """Wait no longer for these."""
         for id in ids:
             self._waits.pop(id, "")
+            if self._declaration.semantics >= 4 and id in self._flows and id not in self._running:
+                self._flows[id].above = ""  # the flow above no longer takes its result
+                self._consume_answers(ctx, id)
             if id in self._flows or id in self._running:
                 self._cancel(ctx, id, heard=False)
             else:
@@ -451,7 +500,7 @@ class DocumentFlows:
 
     def keep(self, cause: str, run: Invocation, refused: str) -> bool:
         """The part behind a step has failed, and was undone. Keep what had come, and run the part again later. Returns False if
-        no flow waits for it.
+        no flow takes it.
 
         run: of the handler that continued the flow.
         """
@@ -462,6 +511,8 @@ class DocumentFlows:
         retry = retry_of(id)
         if not flow.came or (flow.how in _ALL and cause != retry):
             flow.came += (cause, run.channel, run.payload.decode(), refused)
+        elif cause != retry and self._declaration.semantics >= 4:
+            return False  # something else was first
         pause_ms = min(FAILED_MS << min(flow.failures, 20), FAILED_MS_MAX)
         flow.failures += 1
         flow.error = error_id_of(run)

@@ -15,7 +15,7 @@ import pytest
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.handlers.flow_status import flows_in
 from cluster.documents.runtime import ANSWER_CHANNEL, Code, Settings
-from cluster.errors import AskClosed, BudgetExceeded, HandlerFailed, InvalidPatch
+from cluster.errors import AskClosed, BudgetExceeded, HandlerFailed, HandlerRefused, InvalidPatch
 from cluster.ids import Principal
 from cluster.simulate import Simulation, Visitor
 from tests.documents.handlers.errands import Ear, Errands, Wrong
@@ -160,14 +160,15 @@ def test_a_failed_part_keeps_what_was_first_and_runs_again_after_longer_and_long
         assert len(errors) == failures - 1
         advance(timedelta(seconds=1))
         assert len(errors) == failures
-    stage.answer(BOB, "late")  # the first answer was another one
+    with pytest.raises(HandlerRefused):
+        stage.answer(BOB, "late")  # the first answer was another one
     assert stage.said == []
     advance(100 * HOUR)
     failures = len(errors)
     advance(10 * HOUR)
     assert len(errors) == failures + 10
     stage.document.restart()
-    assert stage.ann.cancel() == f"{ANN} 1"
+    stage.document.repair([{"op": "remove", "path": f"/-flows/{stage.document.state['flow']}"}], reason="a test")
     stage.ended()
 
 
