@@ -7,6 +7,8 @@ flows.py         flows: functions that wait, as data between their parts
 flow_status.py   shows them to operators
 kept_answers.py  finds the flows that hold an answer whose part has failed, so that nothing cancels them
 kept_values.py   the variables of flows as data
+kept_types.py    the types of the containers among them, as data
+shared_values.py mutable objects that several flows share
 open_asks.py     the open asks of each principal, in order, and how much they hold
 connections.py   the connections that a document was told about (`@on.connect`, `@on.disconnect`)
 links.py         what other documents export, as it last arrived (`link`)

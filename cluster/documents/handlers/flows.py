@@ -19,7 +19,7 @@ the same command.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterable, Mapping
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, get_type_hints
 
@@ -30,9 +30,10 @@ from cluster.documents.handlers.context import Command, Maybe
 from cluster.documents.handlers.flow_calls import FLOWS_MAX, VARIABLES_BYTES_MAX, Cancelled, Group, Sent, Wait
 from cluster.documents.handlers.flow_status import retry_of
 from cluster.documents.handlers.kept_answers import blocked, has_priority, holders, holds_answer, is_ask, races, rivals
-from cluster.documents.handlers.kept_values import Packing, Rest, Restoring, with_places
+from cluster.documents.handlers.kept_values import COPIED, LENT, Packing, Rest, Restoring, with_places
 from cluster.documents.handlers.outbox import made_id
-from cluster.documents.meter import METER, charge, charge_items
+from cluster.documents.handlers.shared_values import Sharing
+from cluster.documents.meter import METER, charge, charge_items, uncounted
 from cluster.documents.runtime import Invocation
 from cluster.documents.sandbox.flows import AGAIN, MACHINE
 from cluster.documents.sandbox.iteration import list_of
@@ -128,10 +129,13 @@ class Running:
 
     cancelled: whether somebody has cancelled it meanwhile. suspended: whether it has begun to wait, and for what: see Flow.
     value, error: what an await gives, or raises. variables: those that were kept. failure: why it cannot wait.
+    sharing: the objects that it shares with other flows. below: the flows that it has started for its await and waits for.
+    keeps: the variables with which it has suspended.
     """
 
     __slots__ = (
         "above",
+        "below",
         "by",
         "cancelled",
         "ctx",
@@ -141,8 +145,10 @@ class Running:
         "flows",
         "how",
         "id",
+        "keeps",
         "result",
         "results",
+        "sharing",
         "suspended",
         "value",
         "variables",
@@ -160,18 +166,23 @@ class Running:
         self.how = ""
         self.waits: list[str] = []
         self.results: dict[int, Any] = {}
+        self.sharing = Sharing()
+        self.below: list[Running] = []
+        self.keeps: dict[str, Any] = {}
 
 
 class DocumentFlows:
     """The flows of one document."""
 
-    __slots__ = ("_declaration", "_document", "_pending", "_running")
+    __slots__ = ("_continued", "_declaration", "_document", "_pending", "_running")
 
     def __init__(self, document: Document, declaration: Declaration, pending: PendingHandlers) -> None:
         self._document = document
         self._declaration = declaration
         self._pending = pending
         self._running: dict[str, Running] = {}
+        self._continued: tuple[Command | None, dict[str, Sharing]] = None, {}
+        """The latest command, and what each flow that it has continued shares."""
 
     @property
     def _flows(self) -> Dict[str, Flow]:
@@ -212,6 +223,7 @@ class DocumentFlows:
             running.result = running.flow.function(self._document, ctx, number, running, **given)
         finally:
             ctx.sender = before
+        running.failure = running.failure or running.sharing.lost_change()
         if running.failure is not None:
             self._drop(ctx, running.waits)  # who has started the flow may catch the error
             raise running.failure
@@ -223,7 +235,7 @@ class DocumentFlows:
             running.cancelled = False
             self._drop(running.ctx, [each for each in group.parts if isinstance(each, Wait)])
             raise Cancelled
-        running.how, running.waits, running.results = group.how, [], {}
+        running.how, running.waits, running.results, running.below = group.how, [], {}, []
         parts = group.parts
         try:
             for place, part in enumerate(parts):
@@ -249,7 +261,9 @@ class DocumentFlows:
         """Begin to wait for one thing, and return its id."""
         if isinstance(part, Call):
             below = self._start(running.ctx, part, running.id)
-            if not below.suspended:
+            if below.suspended:
+                running.below.append(below)
+            else:
                 running.results[place] = below.result
             return below.id
         if not isinstance(part, Wait):
@@ -277,10 +291,15 @@ class DocumentFlows:
         """Keep a flow until what it waits for has come."""
         running.suspended = True
         kept = running.flow.steps[step].kept
-        packing = Packing(self._document, self._declaration.classes)
+        running.keeps = {name: variables[name] for name in kept if name in variables}
         try:
-            data = packing.packed({name: variables[name] for name in kept if name in variables})
-            results = {place: packing.packed({"": value}) for place, value in running.results.items()}
+            data, packing = self._packed(running)
+            results = {}
+            for place, value in running.results.items():
+                # Results are restored one by one, so they cannot refer to objects in the variables.
+                own = Packing(self._document, self._declaration.classes) if self._declaration.semantics >= 4 else packing
+                results[place] = own.packed({"": value})
+                packing.classes |= own.classes
         except (TypeError, ValueError) as error:
             running.failure = error.with_traceback(author_line())  # raised here, it could be caught by the flow
             return
@@ -296,6 +315,32 @@ class DocumentFlows:
         for place, id in enumerate(ids):
             if place not in results and id not in flows:
                 waits.put(id, running.id)
+
+    def _packed(self, running: Running) -> tuple[bytes, Packing]:
+        """The variables of a flow as data. Raises TypeError or ValueError."""
+        if self._declaration.semantics < 4:
+            packing = Packing(self._document, self._declaration.classes)
+            return packing.packed(running.keeps), packing
+        sharing, waiting = running.sharing, [each for each in running.below if each.id in self._flows]
+        sharing.below = {each.id: each.sharing for each in waiting}
+        sharing.lends = running.how not in _ALL or len(running.waits) == 1
+        borrowers = sharing.borrowers()
+
+        def lend(value: Any) -> tuple[str, int] | None:
+            flow = borrowers.get(id(value))
+            return None if flow is None else (flow, sharing.lend(flow, value))
+
+        packing = Packing(self._document, self._declaration.classes, lend if borrowers else None)
+        data = packing.packed(running.keeps | ({LENT: tuple(sharing.lent)} if sharing.lent else {}), sharing.is_copied)
+        sharing.kept, sharing.stale = packing.objects, False
+        sharing.settle(borrowers)
+        for below in waiting:
+            if below.sharing.stale:
+                with uncounted():  # it has paid for its variables when it suspended
+                    flow = self._flows[below.id]
+                    flow.variables, again = self._packed(below)
+                    flow.classes = tuple(dict.fromkeys(flow.classes) | again.classes)
+        return data, packing
 
     # Going on
 
@@ -408,18 +453,32 @@ class DocumentFlows:
             running.value = (flow.waits.index(cause), running.value)
         elif running.error is None and flow.how in _ALL:
             running.value = _together(flow.how, [self._restored(results[place])[""] for place in range(len(flow.waits))])
-        variables = self._restored(flow.variables)
         step = running.flow.steps[flow.at.partition(".")[2]]
-        running.variables = tuple([variables.get(name, UNSET) for name in step.kept])
+        if self._declaration.semantics < 4:
+            variables = self._restored(flow.variables)
         if cause:
             retry = [retry_of(running.id)] if flow.came else []
             self._drop(ctx, [*retry, *(id for place, id in enumerate(flow.waits) if id != cause and place not in results)])
+        if self._declaration.semantics >= 4:  # the flows that were just cancelled have returned what was lent to them
+            variables = self._shared_variables(running, flow)
+        running.variables = tuple([variables.get(name, UNSET) for name in step.kept])
         if running.cancelled:
             running.cancelled, running.error = False, Cancelled()
         self._run(running, step.number, {})
 
-    def _restored(self, data: bytes) -> dict[str, Any]:
-        return Restoring(self._document, self._declaration.classes).restored(data)
+    def _shared_variables(self, running: Running, flow: Flow) -> dict[str, Any]:
+        """The variables of a flow, with the objects that the flows below it have returned."""
+        if self._continued[0] is not running.ctx:
+            self._continued = running.ctx, {}
+        continued = self._continued[1]
+        below = {id: continued[id] for id in flow.waits if id in continued}
+        variables = self._restored(flow.variables, {id: sharing.lent for id, sharing in below.items()})
+        running.sharing.resume(variables.get(LENT, ()), variables.get(COPIED, ()), below.values())
+        continued[running.id] = running.sharing
+        return variables
+
+    def _restored(self, data: bytes, returned: Mapping[str, Sequence[Any]] | None = None) -> dict[str, Any]:
+        return Restoring(self._document, self._declaration.classes, returned or {}).restored(data)
 
     # Giving up
 

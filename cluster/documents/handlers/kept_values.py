@@ -5,6 +5,9 @@ the way to it: later it is the same one, with the content that it then has. List
 several variables share are one object later, too. Objects of the author's classes are JSON as in messages, so newer code reads
 them by the same rules.
 
+From format 4 on, what that JSON leaves out follows it: the parts of a record that are also elsewhere, and the fields of
+immutable objects that the state would convert, such as a local time.
+
 Invariant: `restored` gives what equals the values that `packed` was given, except for what is in the state. The data does not
 tell whether two immutable values are one object: that differs between a replica that has loaded them and one that has not.
 """
@@ -12,7 +15,8 @@ tell whether two immutable values are one object: that differs between a replica
 from __future__ import annotations
 
 import types
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal
 from typing import TYPE_CHECKING, Any, Final, NoReturn
@@ -22,6 +26,7 @@ import msgspec
 
 from cluster.documents import canonical_json
 from cluster.documents.handlers.context import Maybe
+from cluster.documents.handlers.kept_types import describe, empty_container
 from cluster.documents.meter import METER, charge
 from cluster.documents.sandbox.author_types import name_of
 from cluster.documents.sandbox.collection_types import Counter, DefaultDict, OrderedDict
@@ -30,7 +35,9 @@ from cluster.documents.sandbox.iteration import Lazy
 from cluster.documents.sandbox.ordered_sets import FrozenSet, PlainSet
 from cluster.documents.state import Blob, Dict, List, OrderedSet, Record, Table, state_type
 from cluster.documents.state.errors import StaleHandle
+from cluster.documents.state.frozen import FrozenType
 from cluster.documents.state.node import DEPTH_MAX, Node, hand_out
+from cluster.documents.state.tuples import FixedTupleType
 from cluster.ids import Position, Principal
 
 if TYPE_CHECKING:
@@ -42,9 +49,16 @@ _PLACE: Final = "@"
 _SAME: Final = "&"
 _RECORD: Final = "."
 _IMMUTABLE: Final = "="
+_PART: Final = "/"
+_TYPED: Final = ":"
+_LENT: Final = ">"
 _MAPPINGS: Final[dict[str, type]] = {"counter": Counter, "ordered dict": OrderedDict, "dict": dict}
 _MUTABLE: Final[tuple[type, ...]] = (Node, dict, list, PlainSet)
 _MICROSECOND: Final = timedelta(microseconds=1)
+
+LENT: Final = "an object of the calling flow"
+COPIED: Final = "copied objects"
+"""Hidden variables: see shared_values.py."""
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder().decode
@@ -87,15 +101,29 @@ class Rest:
 class Packing:
     """Makes data of the values that wait together. classes: the names of the author's classes among them."""
 
-    def __init__(self, document: Document, classes: Mapping[str, type]) -> None:
+    def __init__(
+        self, document: Document, classes: Mapping[str, type], lend: Callable[[Any], tuple[str, int] | None] | None = None
+    ) -> None:
+        """lend: gives the flow below that will return an object, and its position there; None if there is none."""
         self.classes: dict[str, None] = {}
         self._document = document
         self._known = classes
+        self._lend = lend
         self._shared: dict[int, tuple[int, Any]] = {}
         """The number of each object that may be met again, by its id. With the object, so that the id stays its own."""
+        self._parts: dict[int, tuple[int, tuple[Any, ...], Any]] = {}
+        """The same for the parts of records: the number of the record, and the path from there."""
 
-    def packed(self, values: Mapping[str, Any]) -> bytes:
-        """Values by the names of their variables. Raises TypeError, which names the variable, for what cannot wait."""
+    @property
+    def objects(self) -> dict[int, Any]:
+        """The mutable objects that have been packed, by their ids."""
+        return {key: entry[-1] for key, entry in (*self._shared.items(), *self._parts.items())}
+
+    def packed(self, values: Mapping[str, Any], copied: Callable[[Any], bool] | None = None) -> bytes:
+        """Values by the names of their variables. Raises TypeError, which names the variable, for what cannot wait.
+
+        copied: selects the mutable objects that are also listed as the variable COPIED.
+        """
         found = {}
         METER.sends, before = True, METER.sends
         try:
@@ -103,8 +131,10 @@ class Packing:
                 try:
                     found[name] = self._of(value, 0)
                 except (TypeError, ValueError) as error:
-                    what = f"what is left of `{name}`" if " " in name else name
+                    what = name if name == LENT or " " not in name else f"what is left of `{name}`"
                     raise TypeError(f"{what} cannot wait: {error}") from None
+            if copied is not None and (marked := tuple(filter(copied, self.objects.values()))):
+                found[COPIED] = self._of(marked, 0)
         finally:
             METER.sends = before
         return _encode(found)
@@ -147,17 +177,68 @@ class Packing:
         if kind is DefaultDict:
             raise TypeError("it is a defaultdict, which holds a function: keep a dict of it")
         if not issubclass(kind, _MUTABLE):
-            return [_IMMUTABLE, self._author_class(value, kind), _json_of(value)]
+            return [_IMMUTABLE, self._author_class(value, kind), _json_of(value), *self._converted(value, depth)]
+        if self._lend is None or (loan := self._lend(value)) is None:
+            return self._mutable(value, kind, depth)
+        lend, self._lend = self._lend, None
+        try:
+            return [_LENT, *loan, self._mutable(value, kind, depth)]
+        finally:
+            self._lend = lend
+
+    def _mutable(self, value: Any, kind: type, depth: int) -> Any:
         if id(value) in self._shared:
             return [_SAME, self._shared[id(value)][0]]
+        if id(value) in self._parts:
+            number, path, _ = self._parts[id(value)]
+            return [_PART, number, [self._of(step, depth) for step in path]]
         self._shared[id(value)] = len(self._shared), value
         if isinstance(value, dict | Dict):
             tag = next((tag for tag, made in _MAPPINGS.items() if isinstance(value, made)), "dict")
-            return [tag, [[self._of(key, depth), self._of(each, depth)] for key, each in value.items()]]
+            return self._typed(value, [tag, [[self._of(key, depth), self._of(each, depth)] for key, each in value.items()]])
         tag = next((tag for tag, kinds in _CONTAINERS.items() if isinstance(value, kinds)), "")
         if tag:
-            return [tag, [self._of(each, depth) for each in value]]
-        return [_RECORD, self._author_class(value, kind), _json_of(value)]
+            return self._typed(value, [tag, [self._of(each, depth) for each in value]])
+        packed = [_RECORD, self._author_class(value, kind), _json_of(value)]
+        if METER.semantics >= 4:
+            elsewhere = self._register_parts(value, len(self._shared) - 1, ())
+            packed += [[[self._of(step, depth) for step in path], self._of(part, depth)] for path, part in elsewhere]
+        return packed
+
+    def _typed(self, container: Any, packed: list[Any]) -> list[Any]:
+        kind = getattr(container, "_type", None) if isinstance(container, Node) and METER.semantics >= 4 else None
+        return packed if kind is None else [_TYPED, describe(kind), packed]
+
+    def _register_parts(self, node: Node, number: int, path: tuple[Any, ...]) -> list[tuple[tuple[Any, ...], Node]]:
+        """Let later variables refer to the parts of a record. Returns those that are also elsewhere, with their paths."""
+        found: list[tuple[tuple[Any, ...], Node]] = []
+        for slot, part in node._moot_parts():
+            at = (*path, slot)
+            known = id(part) in self._shared or id(part) in self._parts
+            if known or self._is_state(part) or (self._lend is not None and self._lend(part)):
+                found.append((at, part))
+            else:
+                self._parts[id(part)] = number, at, part
+                found += self._register_parts(part, number, at)
+        return found
+
+    def _is_state(self, part: Node) -> bool:
+        """Whether a part of a record is in the state. Raises TypeError if it cannot be found there again."""
+        try:
+            return self._place_of(part) is not None
+        except TypeError:
+            raise TypeError("it holds an element of a list in the state: give it a `copy.deepcopy`, or use a Table") from None
+
+    def _converted(self, value: Any, depth: int) -> list[Any]:
+        """The fields of an immutable object that its JSON would change: name and value of each."""
+        if METER.semantics < 4:
+            return []
+        kind = state_type(type(value), owner=type(value))
+        admitted = kind.admit(value)
+        if admitted is value:
+            return []
+        names = [name for name in _fields_of(kind) if getattr(admitted, name) is not getattr(value, name)]
+        return [[name, self._of(getattr(value, name), depth)] for name in names]
 
     def _author_class(self, value: Any, kind: type) -> str:
         """The name of the class of an author's object. Raises TypeError if it is none that the state could hold."""
@@ -192,6 +273,11 @@ def _json_of(value: Any) -> bytes:
     return canonical_json.encode(kind.to_json(value if isinstance(value, Record) else kind.admit(value)))
 
 
+def _fields_of(kind: object) -> Sequence[str]:
+    """The names of the fields of an immutable class."""
+    return list(kind.fields) if isinstance(kind, FrozenType) else kind.names if isinstance(kind, FixedTupleType) else ()
+
+
 def _instead_of(value: object) -> str:
     """Why a value cannot wait, and what to keep instead."""
     if isinstance(value, Exception):
@@ -208,9 +294,13 @@ def _instead_of(value: object) -> str:
 
 
 class Restoring:
-    """Makes values again of the data that `Packing` has made. classes: those of the author, by name."""
+    """Makes values again of the data that `Packing` has made.
 
-    def __init__(self, document: Document, classes: Mapping[str, type]) -> None:
+    classes: those of the author, by name. returned: the objects that were lent to each flow below, as they are now.
+    """
+
+    def __init__(self, document: Document, classes: Mapping[str, type], returned: Mapping[str, Sequence[Any]]) -> None:
+        self._returned = returned
         self._document = document
         self._classes = classes
         self._shared: list[Any] = []
@@ -228,26 +318,60 @@ class Restoring:
             return _MAKE[tag](self, *parts)
         if tag in _SCALARS:
             return state_type(_SCALARS[tag], owner=Record).from_json(canonical_json.decode(parts[0]))
-        made: Any = (_MAPPINGS.get(tag) or _CONTAINERS[tag][0])()
+        return self._filled(None, tag, parts[0])
+
+    def _filled(self, made: Any, tag: str, items: list[Any]) -> Any:
+        """Fill an empty container, or a plain one if it is None."""
+        if made is None:
+            made = (_MAPPINGS.get(tag) or _CONTAINERS[tag][0])()
         self._shared.append(made)
         if tag in _MAPPINGS:
-            for key, value in parts[0]:
+            for key, value in items:
                 made[self._of(key)] = self._of(value)
         else:
             add = made.append if tag == "list" else made.add
-            for each in parts[0]:
+            for each in items:
                 add(self._of(each))
         return made
 
-    def _object(self, name: str, json: bytes) -> Any:
+    def _typed(self, description: Any, packed: list[Any]) -> Any:
+        count = len(self._shared)
+        try:
+            return self._filled(empty_container(description, self._classes), *packed)
+        except (TypeError, StaleHandle):  # an element is Gone, or new code has changed its class
+            del self._shared[count:]
+            return self._filled(None, *packed)
+
+    def _object(self, name: str, json: bytes, *converted: list[Any]) -> Any:
         kind = self._classes.get(name)
         if kind is None:
             raise TypeError(f"the flow has kept a {name}, which the new code does not have")
-        return state_type(kind, owner=kind).from_json(canonical_json.decode(json))
+        declared = state_type(kind, owner=kind)
+        made = declared.from_json(canonical_json.decode(json))
+        if not converted:
+            return made
+        exact = {field: self._of(value) for field, value in converted}
+        values = {field: exact.get(field, getattr(made, field)) for field in _fields_of(declared)}
+        if isinstance(declared, FixedTupleType):
+            return declared.make(list(values.values()))
+        return declared.make(values) if isinstance(declared, FrozenType) else made
 
-    def _record(self, name: str, json: bytes) -> Any:
-        self._shared.append(self._object(name, json))
-        return self._shared[-1]
+    def _record(self, name: str, json: bytes, *elsewhere: list[Any]) -> Any:
+        record = self._object(name, json)
+        self._shared.append(record)
+        for path, packed in elsewhere:
+            *above, slot = map(self._of, path)
+            part, holder = self._of(packed), _below(record, above)
+            # If the part has left the state or new code has changed its type, the record keeps the copy from its JSON.
+            if not isinstance(part, Gone) and not isinstance(holder, Gone):
+                with suppress(TypeError, AttributeError, LookupError):
+                    setattr(holder, slot, part) if isinstance(holder, Record) else holder.__setitem__(slot, part)
+        return record
+
+    def _lent(self, flow: str, place: int, packed: Any) -> Any:
+        own = self._of(packed)
+        returned = self._returned.get(flow, ())
+        return returned[place] if place < len(returned) else own
 
     def _at(self, place: list[Any]) -> Any:
         """What is at a place of the state now."""
@@ -263,6 +387,17 @@ class Restoring:
         return Gone(place) if found is None else found
 
 
+def _below(record: Any, path: list[Any]) -> Any:
+    """The part of a record at a path. Gone if new code no longer has it."""
+    found = record
+    try:
+        for step in path:
+            found = getattr(found, step) if isinstance(found, Record) else found[step]
+    except (AttributeError, LookupError, TypeError):
+        return Gone(path)
+    return found
+
+
 def _moment(_: Restoring, text: str, zone: list[Any] | None) -> datetime:
     """zone: its offset in microseconds, and its name."""
     moment = datetime.fromisoformat(text)
@@ -276,6 +411,9 @@ def _moment(_: Restoring, text: str, zone: list[Any] | None) -> datetime:
 _MAKE: Final[dict[str, Callable[..., Any]]] = {
     _PLACE: Restoring._at,
     _SAME: lambda restoring, number: restoring._shared[number],
+    _PART: lambda restoring, number, path: _below(restoring._shared[number], list(map(restoring._of, path))),
+    _TYPED: Restoring._typed,
+    _LENT: Restoring._lent,
     _RECORD: Restoring._record,
     _IMMUTABLE: Restoring._object,
     "moment": _moment,
@@ -304,6 +442,10 @@ def with_places(data: bytes, moved: Callable[[list[Any]], list[Any]]) -> bytes:
             return [tag, [[key, walk(each)] for key, each in parts[0]]]
         if tag in _CONTAINERS or tag == "tuple":
             return [tag, [walk(each) for each in parts[0]]]
+        if tag in (_RECORD, _IMMUTABLE):
+            return [tag, *parts[:2], *([where, walk(each)] for where, each in parts[2:])]
+        if tag in (_TYPED, _LENT):
+            return [tag, *parts[:-1], walk(parts[-1])]
         if tag == "maybe":
             return [tag, parts[0], walk(parts[1]), parts[2]]
         return [tag, walk(parts[0])] if tag == "rest" else packed
