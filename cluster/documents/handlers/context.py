@@ -22,6 +22,7 @@ from collections.abc import Callable, Collection, Iterator, MutableSequence, Seq
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from itertools import accumulate
+from struct import unpack
 from typing import Any, Concatenate, Final, Generic, Literal, Protocol, TypeVar, TypeVarTuple, overload
 from uuid import UUID
 
@@ -518,8 +519,11 @@ class RowIds(Struct, gc=False):
 
     seed: bytes
     stream: Stream | None = None
+    unused: list[int] | None = None
 
     def __call__(self) -> int:
-        if self.stream is None:
-            self.stream = Stream(self.seed, b"moot.row")
-        return self.stream.integer(8)
+        if not self.unused:
+            if self.stream is None:
+                self.stream = Stream(self.seed, b"moot.row")
+            self.unused = list(unpack(">8Q", self.stream.read(_BLOCK_BYTES)[::-1]))  # the next id is the last
+        return self.unused.pop()

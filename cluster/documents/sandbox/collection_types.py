@@ -26,7 +26,8 @@ class Counter(collections.Counter[Any]):
     def update(self, iterable: Any = None, /, **named: int) -> None:
         """Add counts."""
         self._count(iterable, 1)
-        self._count(named, 1)
+        if named:
+            self._count(named, 1)
 
     def subtract(self, iterable: Any = None, /, **named: int) -> None:
         """Take counts away."""
@@ -34,13 +35,14 @@ class Counter(collections.Counter[Any]):
         self._count(named, -1)
 
     def _count(self, items: Any, sign: int) -> None:
-        if isinstance(items, Mapping):
+        if items.__class__ is not list and isinstance(items, Mapping):
             charge(len(items))
             for key, count in items.items():
                 self[key] = self.get(key, 0) + sign * count
         elif items is not None:
             for item in list_of(items):
-                self[charge_hash(item)] = self.get(item, 0) + sign
+                # The item is hashed twice, and each time is charged.
+                self[charge_hash(item)] = dict.get(self, charge_hash(item), 0) + sign
 
     def most_common(self, n: int | None = None) -> list[tuple[Any, int]]:
         """The most common items first."""

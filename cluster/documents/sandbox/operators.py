@@ -40,7 +40,7 @@ from cluster.documents.sandbox.iteration import (
 )
 from cluster.documents.sandbox.nearest_floats import power, power_of_format_1
 from cluster.documents.sandbox.ordered_sets import PlainSet
-from cluster.documents.state import Blob, Dict
+from cluster.documents.state import Blob, Dict, Record
 
 T = TypeVar("T")
 
@@ -147,6 +147,8 @@ def _frozen_members(kind: Any) -> tuple[str, ...] | None:
 
 def assignable(value: T) -> T:
     """The owner of an attribute that is assigned. Raises AttributeError for one that outlives the command."""
+    if isinstance(value, Record):
+        return value
     if isinstance(value, Enum) and METER.semantics >= 2 and value._name_ not in type(value).__members__:
         return value  # the author's `__init__` is making it
     if isinstance(value, _SHARED_TYPES) and not (isinstance(value, partial) and METER.semantics < 2):

@@ -95,15 +95,16 @@ class Keyed(Node):
             self._order.pop(key, None)
 
     def _delete(self, key: Any, journal: Journal | None) -> None:
-        release(self._items[key], self, key, journal)
+        if isinstance(value := self._items[key], Node):
+            release(value, self, key, journal)
         if journal is None:
             del self._items[key]
             self._order = None
             return
-        order = self._sequences()
+        order = self._order or self._sequences()
         if key.__class__ is not str and key.__class__ is not int:
             key = self._moot_present(key)  # if this is undone, 1.0 comes back, and not 1.00
-        value = self._items.pop(key)
+        del self._items[key]
         sequence = order.pop(key)
         journal.undo.append((self._undo_delete, key, value, sequence, journal))
 
@@ -159,7 +160,8 @@ class Dict(Keyed, MutableMapping[K, V]):
 
     def __getitem__(self, key: K) -> V:
         self._check_live()
-        return hand_out(self._items[key], self._lifetime)  # type: ignore[no-any-return]
+        value: V = self._items[key]
+        return value if self._type.value.leaf else hand_out(value, self._lifetime)
 
     def __iter__(self) -> Iterator[K]:
         self._check_live()
@@ -226,7 +228,7 @@ class Dict(Keyed, MutableMapping[K, V]):
             release(old, self, admitted, journal)
             place(new, self, admitted, journal)
         if journal is not None:
-            step, plain = key_type.wire_key(key_type.to_plain(admitted)), value_type.to_plain(new)
+            step, plain = key_type.step_of(admitted), new if value_type.plain_is_value else value_type.to_plain(new)
             added = value_type.size(new) + (0 if present else key_type.size(admitted))
             removed = value_type.size(old) if present else 0
             log(journal, self, added, removed, (REPLACE if present else ADD, (step,), value_type, plain))
@@ -250,7 +252,7 @@ class Dict(Keyed, MutableMapping[K, V]):
         admitted = self._moot_admitted(self._type.key, key)
         if journal is not None:
             key_type = self._type.key
-            step = key_type.wire_key(key_type.to_plain(admitted))
+            step = key_type.step_of(admitted)
             removed = self._type.value.size(items[admitted]) + key_type.size(admitted)
             log(journal, self, 0, removed, (REMOVE, (step,), None, None))
         self._delete(admitted, journal)
@@ -287,8 +289,7 @@ class Dict(Keyed, MutableMapping[K, V]):
     def _locate(self, child: Node, slot: Any) -> str | None:
         if self._items.get(slot) is not child:
             return None
-        key_type = self._type.key
-        return key_type.wire_key(key_type.to_plain(slot))
+        return self._type.key.step_of(slot)
 
     def _moot_parts(self) -> Collection[tuple[Any, Node]]:
         return () if self._type.value.leaf else [(key, value) for key, value in self._items.items() if value is not None]

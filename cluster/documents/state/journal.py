@@ -13,8 +13,10 @@ what.
 from __future__ import annotations
 
 import enum
+from collections import deque
 from collections.abc import Callable
-from operator import itemgetter
+from itertools import starmap
+from operator import call, itemgetter
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Protocol
 
@@ -116,6 +118,7 @@ class Journal:
     index: the document index of the running command.
     size: the size of the state in approximate bytes, kept with every write.
     shared: values that may have more than one place now, by their ids.
+    saved: the ids of values that `undo` restores as a whole, so that further writes to them need no entry.
     author: tells which line of the author is running.
     """
 
@@ -131,6 +134,7 @@ class Journal:
         "new_id",
         "read_only",
         "reads",
+        "saved",
         "shared",
         "size",
         "size_before",
@@ -151,6 +155,7 @@ class Journal:
         self.log: list[Write] = []
         self.undo: list[tuple[Any, ...]] = []
         self.disordered: dict[int, Ordered] = {}
+        self.saved: set[int] = set()
         self.size_before = 0
         self.shared: dict[int, Shared] = {}
         self.author: Callable[[], TracebackType | None] | None = None
@@ -183,8 +188,7 @@ class Journal:
     def rollback(self) -> None:
         """End the command and restore the state at its begin exactly: values, order, size. Its handles become invalid."""
         assert self.active, "no command is running"
-        for entry in reversed(self.undo):
-            entry[0](*entry[1:])
+        deque(starmap(call, reversed(self.undo)), maxlen=0)  # faster than a loop
         for container in self.disordered.values():
             container._restore_order()
         self.size = self.size_before
@@ -224,6 +228,7 @@ class Journal:
     def _end(self) -> None:
         if self.undo:
             self.undo = []
+            self.saved.clear()
         if self.disordered:
             self.disordered = {}
         if self.shared:

@@ -153,7 +153,7 @@ class List(Node, MutableSequence[T]):
     def __delitem__(self, index: SupportsIndex | slice) -> None:
         if not isinstance(index, slice):
             at = self._position(index)
-            self._splice(at, at + 1, [])
+            self._moot_remove(at)
             return
         start, stop, step = index.indices(len(self._items))
         if step == 1:
@@ -180,7 +180,8 @@ class List(Node, MutableSequence[T]):
             new = taken(item_type, value, self)
             place(new, self, at, journal)
         if journal is not None:
-            log(journal, self, item_type.size(new), 0, (ADD, (at,), item_type, item_type.to_plain(new)))
+            plain = new if item_type.plain_is_value else item_type.to_plain(new)
+            log(journal, self, item_type.size(new), 0, (ADD, (at,), item_type, plain))
             journal.undo.append((items.pop,))
         items.append(new)
         return new  # type: ignore[no-any-return]
@@ -201,12 +202,12 @@ class List(Node, MutableSequence[T]):
         at = self._position(index)
         item = self._items[at]
         popped: T = clone(item) if METER.semantics < 2 else hand_out(item, self._lifetime)
-        self._splice(at, at + 1, [])
+        self._moot_remove(at)
         return popped
 
     def remove(self, value: T) -> None:
         at = self.index(value)
-        self._splice(at, at + 1, [])
+        self._moot_remove(at)
 
     def clear(self) -> None:
         self._assign([])
@@ -253,23 +254,39 @@ class List(Node, MutableSequence[T]):
             journal.undo.append((items.__setitem__, at, old))
         items[at] = new
 
+    def _moot_remove(self, at: int) -> None:
+        """`_splice(at, at + 1, [])`, but faster."""
+        journal = self._writing()
+        item_type, items = self._type.item, self._items
+        old = items[at]
+        if journal is not None and (moved := (len(items) - at) >> MOVE_SHIFT):
+            journal.charge_for(moved)
+        if not item_type.leaf:
+            release(old, self, at, journal)
+        if journal is not None:
+            log(journal, self, 0, item_type.size(old), (REMOVE, (at,), None, None))
+            journal.undo.append((items.insert, at, old))
+        del items[at]
+
     def _splice(self, start: int, stop: int, values: list[Any]) -> list[Any]:
         """Replace items[start:stop]. Returns the stored elements, handed out."""
         journal = self._writing()
         item_type, items = self._type.item, self._items
-        new = [item_type.admit(value) if item_type.leaf else taken(item_type, value, self) for value in values]
+        new = list(map(item_type.admit, values)) if item_type.leaf else [taken(item_type, value, self) for value in values]
         old = items[start:stop]
         if journal is not None:
             journal.charge_for(len(new) + ((len(items) - start) >> MOVE_SHIFT))
         if not item_type.leaf:
             self._moot_exchange(start, old, new, journal)
         if journal is not None:
-            plains = [item_type.to_plain(value) for value in new]
-            shared = min(len(old), len(new))
-            writes: list[Any] = [(REPLACE, (start + offset,), item_type, plains[offset]) for offset in range(shared)]
-            writes += [(REMOVE, (start + shared,), None, None) for _ in range(shared, len(old))]
-            writes += [(ADD, (start + offset,), item_type, plains[offset]) for offset in range(shared, len(new))]
-            log(journal, self, item_type.sizes(new), item_type.sizes(old), *writes)
+            writes: list[Any] = []
+            at, stop = start, start + len(old)
+            for plain in new if item_type.plain_is_value else map(item_type.to_plain, new):
+                writes.append((REPLACE if at < stop else ADD, (at,), item_type, plain))
+                at += 1
+            if at < stop:
+                writes += [(REMOVE, (at,), None, None)] * (stop - at)
+            log(journal, self, item_type.sizes(new), item_type.sizes(old) if old else 0, *writes)
             journal.undo.append((self._undo_splice, start, len(new), old))
         items[start:stop] = new
         return new

@@ -96,6 +96,9 @@ class Node:
 
     def _writing(self) -> Journal | None:
         """The journal to write to, or None for a free node. Raises StaleHandle or WriteInReadHandler."""
+        lifetime = self._lifetime
+        if lifetime is not None and (journal := lifetime.journal) is not None and journal.active and not journal.read_only:
+            return journal
         lifetime = self._moot_reached()
         if lifetime is None:
             if self._lifetime is not None:

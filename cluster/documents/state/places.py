@@ -32,11 +32,12 @@ if TYPE_CHECKING:
 
 WRITTEN_SHIFT: Final = 5
 """Bytes that are written for one step, as a power of two."""
+_WRITTEN_PER_STEP: Final = 1 << WRITTEN_SHIFT
 
 
 def charge_written(size: int) -> None:
     """Pay for a value that is written. Code of format 1 does so for nothing."""
-    if size >= 1 << WRITTEN_SHIFT and METER.semantics >= 2:
+    if size >= _WRITTEN_PER_STEP and METER.semantics >= 2:
         charge(size >> WRITTEN_SHIFT)
 
 
@@ -143,7 +144,12 @@ def release(value: Any, parent: Node, slot: Any, journal: Journal | None) -> Non
         return
     if journal is not None:
         journal.undo.append((partial(_return, value, home, before),))
-    _return(value, *(places[0] if places else (None, None if parent._moot_is_list else before)))
+    if places:
+        _return(value, *places[0])
+    else:
+        set_parent(value, None)
+        if parent._moot_is_list:
+            set_slot(value, None)
 
 
 def _has_left(value: Node, parent: Node | None, slot: Any) -> bool:
@@ -179,7 +185,8 @@ def log(journal: Journal, node: Node, added: int, removed: int, *writes: tuple[i
     added, removed: sizes of the values that come and go. What comes is copied into the log, and paid for.
     """
     grown = added - removed
-    charge_written(added)
+    if added >= _WRITTEN_PER_STEP:
+        charge_written(added)
     if journal.shared:
         paths = _paths(node, journal)
         charge(len(paths) * (len(writes) + (added >> WRITTEN_SHIFT)))
@@ -187,13 +194,11 @@ def log(journal: Journal, node: Node, added: int, removed: int, *writes: tuple[i
             journal.size += grown
             journal.log += [(operation, path + below, kind, plain) for operation, below, kind, plain in writes]
         return
-    steps: list[Any] = []
+    path: Any = ()
     while (parent := node._parent) is not None:
-        steps.append(node._slot if parent._moot_is_root else parent._locate(node, node._slot))
+        path = (node._slot if parent._moot_is_root else parent._locate(node, node._slot),) + path  # noqa: RUF005 - faster
         node = parent
     if node._moot_is_root:
-        steps.reverse()
-        path = tuple(steps)
         journal.size += grown
         for operation, below, kind, plain in writes:
             journal.log.append((operation, path + below, kind, plain))

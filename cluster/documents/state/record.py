@@ -66,11 +66,21 @@ class Record(Node):
         fields = record_type.fields
         values = self.__dict__
         if kwargs or len(args) != len(fields):
-            args = record_type.bind(args, kwargs)
-        for (name, field_type), value in zip(fields.items(), args, strict=True):
-            values[name] = admit_field(record_type, name, field_type, value, self)
-        for name in record_type.parts:
-            place(values[name], self, name)
+            rest = None if kwargs else record_type.last_defaults.get(len(args))
+            args = record_type.bind(args, kwargs) if rest is None else args + rest
+        if record_type.is_simple:
+            at = 0
+            try:
+                for name, field_type in fields.items():
+                    values[name] = field_type.admit(args[at])
+                    at += 1
+            except (TypeError, ValueError) as error:
+                raise located(error, f"{record_type.name}.{name}") from None
+        else:
+            for (name, field_type), value in zip(fields.items(), args, strict=True):
+                values[name] = admit_field(record_type, name, field_type, value, self)
+            for name in record_type.parts:
+                place(values[name], self, name)
         if record_type.finishes:
             self.__post_init__()  # type: ignore[attr-defined]
 
@@ -93,11 +103,17 @@ class Record(Node):
             if METER.semantics < 2:
                 raise
             raise AttributeError(f"{record_type.name}: call super().__init__() before you set {name!r}") from None
-        values = self.__dict__
-        if not field_type.leaf and value is values[name]:  # the second half of an augmented assignment
+        if field_type.leaf:
+            try:
+                new = field_type.admit(value)
+            except (TypeError, ValueError) as error:
+                raise located(error, f"{record_type.name}.{name}") from None
+        elif value is self.__dict__[name]:  # the second half of an augmented assignment
             return
-        new = admit_field(record_type, name, field_type, value, self)
+        else:
+            new = admit_field(record_type, name, field_type, value, self)
         if journal is None:
+            values = self.__dict__
             release(values[name], self, name, None)
             place(new, self, name)
             values[name] = new
@@ -195,11 +211,13 @@ def write_field(record: Record, name: str, field_type: StateType, new: Any, jour
     if not field_type.leaf:
         release(old, record, name, journal)
         place(new, record, name, journal)
-    log(journal, record, field_type.size(new), field_type.size(old), (REPLACE, (name,), field_type, field_type.to_plain(new)))
+    size = field_type.size(new)
+    plain = new if field_type.plain_is_value else field_type.to_plain(new)
+    log(journal, record, size, size if field_type.fixed_size else field_type.size(old), (REPLACE, (name,), field_type, plain))
     journal.undo.append((values.__setitem__, name, old))
     values[name] = new
     for table, slot in tables:
-        if table._indexes is not None:
+        if table._indexes is not None and name in table._indexes.by_field:
             table._indexes.replace(name, slot, old, new, journal)
 
 
@@ -238,13 +256,27 @@ class RecordType(MembersType):
     """A Record class.
 
     parts: the fields whose values are nodes. flat_parts: whether they hold nothing but immutable values.
+    is_simple: whether all fields are known, and none holds a node.
+    last_defaults: by a number of positional arguments, the defaults of the remaining fields, if they are all immutable.
     finishes: whether the author wrote a `__post_init__`.
     to_convert: the fields whose plain form is not their value.
     to_show: the fields whose JSON form is not their plain form.
     sized: the fields whose size differs. size_of_rest: the size of a record without their values.
     """
 
-    __slots__ = ("finishes", "flat_parts", "options", "parts", "record", "size_of_rest", "sized", "to_convert", "to_show")
+    __slots__ = (
+        "finishes",
+        "flat_parts",
+        "is_simple",
+        "last_defaults",
+        "options",
+        "parts",
+        "record",
+        "size_of_rest",
+        "sized",
+        "to_convert",
+        "to_show",
+    )
 
     leaf = False
     exact = False
@@ -258,6 +290,8 @@ class RecordType(MembersType):
         self.to_convert: list[tuple[str, StateType]] = []
         self.to_show: list[tuple[str, StateType]] = []
         self.flat_parts = False
+        self.is_simple = False
+        self.last_defaults: dict[int, tuple[Any, ...]] = {}
         self.sized: list[tuple[str, StateType]] = []
         self.size_of_rest = 0
 
@@ -267,6 +301,14 @@ class RecordType(MembersType):
         self.to_show = [each for each in self.fields.items() if not each[1].plain_is_json]
         self.parts = tuple(name for name, field_type in self.fields.items() if not field_type.leaf)
         self.flat_parts = all(self.fields[name].flat for name in self.parts)
+        self.is_simple = not self.parts
+        self.last_defaults = {}
+        rest: tuple[Any, ...] = ()
+        for name, field_type in reversed(self.fields.items()):
+            if name not in self.defaults or not field_type.leaf:
+                break
+            rest = (self.defaults[name], *rest)
+            self.last_defaults[len(self.fields) - len(rest)] = rest
         self.sized = [each for each in self.fields.items() if not each[1].fixed_size]
         fixed = [each for each in self.fields.values() if each.fixed_size]
         self.size_of_rest = 5 + sum(map(len, self.fields)) + sum(each.size(None) for each in fixed)
@@ -275,19 +317,21 @@ class RecordType(MembersType):
         """Constructor arguments in declared order, with defaults. Raises TypeError as a call would."""
         if len(args) > len(self.fields):
             raise TypeError(f"{self.name} has {len(self.fields)} fields, {len(args)} were given")
-        given = dict(zip(self.fields, args, strict=False))
+        given = dict(zip(self.fields, args, strict=False)) if args else {}
         for name, value in kwargs.items():
             if name not in self.fields:
                 raise TypeError(f"{self.name} declares no field {name!r}")
             if name in given:
                 raise TypeError(f"{self.name}: {name!r} was given twice")
             given[name] = value
+        if len(given) == len(self.fields):
+            return tuple(map(given.__getitem__, self.fields))
         for name, field_type in self.fields.items():
             if name not in given and name not in self.defaults and hasattr(field_type, "empty") and METER.semantics >= 2:
                 raise TypeError(
                     f"{self.name}: {name!r} is missing: give it, or declare that it begins empty, such as `= field.public()`"
                 )
-        return tuple(self._given_or_default(given, name) for name in self.fields)
+        return tuple([given[name] if name in given else self._given_or_default(given, name) for name in self.fields])
 
     def _given_or_default(self, given: dict[str, Any], name: str) -> Any:
         if name in given:
@@ -364,8 +408,10 @@ class RecordType(MembersType):
         return schema
 
     def size(self, value: Any) -> int:
-        values = value.__dict__
-        return self.size_of_rest + sum([field_type.size(values[name]) for name, field_type in self.sized])
+        values, size = value.__dict__, self.size_of_rest
+        for name, field_type in self.sized:
+            size += field_type.size(values[name])
+        return size
 
 
 def record_type_of(cls: type[Record]) -> RecordType:

@@ -15,7 +15,7 @@ import msgspec
 from cluster.documents.state.annotations import TableType, state_type
 from cluster.documents.state.fields import ABSENT, FieldOptions, Window
 from cluster.documents.state.journal import ADD, REPLACE, Journal
-from cluster.documents.state.node import Node, hand_out
+from cluster.documents.state.node import Node, set_lifetime
 from cluster.documents.state.places import charge_written, claim, place, release, taken
 from cluster.documents.state.tally import TALLY
 from cluster.documents.state.types import StateType, located
@@ -127,28 +127,31 @@ class StateRoot(Node):
         journal = self._journal
         if journal.reads is not None:
             journal.reads.add(name)
-        return hand_out(value, journal.handles()) if isinstance(value, Node) else value
+        if isinstance(value, Node):
+            set_lifetime(value, journal.lifetime or journal.handles())
+        return value
 
     def set(self, name: str, value: Any) -> None:
         """Set a field to a copy of `value`. Raises AttributeError, TypeError, ValueError, WriteInReadHandler or StaleHandle;
         the state is unaffected then. Setting what is there already is no write."""
-        spec = self._specs.get(name)
-        if spec is None:
-            raise AttributeError(f"field {name!r} is not declared")
+        try:
+            field_type = self._specs[name].type
+        except KeyError:
+            raise AttributeError(f"field {name!r} is not declared") from None
         journal = self._journal
         if journal.read_only or not journal.active:
             journal.check_writable()
-        values, field_type = self._values, spec.type
+        values, leaf = self._values, field_type.leaf
         old = values.get(name, ABSENT)
-        if old is value and not field_type.leaf:
+        if old is value and not leaf:
             return  # the second half of an augmented assignment
         try:
-            new = field_type.admit(value) if field_type.leaf else taken(field_type, value, self)
+            new = field_type.admit(value) if leaf else taken(field_type, value, self)
         except (TypeError, ValueError) as error:
             raise located(error, name) from None
         if field_type.exact and old is not ABSENT and old == new:
             return
-        if not field_type.leaf:
+        if not leaf:
             release(old, self, name, journal)
             place(new, self, name, journal)
             if isinstance(old, Node) and old._indexes is not None:

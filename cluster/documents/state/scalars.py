@@ -161,6 +161,8 @@ class StrType(KeyType):
     def wire_key(self, plain: Any) -> str:
         return plain  # type: ignore[no-any-return]
 
+    step_of = wire_key  # type: ignore[assignment]
+
     def json_schema(self, definitions: dict[str, Schema]) -> Schema:
         return {"type": "string"}
 
@@ -225,6 +227,8 @@ class DecimalType(KeyType):
             value = decimal.Decimal(value)
         if not value.is_finite():
             raise ValueError("decimals must be finite")
+        if -DECIMAL_EXPONENT_MAX <= value.adjusted() <= DECIMAL_EXPONENT_MAX and len(str(value)) <= DECIMAL_DIGITS_MAX:
+            return value  # type: ignore[no-any-return]  # much faster than `as_tuple`
         _, digits, exponent = value.as_tuple()
         if len(digits) > DECIMAL_DIGITS_MAX:
             raise ValueError(f"decimals have at most {DECIMAL_DIGITS_MAX} digits")

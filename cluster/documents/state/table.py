@@ -25,7 +25,7 @@ from cluster.documents.state.errors import StaleHandle
 from cluster.documents.state.fields import ABSENT
 from cluster.documents.state.index import Indexes
 from cluster.documents.state.journal import ADD, REMOVE, REPLACE, Journal
-from cluster.documents.state.node import STORED, Node, clone, hand_out, stored
+from cluster.documents.state.node import STORED, Node, clone, hand_out, set_lifetime, set_parent, set_slot, stored
 from cluster.documents.state.places import depth_of, log, place, taken
 from cluster.documents.state.record import Record, RecordType, write_field
 from cluster.documents.state.scalars import EnumType, StrType
@@ -62,7 +62,9 @@ class RowIdType(KeyType):
         return value
 
     def wire_key(self, plain: Any) -> str:
-        return f"{plain:016x}"
+        return plain.to_bytes(8).hex()  # type: ignore[no-any-return]
+
+    step_of = wire_key  # type: ignore[assignment]
 
     def json_schema(self, definitions: dict[str, Schema]) -> Schema:
         return {"type": "string", "pattern": "^[0-9a-f]{16}$"}
@@ -112,8 +114,8 @@ class Table(Keyed, Generic[R]):
 
     def __getitem__(self, name: Any) -> R:
         self._check_live()
-        row = self._moot_named(name)[1]
-        if row is None:
+        row = self._items.get(name)
+        if row is None and (row := self._moot_named(name)[1]) is None:
             raise KeyError(name)
         return hand_out(row, self._lifetime)  # type: ignore[no-any-return]
 
@@ -253,6 +255,9 @@ class Table(Keyed, Generic[R]):
             self._charge(2 * len(names))
             candidates = [items[name] for name in names]
         wanted = list(equals.items())
+        if len(wanted) == 1:
+            ((name, value),) = wanted
+            return [row for row in candidates if row.__dict__[name] == value]
         return [row for row in candidates if all(row.__dict__[name] == value for name, value in wanted)]
 
     def _indexed(self, equals: dict[str, Any]) -> list[Any] | None:
@@ -291,8 +296,9 @@ class Table(Keyed, Generic[R]):
         """
         journal = self._writing()
         table_type = self._type
-        if type(row) is not table_type.row.record:
-            raise expected(table_type.row.name, row)
+        row_type = table_type.row
+        if type(row) is not row_type.record:
+            raise expected(row_type.name, row)
         name = self._draw_id(journal) if table_type.key_field is None else row.__dict__[table_type.key_field]
         present = self._items.get(name)
         if present is row:
@@ -303,15 +309,22 @@ class Table(Keyed, Generic[R]):
                 stored(row)
                 return present  # type: ignore[no-any-return]
             self.remove(present)  # the row comes from another place of the state, and is to be one object
-        new = taken(table_type.row, row, self)
-        place(new, self, name, journal)
+        is_loose = row_type.is_simple and row._parent is None and METER.semantics >= 2
+        if is_loose and journal is not None and row._lifetime in (None, journal.lifetime):
+            new: Any = row  # what `taken` and `place` come to for such a row
+            set_parent(row, self)
+            set_slot(row, name)
+            set_lifetime(row, journal.lifetime or journal.handles())
+        else:
+            new = taken(row_type, row, self)
+            place(new, self, name, journal)
         if journal is not None:
-            step, plain = table_type.name_type.wire_key(table_type.name_type.to_plain(name)), table_type.row.to_plain(new)
-            log(journal, self, table_type.row.size(new) + 9, 0, (ADD, (step,), table_type.row, plain))
+            write = (ADD, (table_type.name_type.step_of(name),), row_type, row_type.to_plain(new))
+            log(journal, self, row_type.size(new) + 9, 0, write)
         self._insert(name, new, journal)
-        if self._indexes is not None:
+        if self._indexes is not None and self._indexes.by_field:
             self._indexes.insert(name, new, journal)
-        return hand_out(new, self._lifetime)  # type: ignore[no-any-return]
+        return new if new._lifetime is self._lifetime else hand_out(new, self._lifetime)  # type: ignore[no-any-return]
 
     def setdefault(self, name: Any, row: R) -> R:
         """The row of this name. If there is none, `row` is put first, whose key must be this name."""
@@ -328,28 +341,31 @@ class Table(Keyed, Generic[R]):
 
     def _overwrite(self, present: Any, row: R, journal: Journal | None) -> R:
         hand_out(present, self._lifetime)
-        fields = self._type.row.fields
-        charge_checked(self._type.row.size(row))  # it is compared, also if nothing is written
-        depth = depth_of(self) + 2
-        news = {name: clone(value, depth) for name, value in row.__dict__.items()}
-        for name, field_type in fields.items():
-            if field_type.same(news[name], present.__dict__[name]):
+        row_type, olds = self._type.row, present.__dict__
+        charge_checked(row_type.size(row))  # it is compared, also if nothing is written
+        news = row.__dict__
+        if not row_type.is_simple:
+            depth = depth_of(self) + 2
+            news = {name: clone(value, depth) for name, value in news.items()}
+        for name, field_type in row_type.fields.items():
+            new, old = news[name], olds[name]
+            if new == old if field_type.plain_is_value and field_type.exact else field_type.same(new, old):
                 continue
             if journal is None:
-                _write_below_free(present, name, field_type, news[name])
+                _write_below_free(present, name, field_type, new)
             else:
-                write_field(present, name, field_type, news[name], journal)
+                write_field(present, name, field_type, new, journal)
         return present  # type: ignore[no-any-return]
 
     def _draw_id(self, journal: Journal | None) -> int:
         if journal is None or journal.new_id is None:
             raise StaleHandle("rows can only be put into the table of a document, while a command runs")
-        for _ in range(ID_DRAWS_MAX):
-            drawn = journal.new_id()
-            assert 0 <= drawn <= ROW_ID_MAX, "row ids have 64 bits"
-            if drawn not in self._items:
-                return drawn
-        raise AssertionError("the source of row ids repeats itself")
+        drawn, draws = journal.new_id(), 1
+        while drawn in self._items:
+            assert draws < ID_DRAWS_MAX, "the source of row ids repeats itself"
+            drawn, draws = journal.new_id(), draws + 1
+        assert 0 <= drawn <= ROW_ID_MAX, "row ids have 64 bits"
+        return drawn
 
     def remove(self, row: Any) -> None:
         """Remove a row, given by name or as a live row. Raises KeyError when it is not here."""
@@ -366,10 +382,10 @@ class Table(Keyed, Generic[R]):
                 raise KeyError(f"this {type(row).__name__} is in no table: name the row")
             raise KeyError(slot)
         if journal is not None:
-            step = self._type.name_type.wire_key(self._type.name_type.to_plain(name))
+            step = self._type.name_type.step_of(name)
             log(journal, self, 0, self._type.row.size(present) + 9, (REMOVE, (step,), None, None))
         self._delete(name, journal)
-        if self._indexes is not None:
+        if self._indexes is not None and self._indexes.by_field:
             self._indexes.delete(name, present, journal)
 
     def __setitem__(self, name: Any, row: R) -> None:
@@ -433,8 +449,7 @@ class Table(Keyed, Generic[R]):
     def _locate(self, child: Node, slot: Any) -> str | None:
         if self._items.get(slot) is not child:
             return None
-        name_type = self._type.name_type
-        return name_type.wire_key(name_type.to_plain(slot))
+        return self._type.name_type.step_of(slot)
 
     def _moot_named(self, name: Any) -> tuple[Any, Any]:
         """The name and the row for a key, or for an id as views show it. Twice None if there is no such row."""

@@ -17,7 +17,7 @@ from cluster.documents.meter import METER
 from cluster.documents.state.journal import REPLACE
 from cluster.documents.state.node import Node
 from cluster.documents.state.places import log
-from cluster.documents.state.scalars import IntType
+from cluster.documents.state.scalars import INT_MAX, INT_MIN, IntType
 from cluster.documents.state.types import Schema, StateType, expected, of_another_document
 
 ADDED_MAX = 2**31 - 1
@@ -48,12 +48,15 @@ class Tally(Node):
         """Add `amount`, which may be negative, and return the sum. Raises TypeError, or ValueError beyond 64 bits."""
         journal = self._writing()
         old = self._value
-        new = _INTEGER.admit(old + _INTEGER.admit(amount))
+        if type(amount) is not int or not (INT_MIN <= amount <= INT_MAX and INT_MIN <= (new := old + amount) <= INT_MAX):
+            new = _INTEGER.admit(old + _INTEGER.admit(amount))
         if new == old:
             return new
         if journal is not None:
             log(journal, self, 0, 0, (REPLACE, (), TALLY, new))
-            journal.undo.append((self._put, old))
+            if id(self) not in journal.saved:
+                journal.saved.add(id(self))
+                journal.undo.append((self._put, old))
         self._value = new
         return new
 

@@ -20,7 +20,7 @@ from collections import deque
 from collections.abc import Iterable
 from typing import Any
 
-from cluster.documents.meter import METER, charge, charge_checked
+from cluster.documents.meter import CHECKED_PER_STEP, METER, charge, charge_checked
 from cluster.documents.state.errors import StaleEdit, StaleHandle
 from cluster.documents.state.journal import SPLICE, Journal
 from cluster.documents.state.node import Node
@@ -37,6 +37,8 @@ PAIR_CHARGE = 4
 """Steps for transforming one splice of an edit over one retained splice."""
 SPLICE_SIZE = 16
 """Approximate bytes of one retained splice."""
+SAVED_AFTER = 256
+"""The undo entries of a command from which on a text is saved as a whole: that costs as much as undoing a few splices."""
 
 Retained = tuple[int, int, int, int]
 """(document index, at, deleted, inserted)."""
@@ -116,10 +118,13 @@ class Text(Node):
         with the current text) when splices after base are no longer retained. Nothing is changed then.
         """
         journal = self._writing()
-        _check_offsets(at, delete)
-        _check(insert)
+        if type(at) is not int or type(delete) is not int:
+            _check_offsets(at, delete)
+        if type(insert) is not str or len(insert) >= CHECKED_PER_STEP or not insert.isascii():
+            _check(insert)
         if base is None or journal is None:
-            self._check_range(at, delete, self._length)
+            if at < 0 or delete < 0 or at + delete > self._length:
+                self._check_range(at, delete, self._length)
             self._write(at, delete, insert, journal)
             return at
         later, length = self._later(base, journal)
@@ -199,21 +204,31 @@ class Text(Node):
             self._replace(at, delete, insert)
             return
         inserted = len(insert)
-        journal.charge_for((delete + inserted) >> CHARGE_SHIFT)
+        if steps := (delete + inserted) >> CHARGE_SHIFT:
+            journal.charge_for(steps)
         retained, floor = self._retained, self._floor
-        kept = min(len(retained) + 1, journal.splices_retained_max)
-        grown = inserted - delete + SPLICE_SIZE * (kept - len(retained))
+        room = journal.splices_retained_max - len(retained)
+        grown = inserted - delete + SPLICE_SIZE * (1 if room > 0 else room)
         log(journal, self, grown, 0, (SPLICE, (), None, (at, delete, insert)))  # first, because it may raise
-        evicted: list[Retained] | None = None
+        is_saved = id(self) in journal.saved or (len(journal.undo) >= SAVED_AFTER and self._moot_save(journal))
         deleted = self._replace(at, delete, insert)
         retained.append((journal.index, at, delete, inserted))
-        while len(retained) > journal.splices_retained_max:
-            oldest = retained.popleft()
-            self._floor = max(floor, oldest[0])
-            if evicted is None:
-                evicted = []
-            evicted.append(oldest)
-        journal.undo.append((self._undo_write, at, inserted, deleted, evicted, floor))
+        evicted: list[Retained] | None = None
+        if room <= 0:
+            evicted = [retained.popleft()] if room == 0 else [retained.popleft() for _ in range(1 - room)]
+            self._floor = evicted[-1][0] if evicted[-1][0] > floor else floor
+        if not is_saved:
+            journal.undo.append((self._undo_write, at, inserted, deleted, evicted, floor))
+
+    def _moot_save(self, journal: Journal) -> bool:
+        """Have a rollback restore the text as it is now, instead of undoing each further splice. Returns True."""
+        journal.saved.add(id(self))
+        journal.undo.append((self._moot_restore, self._chunks.copy(), self._length, self._retained.copy(), self._floor))
+        return True
+
+    def _moot_restore(self, chunks: list[str], length: int, retained: deque[Retained], floor: int) -> None:
+        self._chunks, self._length, self._retained, self._floor = chunks, length, retained, floor
+        self._joined, self._cursor, self._cursor_start = None, 0, 0
 
     def _undo_write(self, at: int, inserted: int, deleted: str, evicted: list[Retained] | None, floor: int) -> None:
         self._replace(at, inserted, deleted)
@@ -229,14 +244,17 @@ class Text(Node):
         self._joined = None
         self._length += len(insert) - delete
         chunks = self._chunks
-        first, start = self._seek(at)
+        first, offset = self._cursor, at - self._cursor_start
         chunk = chunks[first]
-        offset = at - start
-        stop = offset + delete
         size = len(chunk)
+        if not 0 <= offset <= size:
+            first, start = self._seek(at)
+            chunk, offset = chunks[first], at - start
+            size = len(chunk)
+        stop = offset + delete
         if stop <= size:
             deleted = chunk[offset:stop]
-            chunk = chunk[:offset] + insert + chunk[stop:]
+            chunk = f"{chunk[:offset]}{insert}{chunk[stop:]}"
             if CHUNK_MIN <= len(chunk) <= CHUNK_MAX or (len(chunks) == 1 and len(chunk) <= CHUNK_MAX):
                 chunks[first] = chunk
                 return deleted

@@ -175,6 +175,10 @@ class KeyType(StateType):
         """The JSON member name of a key, from its plain form. Distinct keys have distinct names."""
         return str(plain)
 
+    def step_of(self, key: Any) -> str:
+        """The wire key of an admitted key."""
+        return self.wire_key(key if self.plain_is_value else self.to_plain(key))
+
     def from_wire_key(self, name: str) -> Any:
         """The key of a JSON member name. Raises TypeError or ValueError."""
         return self.from_json(name)
