@@ -29,6 +29,9 @@ ITEMS_PER_STEP: Final = 8
 CHECKED_PER_STEP: Final = 512
 """Characters or bytes that are checked for one step."""
 
+VISITED_PER_STEP: Final = 4
+"""Elements that a loop in Moot's own code goes through for one step."""
+
 PRINTED_CHARACTERS_MAX: Final = 16 * 1024
 """Characters that one command may `print` to the document's log."""
 
@@ -254,6 +257,24 @@ def charge_checked(size: int) -> None:
     """Pay for checking or comparing a text of this size. Code before format 3 does so for nothing. Raises Exhausted."""
     if size >= CHECKED_PER_STEP and METER.semantics >= 3:
         charge(size // CHECKED_PER_STEP)
+
+
+def charge_visited(count: int) -> None:
+    """Pay for going through `count` elements. Code before format 4 does so for nothing. Raises Exhausted."""
+    if count >= VISITED_PER_STEP and METER.semantics >= 4:
+        charge(count // VISITED_PER_STEP)
+
+
+def check_affordable(steps: int) -> None:
+    """Raise Exhausted now if the budget lacks steps that will be charged after some work. Code before format 4 goes on."""
+    if steps > METER.steps_left and METER.semantics >= 4:
+        charge(steps)
+
+
+def check_loading(what: str) -> None:
+    """Raise TypeError in a command or read: `what` changes a class or function, which all documents of a node share."""
+    if METER.semantics >= 4 and METER.runs and not METER.loads:
+        raise TypeError(f"{what} changes what all documents share: use it at the top level of a module")
 
 
 def enter_call() -> None:

@@ -19,7 +19,7 @@ from datetime import datetime
 from types import FunctionType
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar, overload
 
-from cluster.documents.meter import METER
+from cluster.documents.meter import METER, check_loading
 from cluster.documents.state import FieldOptions, Record, StateRoot, Window
 from cluster.documents.state.fields import ABSENT, check_option
 from cluster.documents.state.record import record_type_of
@@ -83,6 +83,7 @@ def marked(function: F, mark: Mark) -> F:
     """Leave a mark on a function, as a decorator does."""
     if not callable(function) and METER.semantics >= 2:
         raise TypeError(f"{mark} marks functions, and this is a {type(function).__name__}")
+    check_loading(str(mark))
     before = marks_of(function) if METER.semantics >= 2 else ()  # before 2 only the outermost counts
     setattr(function, _MARKS, (*before, mark))
     return function
@@ -438,6 +439,8 @@ class Document(metaclass=DocumentType):
         Raises InvalidBundle with every reason why the class could not be deployed, or the error of its constructor. See
         cluster.simulate.
         """
+        if METER.runs and METER.semantics >= 4:
+            raise TypeError("simulate is for tests: the code of a document cannot call it")
         # Imported by name because a simulation runs a whole node, which is far above this layer. Only tests call this.
         simulation = importlib.import_module("cluster.simulate")
         made: Simulation = simulation.simulate(

@@ -21,7 +21,7 @@ from bisect import bisect
 from collections.abc import Callable, Collection, Iterator, MutableSequence, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
-from itertools import accumulate
+from itertools import accumulate, islice
 from struct import unpack
 from typing import Any, Concatenate, Final, Generic, Literal, Protocol, TypeVar, TypeVarTuple, overload
 from uuid import UUID
@@ -33,7 +33,7 @@ from cluster.documents.handlers import events
 from cluster.documents.handlers.alarms import EPOCH_MS_MAX, EVERY_MIN, PendingHandlers, milliseconds, moment_ms
 from cluster.documents.handlers.flow_calls import Asked, FlowCalls, Sent
 from cluster.documents.handlers.outbox import made_id
-from cluster.documents.meter import METER, charge, charge_items, check_newer
+from cluster.documents.meter import ITEMS_PER_STEP, METER, charge, charge_items, check_affordable, check_newer
 from cluster.documents.runtime import Invocation, ItemId
 from cluster.documents.state import Event, OrderedSet, Table
 from cluster.ids import Position, Principal
@@ -132,6 +132,10 @@ class Random:
         """`k` items, each drawn from all of them. weights: whole numbers, how likely each item is."""
         check_newer()
         items = _in_order(items)
+        check_affordable(2 * len(items) // ITEMS_PER_STEP)
+        if METER.semantics >= 4:
+            k = max(k, 0)  # a negative charge would add to the budget
+            weights = None if weights is None else list(islice(weights, len(items) + 1))
         ends = list(accumulate(weights if weights is not None else [1] * len(items)))
         if len(ends) != len(items) or not all(isinstance(end, int) for end in ends):
             raise ValueError("there is one weight for each item, a whole number")
@@ -146,6 +150,8 @@ class Random:
 
     def bytes(self, count: int) -> bytes:
         """`count` random bytes."""
+        if count < 0 and METER.semantics >= 4:  # a negative charge would add to the budget
+            raise ValueError("the number of bytes is negative")
         charge_items(16 + count)
         return self._stream.read(count)
 

@@ -154,7 +154,7 @@ def is_listed(value: Any, name: str) -> bool:
     if name in getattr(value, "__dict__", ()) and not isinstance(value, type):
         return True
     kind = value.__class__
-    if kind.__module__ == "typing" or type(value) is types.GenericAlias:
+    if kind.__module__ == "typing" or issubclass(type(value), types.GenericAlias):
         if name == "copy_with":
             return False
         value = getattr(value, "__origin__", value)  # `list[int]` has the attributes of `list`

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import typing
-from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType, UnionType
+from types import BuiltinFunctionType, FunctionType, GenericAlias, MethodType, ModuleType, UnionType
 from typing import Any, Final
 from uuid import UUID
 
@@ -132,6 +132,16 @@ class _Alias(type):
 
     def __hash__(cls) -> int:
         return hash(GUARDS_BY_TYPE[cls._moot_kind])
+
+
+class ChargingAlias(GenericAlias):
+    """`list[int]` as a value: it charges when it is called."""
+
+    def __call__(self, /, *arguments: Any, **named: Any) -> Any:
+        return GUARDS_BY_TYPE[self.__origin__](*arguments, **named)
+
+
+ChargingAlias.__name__ = ChargingAlias.__qualname__ = "GenericAlias"
 
 
 _NEWER_UUID_VERSIONS: Final = (6, 7, 8)

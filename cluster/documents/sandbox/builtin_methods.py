@@ -9,29 +9,33 @@ Invariant: results are Python's, but letters are classified by Unicode 3.2, whic
 
 from __future__ import annotations
 
+import functools
+import typing
 import unicodedata
-from collections.abc import Callable, Iterable, Mapping
+from abc import ABCMeta
+from collections.abc import Callable, Iterable, Mapping, Set
 from contextlib import suppress
 from datetime import date, datetime, time
 from decimal import Decimal
-from types import FunctionType, MethodType, ModuleType
+from types import FunctionType, GenericAlias, MethodType, ModuleType
 from typing import Any, Final
 
-from cluster.documents.meter import ITEMS_PER_STEP, METER, charge, charge_items, enter_call, leave_call
+from cluster.documents.meter import ITEMS_PER_STEP, METER, charge, charge_items, check_loading, enter_call, leave_call
 from cluster.documents.portable import PORTABLE_SINCE
 from cluster.documents.portable.attributes import CHECKED_NAMES, owner_of
 from cluster.documents.portable.newer_letters import JOINERS, NUMERALS, WITHOUT_CAPITALS
 from cluster.documents.portable.searches import search
 from cluster.documents.portable.sorting import sort
 from cluster.documents.sandbox import date_formats, formatting, moments, text_encodings
-from cluster.documents.sandbox.author_types import GUARDS_BY_TYPE, TYPES_BY_GUARD, name_of
+from cluster.documents.sandbox.author_types import GUARDS_BY_TYPE, PREFIX, TYPES_BY_GUARD, ChargingAlias, name_of
 from cluster.documents.sandbox.costs import COMPARED_PER_STEP, FUNCTION_STEPS, SCALAR_TYPES, charge_hash, charge_traversal
 from cluster.documents.sandbox.format_1 import named_as_in_format_1
-from cluster.documents.sandbox.instrument import AMBIENT_METHODS, IMPORTING_METHODS
+from cluster.documents.sandbox.instrument import AMBIENT_METHODS, IMPORTING_METHODS, METHODS_SINCE_4
 from cluster.documents.sandbox.iteration import charge_copy, list_of
 from cluster.documents.sandbox.messages import arguments_of
 from cluster.documents.sandbox.operators import bounded, contains
-from cluster.documents.state import Dict
+from cluster.documents.state import Dict, Text
+from cluster.documents.state.iterables import metered
 from cluster.documents.state.node import Node
 
 _Guard = Callable[..., Any]
@@ -43,15 +47,14 @@ def guarded_method(value: Any, name: str) -> Any:
     """`value.name`, as a method that charges if the cost follows the input."""
     kind = value.__class__
     guards = _GUARDS.get(kind)
+    if guards is not None and (guard := guards.get(name)) is not None:
+        return MethodType(guard, value)
+    if (name in _NAMES_SINCE_4 or type(value) in _TYPES_SINCE_4) and METER.semantics >= 4:
+        found = _guarded_since_4(value, name)
+        if found is not None:
+            return found
     if guards is not None:
-        guard = guards.get(name)
-        if guard is not None:
-            return MethodType(guard, value)
-        if name == "fromhex" and kind is bytes and METER.semantics >= PORTABLE_SINCE:
-            return _uncharged_fromhex
         return getattr(value, name)
-    if kind is range and name == "index" and METER.semantics >= PORTABLE_SINCE:
-        return MethodType(search, value.index)
     if name == "__name__":
         return name_of(value)
     if name in AMBIENT_METHODS and (kind in _DATES or (kind is type and issubclass(value, _DATES))):
@@ -82,6 +85,58 @@ def guarded_method(value: Any, name: str) -> Any:
     return getattr(value, name)
 
 
+def _guarded_since_4(value: Any, name: str) -> Any:
+    """`value.name` for the methods that older code calls without a charge. None for all others."""
+    if name in _CLASS_METHOD_NAMES and (found := _of_class(value, name)) is not None:
+        return found
+    if name == "isdisjoint" and isinstance(value, Set) and formatting.own_method(value, name) is None:
+        return MethodType(_isdisjoint, value)
+    if name in ("index", "count") and value.__class__ is range:
+        return MethodType(_searched_range, getattr(value, name))
+    if name in ("index", "count") and value is range:
+        return lambda numbers, item, /: _searched_range(getattr(range, name).__get__(numbers), item)
+    if name == "_make" and issubclass(value if isinstance(value, type) else value.__class__, tuple):
+        make = value._make
+        return lambda iterable: make(list_of(iterable))
+    if name == "_replace" and (value is Text or isinstance(value, Text)):
+        raise AttributeError(name)  # it is Moot's own, and bypasses the journal
+    if name == "register" and isinstance(value, ABCMeta) and isinstance(value.register, MethodType):
+        check_loading("register")
+    if type(value) in _ALIAS_TYPES and name != "__name__":
+        return guarded_method(value.__origin__, name)
+    if type(value) is ABCMeta and getattr(getattr(value, name, None), "__module__", "") == "collections.abc":
+        return functools.partial(_call_mixin, getattr(value, name), name)
+    return None
+
+
+def _of_class(value: Any, name: str) -> Any:
+    """A method such as `dict.fromkeys`, which is read from a value or from a subclass. None if it is not Python's own."""
+    kind = value if isinstance(value, type) else value.__class__
+    base = next((each for each in kind.__mro__ if name in vars(each)), object)
+    guard = _CLASS_METHODS.get(base, {}).get(name)
+    if guard is None or base is not int or kind is int:
+        return guard
+    return lambda *arguments, **named: kind(guard(*arguments, **named))
+
+
+def _call_mixin(mixin: _Guard, name: str, receiver: Any, /, *arguments: Any, **named: Any) -> Any:
+    """`Sequence.index(receiver, ...)` and the like. A mixin is charged for only through the methods that an author wrote."""
+    if type(receiver).__module__.startswith(PREFIX):
+        return mixin(receiver, *arguments, **named)
+    return guarded_method(receiver, name)(*arguments, **named)
+
+
+def _isdisjoint(value: Set[Any], other: Iterable[Any]) -> bool:
+    if isinstance(other, Set) and len(other) > len(value):
+        value, other = other, value
+    return not any(contains(item, value) for item in metered(other))
+
+
+def _searched_range(find: Any, item: Any, /) -> Any:
+    charge(0 if item.__class__ is int else len(find.__self__))
+    return search(find, item)
+
+
 def attribute_of(value: Any, name: str) -> Any:
     """`value.name`, for a name that the source does not show and the instrumentation has not seen."""
     if name in CHECKED_NAMES and METER.semantics >= PORTABLE_SINCE:
@@ -104,6 +159,10 @@ def guarded_method_of_format_1(value: Any, name: str) -> Any:
 
 
 _HASHING_METHODS: Final = frozenset({"get", "setdefault", "pop", "add", "discard", "remove", "index", "count"})
+_CLASS_METHOD_NAMES: Final = frozenset({"fromkeys", "from_bytes", "fromhex", "maketrans"})
+_NAMES_SINCE_4: Final = METHODS_SINCE_4 | _CLASS_METHOD_NAMES | {"index", "count", "_replace"}
+_ALIAS_TYPES: Final = frozenset({GenericAlias, ChargingAlias, type(typing.List), type(typing.List[int]), type(typing.Tuple)})  # noqa: UP006
+_TYPES_SINCE_4: Final = _ALIAS_TYPES | {ABCMeta}
 _DATES: Final = (datetime, date, time)
 _OF_MOMENTS: Final[dict[str, _Guard]] = {
     "astimezone": moments.astimezone,
@@ -303,10 +362,6 @@ def _replace_fields(value: Any, /, **changes: Any) -> Any:
 
 def _fromhex(value: str, /) -> bytes:
     charge_items(len(value))
-    return _uncharged_fromhex(value)
-
-
-def _uncharged_fromhex(value: str, /) -> bytes:
     if not isinstance(value, str):  # Python 3.14 takes bytes
         raise TypeError(f"fromhex() argument must be str, not {name_of(type(value))}")
     return bytes.fromhex(value)

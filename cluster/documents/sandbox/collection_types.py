@@ -9,7 +9,7 @@ import collections
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final
 
-from cluster.documents.meter import METER, charge, charge_items
+from cluster.documents.meter import METER, charge, charge_items, charge_visited
 from cluster.documents.portable.searches import search
 from cluster.documents.portable.sorting import is_totally_ordered, sort
 from cluster.documents.sandbox.builtin_methods import guarded_method
@@ -89,6 +89,22 @@ for _operator in ("add", "sub", "or", "and", "pos", "neg", "iadd", "isub", "ior"
     setattr(Counter, f"__{_operator}__", _counted(f"__{_operator}__"))
 
 
+def _compared(name: str) -> Callable[..., Any]:
+    """A comparison of Counter. It goes through both operands, and the instrumentation charges for the left one."""
+    native = getattr(collections.Counter, name)
+
+    def compare(self: Counter, other: Any) -> Any:
+        if isinstance(other, Counter):
+            charge_visited(len(other) - len(self))
+        return native(self, other)
+
+    return compare
+
+
+for _operator in ("eq", "le", "ge"):
+    setattr(Counter, f"__{_operator}__", _compared(f"__{_operator}__"))
+
+
 class _FromKeys:
     """The constructor that mappings have beside their own."""
 
@@ -120,6 +136,10 @@ class OrderedDict(_FromKeys, collections.OrderedDict[Any, Any]):
     def __init__(self, *items: Any, **named: Any) -> None:
         super().__init__()
         guarded_method(self, "update")(*items, **named)
+
+    def move_to_end(self, key: Any, last: bool = True) -> None:
+        """Move an entry to one end."""
+        super().move_to_end(charge_hash(key) if METER.semantics >= 4 else key, last)
 
     def copy(self) -> Any:
         """Another one with the same items."""
@@ -180,6 +200,10 @@ def _linear(name: str) -> Callable[..., Any]:
         if arguments and name not in ("rotate", "insert", "__add__", "__iadd__"):
             charge(len(self) // 2 * (1 + charge_traversal(arguments[0])))
             return search(native.__get__(self), *arguments)
+        if name == "__iadd__" and METER.semantics >= 4:
+            return native(self, list_of(*arguments))
+        if name == "__add__" and isinstance(arguments[0], Deque):
+            charge_visited(len(arguments[0]))
         return native(self, *arguments)
 
     return method

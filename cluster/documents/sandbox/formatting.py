@@ -40,6 +40,7 @@ SPEC = re.compile(r"(?:.?[<>=^])?[-+ ]?z?#?0?(\d*)[_,]?(?:\.(\d+))?([bcdeEfFgGos
 """How texts and numbers are written."""
 _OURS: Final = f"{PACKAGE}."
 _PERCENT = re.compile(r"%(?:\((\w*)\))?([-#0 +]*)(\d*)(?:\.(\d+))?([diouxXeEfFgGcrsa%])")
+_DIGITS_MAX: Final = 4300
 _FIELD = re.compile(r"\w*\Z")
 _PLAIN: Final = frozenset({str, int, float, bool})
 _SHOWN_BY_PYTHON: Final = frozenset(
@@ -156,12 +157,20 @@ def format_percent(template: Any, arguments: Any) -> str:
         _charge_for_width(width, precision)
         if kind in "sra":
             value, kind = format_value(value, "" if kind == "s" and METER.semantics < 2 else kind), "s"
+        elif kind in "diu" and isinstance(value, Decimal) and METER.semantics >= 4:
+            _check_digits(value)
         piece = f"%{flags}{width}{'.' + precision if precision else ''}{kind}" % (value,)
         done.append(_charged(piece))
     done.append(template[place:])
     if not named and used < len(values) and not isinstance(arguments, dict):
         raise TypeError("not all arguments converted during string formatting")
     return "".join(done)
+
+
+def _check_digits(number: Decimal) -> None:
+    """Refuse a decimal that Python would refuse to write as an integer, but only after it has computed all the digits."""
+    if number and number.adjusted() >= _DIGITS_MAX:
+        raise ValueError(f"an integer is written with at most {_DIGITS_MAX} digits")
 
 
 def format_template(template: str, /, *arguments: object, **named: object) -> str:

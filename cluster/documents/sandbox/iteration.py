@@ -13,9 +13,10 @@ import functools
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Final, Generic, TypeVar
 
-from cluster.documents.meter import METER, charge_items, enter_call, leave_call
+from cluster.documents.meter import METER, charge_items, charge_visited, enter_call, leave_call
 from cluster.documents.sandbox.constants import ConstantDict, ConstantList, ConstantSet
 from cluster.documents.sandbox.ordered_sets import FrozenSet, PlainSet
+from cluster.documents.state import Dict, List
 from cluster.documents.state.errors import known_as
 
 T = TypeVar("T")
@@ -115,6 +116,13 @@ def charge_copy(value: T) -> T:
     """Return `value` after charging for a copy of all of it."""
     if value.__class__ in SIZED_TYPES or isinstance(value, _SEQUENCES):
         charge_items(len(value))  # type: ignore[arg-type]
+    return value
+
+
+def charge_rest(value: T) -> T:
+    """Return the subject of a pattern with `*rest` or `**rest`, after charging for the types that `charge_copy` leaves out."""
+    if value.__class__ not in SIZED_TYPES and isinstance(value, dict | collections.deque | Dict | List):
+        charge_visited(len(value))
     return value
 
 

@@ -9,7 +9,8 @@ Invariant: none of these functions keeps anything, and each costs the same on ev
 from __future__ import annotations
 
 import operator
-from collections.abc import Callable, ItemsView, KeysView
+from collections import Counter, OrderedDict
+from collections.abc import Callable, ItemsView, Iterable, KeysView, Mapping, ValuesView
 from dataclasses import Field
 from decimal import Decimal
 from enum import Enum, EnumType, Flag
@@ -17,7 +18,7 @@ from functools import partial
 from types import BuiltinFunctionType, FunctionType, MappingProxyType, MethodType, ModuleType
 from typing import Any, Final, TypeVar
 
-from cluster.documents.meter import METER, charge, charge_items
+from cluster.documents.meter import METER, charge, charge_items, charge_visited
 from cluster.documents.sandbox.constants import ConstantList
 from cluster.documents.sandbox.costs import (
     COMPARED_PER_STEP,
@@ -34,6 +35,7 @@ from cluster.documents.sandbox.iteration import (
     DICT_VIEWS,
     SIZED_TYPES,
     charge_copy,
+    charge_rest,
     list_of,
     unpacked,
     unpacked_mapping,
@@ -41,6 +43,7 @@ from cluster.documents.sandbox.iteration import (
 from cluster.documents.sandbox.nearest_floats import power, power_of_format_1
 from cluster.documents.sandbox.ordered_sets import PlainSet
 from cluster.documents.state import Blob, Dict, Record
+from cluster.documents.state.iterables import metered
 
 T = TypeVar("T")
 
@@ -49,6 +52,7 @@ NUMBER_END: Final = 1 << NUMBER_BITS_MAX
 _native_iadd: Final[Callable[[Any, Any], Any]] = operator.iadd
 _native_imul: Final[Callable[[Any, Any], Any]] = operator.imul
 _SEQUENCES: Final = (str, bytes, list, tuple)
+_VALUE_VIEWS: Final = frozenset({ValuesView, type(OrderedDict[int, int]().values())})
 _NUMBERS: Final = frozenset({Decimal, int})
 _DICTIONARIES: Final = (dict, Dict, MappingProxyType, EnumType)
 _SHARED_TYPES: Final = (type, FunctionType, BuiltinFunctionType, MethodType, ModuleType, Enum, Field, partial)
@@ -81,6 +85,27 @@ def sliceable(value: T) -> T:
     return value
 
 
+class _Spliced:
+    """The list in a slice assignment. The statement has paid for copying it, but not for a value that is longer."""
+
+    __slots__ = ("_items",)
+
+    def __init__(self, items: list[Any]) -> None:
+        self._items = items
+
+    def __setitem__(self, part: slice, values: Iterable[Any]) -> None:
+        if values.__class__ in SIZED_TYPES:
+            charge_items(max(len(values) - len(self._items), 0))  # type: ignore[arg-type]
+            self._items[part] = values
+        else:
+            self._items[part] = list(metered(values))
+
+
+def spliced(value: Any) -> Any:
+    """The target of `value[start:stop] = values`."""
+    return _Spliced(value) if value.__class__ is list else value
+
+
 def contains(item: Any, container: Any) -> bool:
     """item in container."""
     kind = container.__class__
@@ -93,6 +118,9 @@ def contains(item: Any, container: Any) -> bool:
     elif kind is EnumType and METER.semantics >= 2:
         values = [member.value for member in container.__members__.values()]
         return isinstance(item, container) or contains(item, values)  # Python takes values too since 3.12
+    elif kind is not dict and METER.semantics >= 4 and (kind in _VALUE_VIEWS or not hasattr(kind, "__contains__")):
+        steps = _steps_to_compare(item)
+        return item in (each for each in metered(container) if not charge(steps))  # type: ignore[func-returns-value]
     else:
         charge_compare(item)
     return item in container
@@ -271,6 +299,8 @@ def pow_(base: Any, exp: Any, mod: Any = None) -> Any:
             raise TypeError("a Decimal can only be raised to a whole number")
     if isinstance(exp, Decimal) and METER.semantics >= 2:
         charge(2 * FUNCTION_STEPS)
+    if mod is not None and METER.semantics >= 4:  # the operands are written out as integers
+        charge_items(sum(abs(each.adjusted()) for each in (base, exp, mod) if isinstance(each, Decimal)))
     if isinstance(mod, Decimal) and METER.semantics >= 2 and not hasattr(base, "__pow__") and not isinstance(exp, Decimal):
         raise TypeError("unsupported operand types for pow()")  # Python 3.13.0 crashes on it
     return base**exp if mod is None or METER.semantics < 2 else pow(base, exp, mod)
@@ -297,10 +327,17 @@ def _charge_decimals(left: Any, right: Any) -> None:
     charge(1 + (size >> 7))
 
 
+def _is_uncharged_dict(value: object) -> bool:
+    """Whether this is a dictionary with the operators of the interpreter. Those of a Counter charge."""
+    return isinstance(value, dict) and not isinstance(value, Counter)
+
+
 def _set_operator(native: Callable[[Any, Any], Any]) -> Callable[[Any, Any], Any]:
     def operate(left: Any, right: Any, /) -> Any:
         if left.__class__ is dict and right.__class__ is dict:
             charge_items(len(left) + len(right))
+        elif _is_uncharged_dict(left) and isinstance(right, dict):
+            charge_visited(len(left) + len(right))
         return _combined(native, left, right)
 
     return operate
@@ -314,6 +351,11 @@ def _in_place(native: Callable[[Any, Any], Any], guarded: Callable[[Any, Any], A
         if METER.semantics >= 2 and not hasattr(kind, f"__{native.__name__}__"):
             return guarded(left, right)
         charge_copy(right)
+        if _is_uncharged_dict(left) and right.__class__ not in SIZED_TYPES:
+            if isinstance(right, Mapping):
+                charge_visited(len(right))
+            elif not hasattr(right, "keys"):
+                right = metered(right)
         return native(left, right)
 
     return operate
@@ -344,11 +386,13 @@ OPERATORS: Final[dict[str, Callable[..., Any]]] = {
     "charge_compare": charge_compare,
     "charge_copy": charge_copy,
     "charge_hash": charge_hash,
+    "charge_rest": charge_rest,
     "charge_shift": charge_shift,
     "contains": contains,
     "is_same": is_same,
     "sliceable": sliceable,
     "sliced": sliced,
+    "spliced": spliced,
     "unpacked": unpacked,
     "unpacked_mapping": unpacked_mapping,
 }

@@ -12,8 +12,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, MutableSet, Set
 from typing import Any, TypeVar
 
-from cluster.documents.meter import METER, charge_items
+from cluster.documents.meter import METER, charge_items, charge_visited
 from cluster.documents.sandbox.costs import charge_hash
+from cluster.documents.state.iterables import metered
 
 T = TypeVar("T")
 
@@ -106,6 +107,9 @@ class _InsertionOrdered(Set[T]):
     def __and__(self, other: Set[Any]) -> Any:
         return self.intersection(other) if isinstance(other, Set) else NotImplemented
 
+    def __rand__(self, other: Iterable[Any]) -> Any:
+        return Set.__and__(self, metered(other)) if isinstance(other, Iterable) else NotImplemented  # type: ignore[operator]
+
     def __sub__(self, other: Set[Any]) -> Any:
         return self.difference(other) if isinstance(other, Set) else NotImplemented
 
@@ -185,6 +189,11 @@ class PlainSet(_InsertionOrdered[T], MutableSet[T]):
     def __isub__(self, other: Any) -> Any:  # type: ignore[misc]
         self.difference_update(other)
         return self
+
+    def __ixor__(self, other: Any) -> Any:  # type: ignore[misc]
+        if isinstance(other, Set) and not isinstance(other, _InsertionOrdered):
+            charge_visited(len(other))
+        return super().__ixor__(other)
 
 
 for _kind, _known_as in ((PlainSet, "set"), (FrozenSet, "frozenset")):

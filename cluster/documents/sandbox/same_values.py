@@ -1,4 +1,4 @@
-"""Immutable values that the state can hold: tuples and frozen dataclasses.
+"""Immutable values that the state can hold: tuples, and frozen dataclasses and Structs.
 
 One such value in two places is one object at a replica that kept the document in memory, and two at one that loaded it.
 
@@ -10,6 +10,8 @@ from __future__ import annotations
 import dataclasses
 from typing import Any, Final
 
+from msgspec import Struct
+
 from cluster.documents.meter import METER
 from cluster.documents.sandbox.costs import SCALAR_TYPES
 from cluster.documents.state import Blob
@@ -20,12 +22,16 @@ _FIRST: Final = object()
 
 
 def is_value(value: object) -> bool:
-    """Whether this is a tuple, or a frozen dataclass that the state could hold."""
+    """Whether this is a tuple, or a frozen dataclass or Struct that the state could hold."""
+    if isinstance(value, Struct):
+        return METER.semantics >= 4 and value.__struct_config__.frozen
     return isinstance(value, tuple) or is_storable(type(value))
 
 
 def attributes_of(value: Any) -> list[str]:
-    """The attributes of a frozen dataclass. A field with `init=False` is in its dictionary only after a load."""
+    """The attributes of a frozen dataclass or Struct. A field with `init=False` is in its dictionary only after a load."""
+    if isinstance(value, Struct):
+        return list(value.__struct_fields__)
     names = [*(field.name for field in dataclasses.fields(value)), *getattr(value, "__dict__", ())]
     return [name for name in dict.fromkeys(names) if hasattr(value, name)]
 
@@ -50,6 +56,13 @@ def first_of(value: Any) -> Any:
             parts = list(tuple.__iter__(one)) if isinstance(one, tuple) else [getattr(one, name) for name in attributes_of(one)]
             pending += [(one, parts), *((part, None) for part in parts if part.__class__ not in SCALAR_TYPES)]
     return kept[id(value), _FIRST][1]
+
+
+def is_alike(one: Any, other: Any) -> bool:
+    """Whether two objects are the same immutable value, so that they may be one object at another replica."""
+    for each in (one, other):
+        first_of(each)
+    return _name_of(one) == _name_of(other)
 
 
 def _name_of(part: Any) -> object:

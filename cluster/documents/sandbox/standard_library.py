@@ -25,7 +25,7 @@ from decimal import Decimal
 from types import FunctionType
 from typing import Any, Final, NoReturn
 
-from cluster.documents.meter import METER, charge, enter_call, leave_call
+from cluster.documents.meter import METER, charge, check_loading, enter_call, leave_call
 from cluster.documents.portable.sorting import is_totally_ordered, sort
 from cluster.documents.portable.truth import testable
 from cluster.documents.sandbox import nearest_floats
@@ -51,7 +51,7 @@ from cluster.documents.sandbox.operators import (
     sub,
     xor,
 )
-from cluster.documents.sandbox.same_values import first_of
+from cluster.documents.sandbox.same_values import first_of, is_alike
 from cluster.documents.state import List, Refused
 from cluster.documents.state.node import clone
 
@@ -157,6 +157,12 @@ def wraps(wrapped: Callable[..., Any]) -> Callable[[FunctionType], FunctionType]
         return functools.update_wrapper(named, wrapped)  # type: ignore[return-value]
 
     return decorate
+
+
+def total_ordering(cls: type) -> type:
+    """functools.total_ordering."""
+    check_loading("total_ordering")
+    return functools.total_ordering(cls)
 
 
 def _each(items: Iterable[Any]) -> Iterator[Any]:
@@ -326,7 +332,7 @@ def _on_state(function: Callable[..., Any], heap: List[Any], item: tuple[Any, ..
     if len(after) < len(before):
         heap.pop()
     for place, (old, new) in enumerate(zip(before, after, strict=False)):
-        if new is not old:
+        if new is not old and (METER.semantics < 4 or not is_alike(new, old)):
             heap[place] = new
     heap.extend(after[len(before) :])
     return found
@@ -511,6 +517,7 @@ def dataclass(cls: type[Any] | None = None, /, **options: Any) -> Any:
     """
 
     def decorate(plain: type[Any]) -> type[Any]:
+        check_loading("dataclass")
         own = plain.__dict__.get("__hash__")
         compares = "__eq__" in plain.__dict__
         documented = plain.__doc__ is not None

@@ -15,6 +15,7 @@
     blob.py             Blob: a file, referred to by its hash
     node.py             what mutable values share: their place in the tree, and how long handles are valid
     places.py           where they are while a command runs: stored, removed, or in two places for a while
+    iterables.py        charges for the iterables that authors pass to containers
     journal.py          Journal: the writes of the running command; commit and rollback
     patch.py            from writes to JSON Patch; apply a patch; compare two views
     conversion.py       how a value of an old class becomes one of a new class

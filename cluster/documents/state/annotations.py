@@ -237,6 +237,8 @@ def _resolve(annotation: Any, owner: type) -> Any:
     try:
         return _named_otherwise(eval(annotation, dict(vars(module)) if module is not None else {}, names))
     except Exception as error:
+        if METER.runs and isinstance(error, MemoryError | RecursionError | SystemError):
+            raise  # a fault of this process, which the author's code must not catch as a TypeError
         raise TypeError(f"the annotation {annotation!r} cannot be resolved: {': '.join(unresolved(error))}") from None
 
 

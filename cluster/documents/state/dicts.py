@@ -9,11 +9,11 @@ that order too.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, MutableMapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, MutableMapping
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
-from cluster.documents.meter import METER, charge_copied
+from cluster.documents.meter import METER, charge, charge_copied, charge_visited
 from cluster.documents.state.errors import known_as
 from cluster.documents.state.journal import ADD, REMOVE, REPLACE, Journal
 from cluster.documents.state.node import Node, check_depth, clone, hand_out, stored, stored_plain
@@ -22,6 +22,9 @@ from cluster.documents.state.types import KeyType, Schema, StateType, expected, 
 
 K = TypeVar("K")
 V = TypeVar("V")
+
+PUT_STEPS: Final = 2
+"""Steps for each entry of `update`: less than an assignment in a loop of the author."""
 
 
 class _Twin:
@@ -240,6 +243,17 @@ class Dict(Keyed, MutableMapping[K, V]):
             self._insert(admitted, new, journal)
         return new  # type: ignore[no-any-return]
 
+    def update(self, other: Any = (), /, **named: V) -> None:
+        """Set the entries of a mapping, or pairs of a key and a value."""
+        if METER.semantics >= 4:
+            if isinstance(other, Mapping):
+                other = other.items()
+            elif hasattr(other, "keys"):
+                mapping = other
+                other = ((key, mapping[key]) for key in mapping.keys())  # noqa: SIM118 - it may not be iterable
+            other = _charged(other)
+        super().update(other, **named)
+
     def setdefault(self, key: K, default: Any = None) -> Any:
         """The value of a key. If there is none, the default is stored first and returned."""
         return self[key] if key in self else self.put(key, default)
@@ -302,13 +316,22 @@ class Dict(Keyed, MutableMapping[K, V]):
         return Dict(self._type, {k: None if v is None else v._clone(depth + 1) for k, v in self._items.items()})
 
 
+def _charged(pairs: Iterable[Any]) -> Iterator[Any]:
+    for pair in pairs:
+        charge(PUT_STEPS)
+        yield pair
+
+
 def _merges(other: object) -> bool:
     """Whether `|` takes the value. Code of format 1 has no such operator."""
     return METER.semantics >= 2 and isinstance(other, dict | Dict)
 
 
 def _plain_dict(other: Any) -> dict[Any, Any]:
-    return other.copy() if isinstance(other, Dict) else other
+    if isinstance(other, Dict):
+        return other.copy()
+    charge_visited(len(other))
+    return other  # type: ignore[no-any-return]
 
 
 class DictType(StateType):

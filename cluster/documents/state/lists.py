@@ -12,10 +12,11 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Iterator, MutableSequence
 from typing import Any, SupportsIndex, TypeVar, overload
 
-from cluster.documents.meter import METER, charge_copied
+from cluster.documents.meter import METER, charge_copied, charge_visited, check_affordable
 from cluster.documents.portable.searches import search
 from cluster.documents.portable.sorting import sort
 from cluster.documents.state.errors import known_as
+from cluster.documents.state.iterables import affordable_list
 from cluster.documents.state.journal import ADD, REMOVE, REPLACE, Journal
 from cluster.documents.state.node import Node, check_depth, clone, hand_out, set_slot, stored, stored_plain
 from cluster.documents.state.places import log, place, release, taken
@@ -95,10 +96,10 @@ class List(Node, MutableSequence[T]):
         return self[:]
 
     def __add__(self, other: Iterable[T]) -> list[T]:
-        return self[:] + list(other) if _adds(other) else NotImplemented
+        return self[:] + _copied(other) if _adds(other) else NotImplemented
 
     def __radd__(self, other: Iterable[T]) -> list[T]:
-        return list(other) + self[:] if _adds(other) else NotImplemented
+        return _copied(other) + self[:] if _adds(other) else NotImplemented
 
     def __mul__(self, times: int) -> list[T]:
         self._charge(len(self._items) * max(times, 0))
@@ -141,7 +142,7 @@ class List(Node, MutableSequence[T]):
             at = self._position(index)
             self._set(at, value)
             return
-        values = list(value)
+        values = affordable_list(value)
         start, stop, step = index.indices(len(self._items))
         if step == 1:
             self._splice(start, max(start, stop), values)
@@ -187,7 +188,7 @@ class List(Node, MutableSequence[T]):
         return new  # type: ignore[no-any-return]
 
     def extend(self, values: Iterable[T]) -> None:
-        added = list(values)
+        added = affordable_list(values)
         size = len(self._items)
         self._splice(size, size, added)
 
@@ -259,8 +260,11 @@ class List(Node, MutableSequence[T]):
         journal = self._writing()
         item_type, items = self._type.item, self._items
         old = items[at]
-        if journal is not None and (moved := (len(items) - at) >> MOVE_SHIFT):
-            journal.charge_for(moved)
+        if moved := (len(items) - at) >> MOVE_SHIFT:
+            if journal is None:
+                charge_visited(moved)
+            else:
+                journal.charge_for(moved)
         if not item_type.leaf:
             release(old, self, at, journal)
         if journal is not None:
@@ -272,6 +276,11 @@ class List(Node, MutableSequence[T]):
         """Replace items[start:stop]. Returns the stored elements, handed out."""
         journal = self._writing()
         item_type, items = self._type.item, self._items
+        if journal is None:
+            charge_visited(len(values) + stop - start + ((len(items) - start) >> MOVE_SHIFT))
+        else:
+            check_affordable(len(values))
+            charge_visited(stop - start - len(values))
         new = list(map(item_type.admit, values)) if item_type.leaf else [taken(item_type, value, self) for value in values]
         old = items[start:stop]
         if journal is not None:
@@ -305,6 +314,8 @@ class List(Node, MutableSequence[T]):
         """Replace all elements. Elements that are in the list already are kept."""
         journal = self._writing()
         item_type, old = self._type.item, self._items
+        if journal is None:
+            charge_visited(len(values) + len(old))
         new = values
         dropped: dict[int, Any] = {}
         added: list[tuple[int, Any]] = []
@@ -361,6 +372,13 @@ class List(Node, MutableSequence[T]):
         if self._type.item.leaf:
             return List(self._type, items.copy())
         return List(self._type, [None if item is None else item._clone(depth + 1) for item in items])
+
+
+def _copied(other: Any) -> list[Any]:
+    """The other operand of `+` as a list."""
+    if METER.semantics >= 4:
+        charge_copied(len(other))
+    return list(other)
 
 
 def _adds(other: object) -> bool:

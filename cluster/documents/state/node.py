@@ -21,7 +21,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING, Any, ClassVar, Final, NoReturn, TypeVar
 
-from cluster.documents.meter import ITEMS_PER_STEP, METER, Stored, charge
+from cluster.documents.meter import ITEMS_PER_STEP, METER, Stored, charge, charge_visited
 from cluster.documents.state.errors import StaleHandle
 from cluster.documents.state.journal import Journal, Lifetime
 
@@ -113,9 +113,12 @@ class Node:
         return journal
 
     def _charge(self, amount: int) -> None:
+        """Pay for going through `amount` elements. A free node costs about as much as a list or dictionary of the author."""
         lifetime = self._lifetime
-        if lifetime is not None and lifetime.journal is not None:
+        if lifetime is not None and lifetime.journal is not None and lifetime is not STORED:
             lifetime.journal.charge_for(amount)
+        else:
+            charge_visited(amount)
 
     def __copy__(self: N) -> N:
         return self.__deepcopy__({})

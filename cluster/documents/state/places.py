@@ -194,14 +194,14 @@ def log(journal: Journal, node: Node, added: int, removed: int, *writes: tuple[i
             journal.size += grown
             journal.log += [(operation, path + below, kind, plain) for operation, below, kind, plain in writes]
         return
-    path: Any = ()
+    steps: Any = ()
     while (parent := node._parent) is not None:
-        path = (node._slot if parent._moot_is_root else parent._locate(node, node._slot),) + path  # noqa: RUF005 - faster
+        steps = (node._slot if parent._moot_is_root else parent._locate(node, node._slot),) + steps  # noqa: RUF005 - faster
         node = parent
     if node._moot_is_root:
         journal.size += grown
         for operation, below, kind, plain in writes:
-            journal.log.append((operation, path + below, kind, plain))
+            journal.log.append((operation, steps + below, kind, plain))
     elif METER.semantics < 2:
         raise StaleHandle("the value is no longer in the document")
 

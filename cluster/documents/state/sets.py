@@ -9,8 +9,9 @@ from collections.abc import Iterable, Iterator, MutableSet, Sized
 from collections.abc import Set as AbstractSet
 from typing import Any, Generic, TypeVar
 
-from cluster.documents.meter import ITEMS_PER_STEP, METER, charge_copied
+from cluster.documents.meter import ITEMS_PER_STEP, METER, charge_copied, check_affordable
 from cluster.documents.state.dicts import Keyed
+from cluster.documents.state.iterables import metered
 from cluster.documents.state.journal import ADD, REMOVE, REPLACE
 from cluster.documents.state.node import check_depth, stored, stored_plain
 from cluster.documents.state.places import log
@@ -27,10 +28,19 @@ def refuse_builtin_set(values: object) -> None:
 
 
 def _paid(values: Iterable[T], *, changes: bool = False) -> Iterable[T]:
-    """Values that are looked through now, or added or discarded one by one. An iterator of the author charges by itself."""
-    if isinstance(values, Sized):
-        charge_copied(len(values) * (ITEMS_PER_STEP if changes else 2))
+    """Values that are looked through now, or added or discarded one by one."""
+    if not isinstance(values, Sized):
+        return metered(values)
+    charge_copied(len(values) * (ITEMS_PER_STEP if changes else 2))
     return values
+
+
+def _listed(values: Iterable[T]) -> list[T]:
+    """An operand of `|`, whose result charges for the values afterwards."""
+    if not isinstance(values, Sized):
+        return list(metered(values))
+    check_affordable(2 * len(values) // ITEMS_PER_STEP)
+    return list(values)
 
 
 class OrderedSet(Keyed, MutableSet[T], Generic[T]):
@@ -119,11 +129,11 @@ class OrderedSet(Keyed, MutableSet[T], Generic[T]):
 
     def __or__(self, other: Iterable[S]) -> OrderedSet[T | S]:
         refuse_builtin_set(other)
-        return OrderedSet([*self, *other])
+        return OrderedSet([*self, *_listed(other)])
 
     def __ror__(self, other: Iterable[S]) -> OrderedSet[T | S]:
         refuse_builtin_set(other)
-        return OrderedSet([*other, *self])
+        return OrderedSet([*_listed(other), *self])
 
     def __and__(self, other: Iterable[Any]) -> OrderedSet[T]:
         kept = other if isinstance(other, AbstractSet) else dict.fromkeys(_paid(other))

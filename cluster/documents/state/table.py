@@ -18,7 +18,15 @@ from collections.abc import Collection, Iterable, Iterator
 from itertools import islice
 from typing import Any, Final, Generic, TypeVar, overload
 
-from cluster.documents.meter import METER, charge_checked, check_newer, uncounted
+from cluster.documents.meter import (
+    ITEMS_PER_STEP,
+    METER,
+    charge_checked,
+    charge_visited,
+    check_affordable,
+    check_newer,
+    uncounted,
+)
 from cluster.documents.portable.sorting import sort
 from cluster.documents.state.dicts import Dict, DictType, Keyed
 from cluster.documents.state.errors import StaleHandle
@@ -141,7 +149,12 @@ class Table(Keyed, Generic[R]):
     def values(self) -> list[R]:
         """All rows, in insertion order."""
         check_newer()
-        return list(self)
+        charge_visited(len(self))
+        rows, lifetime = list(self._items.values()), self._lifetime
+        if lifetime is not None:
+            for row in rows:
+                set_lifetime(row, lifetime)
+        return rows
 
     def items(self) -> list[tuple[Any, R]]:
         """The name and the row of each row, in insertion order."""
@@ -164,6 +177,10 @@ class Table(Keyed, Generic[R]):
             return row._slot
         if row._parent is None or row._parent is self:
             return None
+        journal = None if self._lifetime is None else self._lifetime.journal
+        if journal is not None and self._parent is not None and self._parent._moot_is_root and id(row) not in journal.shared:
+            return None  # it has one place
+        charge_visited(len(self._items))
         return next((name for name, each in self._items.items() if each is row), None)  # it is elsewhere too
 
     # queries
@@ -515,7 +532,9 @@ class TableType(StateType):
     def take(self, value: Any) -> Table[Any]:
         if METER.semantics >= 3 and isinstance(value, Table) and of_another_document(value):
             return self.admit(value)
-        return self._made(self._rows_of(value))
+        rows = self._rows_of(value)
+        check_affordable(len(rows) // ITEMS_PER_STEP)
+        return self._made(rows)
 
     def _rows_of(self, value: Any) -> Any:
         if isinstance(value, Table):

@@ -22,6 +22,7 @@ from typing import Any
 
 from cluster.documents.meter import CHECKED_PER_STEP, METER, charge, charge_checked
 from cluster.documents.state.errors import StaleEdit, StaleHandle
+from cluster.documents.state.iterables import affordable_list
 from cluster.documents.state.journal import SPLICE, Journal
 from cluster.documents.state.node import Node
 from cluster.documents.state.places import log
@@ -142,10 +143,12 @@ class Text(Node):
         Raises what `splice` raises; nothing is changed then.
         """
         journal = self._writing()
-        own = [(at, delete, insert) for at, delete, insert in splices]
+        own = [(at, delete, insert) for at, delete, insert in affordable_list(splices)]
         if journal is None:
             raise StaleHandle("only a text in a document has earlier positions")
         later, length = self._later(base, journal)
+        if not later and METER.semantics >= 4:  # otherwise the pairs pay for the splices
+            charge(PAIR_CHARGE * len(own))
         for at, delete, insert in own:
             _check_offsets(at, delete)
             _check(insert)

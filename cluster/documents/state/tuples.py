@@ -147,7 +147,11 @@ class FixedTupleType(_ArrayType):
             raise expected(self.name, value)
         if len(value) != len(self.items):
             raise ValueError(f"{self.name} has {len(self.items)} values, not {len(value)}")
-        return self._admitted(value, self._each(value, lambda kind, item: kind.admit(item, depth + 1)))
+        items = self._each(value, lambda kind, item: kind.admit(item, depth + 1))
+        if self.of.__eq__ is not tuple.__eq__ and METER.semantics >= 4:  # type: ignore[comparison-overlap]
+            # Python skips the author's `__eq__` for one object. So each place gets its own, as it does in a load.
+            return self.make(items)
+        return self._admitted(value, items)
 
     def _each(self, value: Sequence[Any], read: Callable[[StateType, Any], Any]) -> list[Any]:
         read_items = []

@@ -117,7 +117,11 @@ class Author:
 
     def execute(self, source):
         code = compile(instrument(parsed(source.encode()), semantics=self._format), "probes", "exec", dont_inherit=True)
-        self.metered(exec, code, self._names)
+        METER.loads = True
+        try:
+            self.metered(exec, code, self._names)
+        finally:
+            METER.loads = False
 
     def metered(self, function, *arguments):
         METER.begin(STEPS, 64, self._format)

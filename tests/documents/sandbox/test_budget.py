@@ -1,6 +1,7 @@
 """Handlers that would run, grow or recurse without end use up their budget, in bounded memory, and change nothing.
 
-`python -m tests.documents.sandbox.benchmark` measures how much CPU time each of them gets for its budget.
+`python -m tests.documents.sandbox.benchmark` measures how much CPU time each of them gets for its budget. The generated test of
+prices is in tests/documents/prices.
 """
 
 from __future__ import annotations

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from cluster.documents.http.requests import Request
 from cluster.documents.runtime import Code, Outcome, Settings
 from cluster.documents.state import Text
 from cluster.errors import ApplyHalted, InvalidBundle
@@ -382,6 +383,32 @@ def test_what_runs_after_a_fault_can_not_hide_it(
     monkeypatch.setattr(Text, "__init__", run_out)
     with pytest.raises(ApplyHalted):
         calls[where]()
+
+
+def test_a_finally_block_of_a_flow_can_not_hide_a_fault(stage: Callable[..., Any], monkeypatch: pytest.MonkeyPatch) -> None:
+    flow = """
+    async def waits(self, ctx: Command) -> None:
+        try:
+            needs_memory()
+            await ctx.sleep(timedelta(1))
+        finally:
+            raise Refused
+
+    @on.message
+    def begin(self, ctx: Command) -> None:
+        ctx.start(self.waits)
+"""
+    source = HIDDEN_IN.format("    pass").replace("    gate = anyone\n", f"    gate = anyone\n{flow}")
+    document = stage(f"from datetime import timedelta{source}")
+    monkeypatch.setattr(Text, "__init__", run_out)
+    with pytest.raises(ApplyHalted):
+        document.run("begin")
+
+
+def test_a_fault_while_an_annotation_is_resolved_is_no_type_error(handler: Handler, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Request, "__class_getitem__", classmethod(run_out), raising=False)
+    with pytest.raises(ApplyHalted):
+        handler("try:\n    Request('POST').json('Request[0]')\nexcept TypeError:\n    pass", top="from moot import Request")
 
 
 @pytest.mark.parametrize("name", ["finally", "finally after it was caught"])

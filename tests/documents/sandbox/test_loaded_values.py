@@ -98,3 +98,41 @@ def test_values_that_are_equal_and_not_the_same_have_their_own_cached_properties
 def test_equal_values_share_a_cached_property_from_format_3_on(format: int, answer: bytes) -> None:
     second = "one, other = Prices((1,)), Prices((1,)); one.first = 'set'; return other.first"
     assert prices(HEADS[1], "pass", second, format).answer == answer
+
+
+RANKED = """
+import functools, heapq
+from msgspec import Struct
+from typing import NamedTuple
+
+@dataclasses.dataclass(frozen=True, order=True)
+class Ranked:
+    ranks: tuple[int, ...] = (0,) * 80
+
+class Packed(Struct, frozen=True):
+    rank: int = 0
+
+    @functools.cached_property
+    def doubled(self):
+        return 2 * self.rank
+
+class Loose(NamedTuple):
+    rank: int = 0
+
+    def __eq__(self, other):
+        return self.rank == other.rank
+"""
+
+
+@pytest.mark.parametrize(
+    ("kind", "used"),
+    [
+        ("Ranked", "heapq.heappop(self.values)"),
+        ("float", "heapq.heappop(self.values)"),
+        ("Packed", "[each.doubled for each in self.values]"),
+        ("Loose", "self.values.count(self.values[0])"),
+    ],
+)
+def test_one_value_in_many_places_has_the_steps_and_writes_of_many_values(kind: str, used: str) -> None:
+    code = code_of(f"values: list[{kind}] = field.public()", f"self.values = [{kind}()] * 7", f"{used}; return ''", RANKED, 4)
+    assert agreed(code).code is Code.OK

@@ -1,0 +1,42 @@
+"""Charges for the iterables that authors pass to the containers of the state.
+
+An iterator that runs author code, or that the sandbox made, charges for each item itself. Those of the interpreter do not:
+`iter(range(10**12))` costs nothing to make and nothing to advance.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Final, TypeVar
+
+from cluster.documents.meter import METER, charge, check_affordable
+
+T = TypeVar("T")
+
+_NATIVE_MODULES: Final = frozenset({"builtins", "collections", "_collections"})
+
+
+def metered(items: Iterable[T]) -> Iterable[T]:
+    """The same items, at a step each unless their iterator charges for them. Code before format 4 gets them for nothing."""
+    if METER.semantics < 4:
+        return items
+    iterator = iter(items)
+    return _charging(iterator) if iterator.__class__.__module__ in _NATIVE_MODULES else iterator
+
+
+def _charging(iterator: Iterator[T]) -> Iterator[T]:
+    for item in iterator:
+        charge(1)
+        yield item
+
+
+def affordable_list(items: Iterable[T]) -> list[T]:
+    """The items as a list, for a caller that charges for them afterwards. Raises Exhausted before it takes too many."""
+    kind = items.__class__
+    if kind is list or kind is tuple or METER.semantics < 4:
+        return list(items)
+    taken = []
+    for item in items:
+        taken.append(item)
+        check_affordable(len(taken))
+    return taken
