@@ -21,6 +21,7 @@ links.py      how soon a document sees a change of another one, and what that co
 services.py   three small services as documents, together and apart, and as processes with gRPC
 tally.py      additions to one tally, with a gateway that is killed
 views.py      what a change costs in large documents and with many viewers (one process, no nodes)
+steps.py      how long a whole budget of steps takes, for each kind of operation (one process, no nodes)
 wasm.py       what a document costs in each language (one process, no nodes)
 
 What they use, and comparisons:

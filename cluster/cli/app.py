@@ -127,7 +127,7 @@ COMMANDS: Final[dict[str, Listed | Group]] = {
         "Measure throughput, latency, CPU and recovery of a local cluster.",
         {
             "bench": "send flood strangers watch recover failover gossip idle aggregate query grow "
-            "links services crowd tally http views wasm",
+            "links services crowd tally http views steps wasm",
             "bench_peers": "peers",
         },
     ),

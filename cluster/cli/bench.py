@@ -788,6 +788,34 @@ def views(commands: Annotated[int, typer.Option("--commands", help="Commands of 
 
 
 @command
+def steps(
+    budget: Annotated[
+        int, typer.Option("--steps", help="Steps to run of each operation. Times are scaled to a million.", min=10_000)
+    ] = 1_000_000,
+    only: Annotated[str, typer.Option("--only", help="Measure only the operations that contain this text.")] = "",
+) -> None:
+    """Measure how long a handler that never ends holds its node, for each kind of operation.
+
+    Each handler repeats one operation until the default budget is used up. Times are CPU time of one process, with the
+    rollback.
+
+    Exit codes: 0 measured. 2 no operation contains the text.
+
+    Example: moot bench steps --only self.rows
+    """
+    from chaos.bench.steps import OPERATIONS, bench_steps
+
+    if not any(only in operation for operation in OPERATIONS):
+        raise WrongUsage(f"no operation contains {only!r}")
+    found = bench_steps(_tell, steps=budget, only=only)
+    if_json(found)
+    shown = table("operation", ">seconds")
+    for row in found["operations"]:
+        shown.add(row["operation"], f"{row['seconds']:.2f}")
+    out.print(shown)
+
+
+@command
 def wasm(commands: Annotated[int, typer.Option("--commands", help="Commands to each counter.", min=10)] = 300) -> None:
     """Measure the counter of moot new in each language: in Python, and compiled to WebAssembly.
 

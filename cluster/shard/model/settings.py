@@ -27,8 +27,7 @@ from cluster.errors import InvalidSetting
 ORIGINS_MAX: Final = 32
 STEPS_MIN: Final = 1_000
 STEPS_MAX: Final = 2_000_000
-"""A handler that changes the state all the time needs 1.4 s for a million steps, on a core with 2 GHz. It holds up its node,
-which ends itself after ten seconds (see `watchdog_ms`)."""
+"""A handler holds up its node until its budget is used up. `moot bench steps` measures how long (see docs/performance.md)."""
 STATE_BYTES_MIN: Final = 1_024
 ASKS_BYTES_MIN: Final = 1_024
 FILE_BYTES: Final = 25 * 1024 * 1024
