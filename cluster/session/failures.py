@@ -25,10 +25,12 @@ def error_of(failure: Failure) -> ClusterError:
 
 @cache
 def _by_reason() -> dict[str, type[ClusterError]]:
-    found: dict[str, type[ClusterError]] = {}
+    kinds: list[type[ClusterError]] = []
     waiting: list[type[ClusterError]] = [ClusterError]
     while waiting:
-        kind = waiting.pop()
-        found.setdefault(kind.reason, kind)  # a client has classes of its own for some
-        waiting.extend(kind.__subclasses__())
+        kinds.append(waiting.pop())
+        waiting.extend(kinds[-1].__subclasses__())
+    found: dict[str, type[ClusterError]] = {}
+    for kind in sorted(kinds, key=lambda each: each.__module__ != ClusterError.__module__):
+        found.setdefault(kind.reason, kind)  # other modules have classes that borrow a public reason
     return found
