@@ -132,6 +132,7 @@ class Connection:
         """Open a stream, unless there is one."""
         if not self._stream:
             self._stream = self._node.open_stream(lambda events: self._step(Received(events)))
+            self._session = self._machine.session
             self._step(Connected(StreamLimits(), self._machine.session))
 
     def submit(self, kind: Kind, channel: str, payload: bytes) -> int:
