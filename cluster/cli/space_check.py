@@ -28,7 +28,7 @@ from cluster.errors import ClusterError, InvalidRequest, PermissionDenied, Unkno
 from cluster.ids import DocumentId, Principal
 from cluster.overview.history import exported_history
 from cluster.overview.words import counted
-from cluster.replay.file import limits_of
+from cluster.replay.file import abort_of_row, limits_of
 from cluster.replay.seen import NO_SEED
 from cluster.replay.shadow import DIFFERENCES_MAX, Difference, Past, Shadowed, shadow, telling
 from cluster.shard.apply.thaws import ThawOrder
@@ -188,6 +188,7 @@ def _past(row: dict[str, Any]) -> Past:
         row["code"],
         bytes.fromhex(row["code_hash"]),
         limits_of(row),
+        aborted=abort_of_row(row) is not None,
     )
 
 

@@ -17,7 +17,7 @@ from cluster.overview.calls import Place, ask_one
 from cluster.overview.gateways import gateways
 from cluster.overview.next_steps import Unreached
 from cluster.replay.audit import BY_HAND, reason_of
-from cluster.replay.file import CODE_BRINGING, export_of
+from cluster.replay.file import CODE_BRINGING, abort_of_row, command_row, export_of
 from cluster.shard.model.document import decode_record
 from cluster.shard.model.epochs import EPOCHS_SKIPPED
 from cluster.v1 import admin_pb2
@@ -200,8 +200,9 @@ def _follows(before: int, epoch: int) -> bool:
 
 
 def _skips_epochs(command: Any) -> bool:
-    """Whether a command may skip epochs that only other replicas had: a heal, or one that was isolated unsafely."""
-    return bool(command.kind == admin_pb2.COMMAND_KIND_HEAL or command.code == "POISONED")
+    """Whether a command may skip epochs that only other replicas had: a heal, or one that was isolated or aborted."""
+    is_aborted = abort_of_row(command_row(command)) is not None
+    return bool(command.kind == admin_pb2.COMMAND_KIND_HEAL or command.code == "POISONED" or is_aborted)
 
 
 def begins(command: Any) -> bool:

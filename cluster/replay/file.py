@@ -17,7 +17,8 @@ import msgspec
 from cluster.documents.runtime import Code, Limits
 from cluster.errors import InvalidRequest
 from cluster.ids import DocumentId, Position
-from cluster.shard.model.entries import CommandKind, HistoryRow, command_seed
+from cluster.shard.apply.aborts import abort_in
+from cluster.shard.model.entries import Abort, CommandKind, HistoryRow, command_seed
 from cluster.text_files import text_of
 from cluster.v1 import admin_pb2
 
@@ -137,6 +138,11 @@ def position_of(row: dict[str, Any]) -> Position:
 def limits_of(row: dict[str, Any]) -> Limits | None:
     """Those of its space, under which a command ran."""
     return msgspec.convert(row["limits"], Limits) if "limits" in row else None
+
+
+def abort_of_row(row: dict[str, Any]) -> Abort | None:
+    """The cause of a command's abort; None if it was not aborted."""
+    return abort_in(Code.BUDGET, row["answer"].encode()) if row["code"] == Code.BUDGET.name else None
 
 
 def read_export(path: Path) -> dict[str, Any]:

@@ -63,7 +63,9 @@ UPGRADER = Principal("upgrade", "moot")
 
 @dataclass(frozen=True, slots=True)
 class Past:
-    """One command of a history. kind: as in an exported file. code: its outcome. limits: of its space."""
+    """One command of a history. kind: as in an exported file. code: its outcome. limits: of its space.
+    aborted: whether the log has aborted it, so that it never ran.
+    """
 
     kind: str
     channel: str
@@ -76,6 +78,7 @@ class Past:
     code: str
     code_hash: bytes
     limits: Limits | None = None
+    aborted: bool = False
 
     @property
     def number(self) -> CommandKind:
@@ -198,7 +201,7 @@ class _Run:
         self.found.commands += 1
         last, self._last = self._last, past
         kind, old_instance = past.number, None if self._deleted else self._old.instance
-        if past.code == Code.POISONED.name or (kind is CommandKind.CREATE and self._old.instance is not None):
+        if past.aborted or past.code == Code.POISONED.name or (kind is CommandKind.CREATE and self._old.instance is not None):
             return  # it did not run, or the document existed already
         if kind is CommandKind.HEAL or concerns_memory(old_instance, kind, past.channel, past.payload, past.sender):
             return
