@@ -478,6 +478,12 @@ class NodeConfig:
         default="",
     )
     _: KW_ONLY
+    halt_hook: str = _setting(
+        _MARKER, "TEST HOOK: a replica halts at a command whose payload contains this text; empty is off", default=""
+    )
+    meter_hook: int = _setting(
+        Range(0, 1), "TEST HOOK: with 1 no steps are charged, so only the guard ends a runaway", default=0
+    )
     advertise: str = _setting(
         _OPTIONAL_ADDRESS,
         "the address under which other nodes reach this one, if it is not `host`; needed if that is 0.0.0.0 or ::, unless "

@@ -505,7 +505,9 @@ class BudgetExceeded(AnsweredError):
     def of(cls, limit: str, where: str = "") -> BudgetExceeded:
         """The error for a limit, with what the author can do about it."""
         if limit == "crash":
-            return cls("the handler ended the node's process, and was aborted", limit=limit)
+            error = cls(f"the handler ended the node's process{f' at {where}' if where else ''}, and was aborted", limit=limit)
+            error.details |= {"where": where} if where else {}
+            return error
         if where:
             return cls(f"the handler exceeded its budget of {limit} at {where}", limit=limit, where=where)
         way_out = f": {cls.WAYS_OUT[limit]}" if limit in cls.WAYS_OUT else ""
@@ -513,7 +515,7 @@ class BudgetExceeded(AnsweredError):
 
 
 class Poisoned(AnsweredError):
-    """The command ended nodes; an operator isolated it and its document is frozen."""
+    """An operator isolated the command, and its document is frozen."""
 
 
 # -- find out what happened ------------------------------------------------------------------------------------------

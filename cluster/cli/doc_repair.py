@@ -54,7 +54,7 @@ def repair(
     expect: Annotated[
         str, typer.Option("--expect-position", help="Change it only if the document is at this position, EPOCH.INDEX.")
     ] = "",
-    thaw: Annotated[bool, typer.Option("--thaw", help="Also end the freeze that came with an isolated command.")] = False,
+    thaw: Annotated[bool, typer.Option("--thaw", help="Also end the freeze that follows aborts or an isolation.")] = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Change nothing. Show what would change.")] = False,
     who: Who = "",
 ) -> None:

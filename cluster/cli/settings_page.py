@@ -80,6 +80,8 @@ GROUPS: Final[dict[str, tuple[str, ...]]] = {
         "chaos",
         "checkpoints",
         "poison_hook",
+        "halt_hook",
+        "meter_hook",
         "divergence_hook",
     ),
 }

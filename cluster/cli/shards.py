@@ -239,7 +239,7 @@ def isolate(
         bool, typer.Option("--unsafe", help="Go on although a replica may have acknowledged the command, which is lost then.")
     ] = False,
 ) -> None:
-    """Skip one command that halts a shard, and freeze its document.
+    """Skip one command that halts a shard or keeps a document parked, and freeze its document.
 
     All replicas answer the command with POISONED and do not run it. All other documents continue. `moot status` shows which
     command to isolate. It is refused if a replica has applied the command, because that replica rebuilds the halted ones. If a

@@ -37,4 +37,5 @@
 | `metrics.py` | these numbers for Prometheus |
 | `tracing.py`, `span_export.py` | which calls are recorded in traces; hands these to OpenTelemetry |
 | `divergence_hook.py` | test hook: makes documents diverge |
+| `meter_hook.py` | test hook: switches off the charges of the meter |
 """

@@ -45,6 +45,7 @@ GAUGES: Final[Mapping[str, str]] = {
     "moot_client_streams_used_ratio": "How much of principal_streams_max the principal with most streams has open here.",
     "moot_watches": "Views that are watched at the shards led here.",
     "moot_documents_in_memory": "Documents in memory.",
+    "moot_documents_parked": "Documents on this node that wait for the decision about an interrupted command.",
     "moot_cache_bytes": "Memory that documents take, about a second old; cache_bytes_max bounds it.",
     "moot_disk_free_bytes": "Free on the disk of the data directory.",
     "moot_disk_free_bytes_min": "With less free the node takes no commands.",
@@ -59,6 +60,7 @@ GAUGES: Final[Mapping[str, str]] = {
 }
 COUNTERS: Final[Mapping[str, str]] = {
     "moot_commands_applied_total": "Commands applied, on leaders and followers alike.",
+    "moot_commands_aborted_total": "Runaway commands whose abort this node has proposed as a leader.",
     "moot_calls_refused_total": "Calls that could not be taken when they came: no leader, no quorum, no room.",
     "moot_fsyncs_total": "Batches made durable.",
     "moot_event_loop_stalls_total": "How often the process stood still long enough to miss what others said.",
@@ -120,7 +122,7 @@ class Figures:
         }
 
     async def _replicas(self) -> dict[str, float]:
-        halted = waits = watches = documents = cached = 0
+        halted = waits = watches = documents = parked = cached = 0
         lags = {}
         async for shard, replica in in_pieces(list(self._sources.loop.pump.replicas.items())):
             self.labelled.commands.total_is(str(shard), replica.commands_run)
@@ -131,6 +133,7 @@ class Figures:
             waits += max(0, replica.raft.commit_index - replica.applied)
             watches += len(replica.fanout)
             documents += len(replica.cache)
+            parked += len(replica.cache.parked)
             cached += replica.cache.size_bytes
         self.labelled.read(lags)
         return {
@@ -141,6 +144,7 @@ class Figures:
             "moot_apply_lag_entries": waits,
             "moot_watches": watches,
             "moot_documents_in_memory": documents,
+            "moot_documents_parked": parked,
             "moot_cache_bytes": cached,
             "moot_commands_applied_total": self.labelled.commands.total,
         }
@@ -152,6 +156,7 @@ class Figures:
         return {
             "moot_fsync_seconds": loop.sync_times.percentile(MEDIAN, monotonic_ms())[1] / 1000,
             "moot_calls_refused_total": self._sources.times.refused,
+            "moot_commands_aborted_total": loop.pump.aborts.proposed,
             "moot_fsyncs_total": loop.syncs,
             "moot_event_loop_lag_seconds": loop.lag_ms / 1000,
             "moot_event_loop_stalls_total": gossip.stalls,

@@ -13,7 +13,8 @@ from __future__ import annotations
 import faulthandler
 import signal
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from types import FrameType
 from typing import Final
 
@@ -77,6 +78,15 @@ class Guard:
             signal.setitimer(signal.ITIMER_VIRTUAL, 0)
             signal.setitimer(signal.ITIMER_PROF, 0)
             faulthandler.unregister(STUCK_SIGNAL)
+
+    @contextmanager
+    def step(self) -> Iterator[None]:
+        """`begin_step` and `end_step` around a block."""
+        self.begin_step()
+        try:
+            yield
+        finally:
+            self.end_step()
 
     def begin_step(self) -> None:
         """The loop enters a step that may run author code."""

@@ -71,6 +71,7 @@ from cluster.node.membership.join_server import (
     wall_ms,
 )
 from cluster.node.membership.membership import Membership
+from cluster.node.meter_hook import switch_off_charges
 from cluster.node.native_code import NativeCode
 from cluster.node.open_files import Shortage, open_files, raise_limit
 from cluster.node.own_clock import OwnClock
@@ -178,13 +179,16 @@ class Node:
         own_key = self._security.key if self._security is not None else b""
         self._own_access = NodeAccess(self.node, own_key, config.advertise_clients)
         self._power = PowerLossDetector(directory_path, self.generation, kernel_boot_id())
-        self._marker = PageMarker(directory_path, config.poison_hook)
+        self._marker = PageMarker(directory_path, config.poison_hook, config.halt_hook)
         self._watchdog = Watchdog(self._marker, config.watchdog_ms)
         self._stuck_reads = StuckReads(directory_path, self.guard, was_stuck=self._marker.was_stuck)
         if self._owns_process:
             self.guard.install(self._marker.stack_file)
             self._stuck_reads.attach()
+            if config.meter_hook:
+                switch_off_charges()
         self.pump = self._build_pump()
+        self.pump.directory.stuck_at = self._marker.stuck_at
         HaltLog().attach(self.pump)
         self._pages = PublicPages(self.pump.directory, self.pump.bundle)
         self._held_links = DelayedLinks()

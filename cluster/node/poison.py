@@ -19,34 +19,41 @@ import json
 import logging
 import mmap
 import os
+import re
 import struct
 import threading
 import time
 from pathlib import Path
 
+from cluster.documents.sandbox.author_types import PREFIX
 from cluster.durable_files import replace_file
+from cluster.errors import ApplyHalted
 from cluster.logs import log_event
 from cluster.shard.model.entries import Command
 
 ENDINGS_TO_SUSPECT = 2
+STACK_FILE = "stuck.txt"
 STACK_BYTES_MAX = 16_384
 HOOK_EXIT_CODE = 86
 WATCHDOG_EXIT_CODE = 87
 _MARKER = struct.Struct("<QQQQ")
 _ACTIVE = 1
+_AUTHORS_FRAME = re.compile(rf'File "{PREFIX}\w+/(?:[^"]*/)?([^"/]{{1,100}})", line (\d+) in ')
 _log = logging.getLogger(__name__)
 
 
 class PageMarker:
     """The marker of the running command, and the counts of commands that ended the process, in one data directory.
 
-    poison_hook: TEST HOOK, off when empty: the process exits at a payload that contains this text.
+    poison_hook: TEST HOOK, off when empty: the process exits at a payload that contains this text. halt_hook: the same, but
+    the replica halts, as after an error in Moot.
     """
 
-    def __init__(self, directory: Path, poison_hook: str = "") -> None:
+    def __init__(self, directory: Path, poison_hook: str = "", halt_hook: str = "") -> None:
         self._counts_path = directory / "suspects.json"
         page_path = directory / "running.page"
         self._hook = poison_hook.encode()
+        self._halt_hook = halt_hook.encode()
         self._counts = self._load_counts()
         descriptor = os.open(page_path, os.O_RDWR | os.O_CREAT, 0o600)
         try:
@@ -54,10 +61,12 @@ class PageMarker:
             self._page = mmap.mmap(descriptor, mmap.PAGESIZE)
         finally:
             os.close(descriptor)
-        self.stack_file = os.open(directory / "stuck.txt", os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o600)
+        self.stack_file = os.open(directory / STACK_FILE, os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o600)
         """The descriptor that receives the stacks of all threads when the process ends because it is stuck."""
         self.was_stuck = os.fstat(self.stack_file).st_size > 0
         """Whether the last process was ended because it was stuck."""
+        self.stuck_at: dict[tuple[int, int, int], str] = {}
+        """The author's line at which it was stuck, by the place of the command."""
         self._count_last_ending()
 
     def note(self, shard: int, index: int, offset: int, command: Command) -> None:
@@ -65,6 +74,8 @@ class PageMarker:
         _MARKER.pack_into(self._page, 0, _ACTIVE, shard, index, offset)
         if self._hook and self._hook in command.payload:
             os._exit(HOOK_EXIT_CODE)
+        if self._halt_hook and self._halt_hook in command.payload:
+            raise ApplyHalted("the payload contains the text of the setting halt_hook")
 
     def clear(self) -> None:
         """No command runs."""
@@ -106,6 +117,8 @@ class PageMarker:
         if active != _ACTIVE:
             return
         place = (shard, index, offset)
+        if innermost := _AUTHORS_FRAME.search(stack):
+            self.stuck_at[place] = ":".join(innermost.groups())
         self._counts[place] = self._counts.get(place, 0) + (ENDINGS_TO_SUSPECT if stack else 1)
         rows = [[*at, count] for at, count in sorted(self._counts.items())]
         replace_file(self._counts_path, json.dumps(rows).encode())

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from cluster.ids import SYSTEM_SHARD
 from cluster.overview import divergences
-from cluster.overview.halts import remedy_of
+from cluster.overview.halts import frozen_warnings, remedy_of, text_of
 from cluster.overview.hindrances import failing_code, hoarding_clients, lost_packets, slow_disks, slow_workers
 from cluster.overview.releases import mixture, python_mixture
 from cluster.overview.slowness import long_work, slow_answers, waiting_answers
@@ -99,8 +99,9 @@ def _shards(data: dict[str, Any]) -> Iterator[Finding]:
     for row in data["halted"]:
         if (row["shard"], row["node_id"]) in lagging:
             continue  # its leader says more
-        text = f"shard {row['shard']} halted on {row['node_id']} at entry {row['raft_index']}: {row['cause']}"
-        yield _finding("error", "halted", text, remedy_of(row))
+        yield _finding("error", "halted", text_of(row), remedy_of(row))
+    for told in frozen_warnings(data.get("frozen", ())):
+        yield _finding("warning", "frozen", *told)
 
 
 # -- replication -----------------------------------------------------------------------------------------------------

@@ -1,9 +1,12 @@
-"""The remedy for each kind of replica that does not apply its log: see `Halted.kind` in admin.proto."""
+"""The remedies for replicas that do not apply their log (see `Halted.kind` in admin.proto), and for frozen documents."""
 
 from __future__ import annotations
 
+import shlex
+from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
+FROZEN_SHOWN_MAX: Final = 5
 _ISOLATE: Final = "moot shards isolate {shard} {raft_index} {offset} --reason TEXT"
 
 REMEDIES: Final = {
@@ -19,6 +22,8 @@ REMEDIES: Final = {
     "damaged": "wait: the shard's leader rebuilds the replica",
     "diverged": "moot doc divergences",
     "stalled": "wait; if it lasts, start the nodes that are down: they may have the code",
+    "parked": f"start the nodes that are down; if they are gone or lost power, accept the loss: {_ISOLATE} --unsafe",
+    "split": "wait: it continues when the parked document does",
     "lost": "wait: the shard's leader replaces the replica",
     "lagging": "see the log of {node_id}",
 }
@@ -28,3 +33,20 @@ def remedy_of(row: dict[str, Any]) -> str:
     """The next step for a row of `halted`. Nodes before release 0.4 report no kind."""
     without_kind = _ISOLATE if row.get("document") else "moot shards list --halted"
     return REMEDIES.get(row.get("kind") or "", without_kind).format(**row)
+
+
+def text_of(row: dict[str, Any]) -> str:
+    """A row of `halted` as a sentence."""
+    if row.get("kind") == "parked":
+        return f"{row['document']} is parked at entry {row['raft_index']} of shard {row['shard']}: {row['cause']}"
+    return f"shard {row['shard']} halted on {row['node_id']} at entry {row['raft_index']}: {row['cause']}"
+
+
+def frozen_warnings(documents: Sequence[str]) -> Iterator[tuple[str, str]]:
+    """Text and next step for the documents that are frozen after aborts or an isolation."""
+    for document in documents[:FROZEN_SHOWN_MAX]:
+        cause = f"moot space errors {document.partition('/')[0]}"
+        thaw = f"moot doc repair {shlex.quote(document)} --thaw --reason TEXT"
+        yield f"{document} is frozen: its commands were aborted or isolated", f"fix the cause ({cause}), then: {thaw}"
+    if len(documents) > FROZEN_SHOWN_MAX:
+        yield "more documents are frozen", "moot status --json lists them as `frozen`"

@@ -1,4 +1,4 @@
-"""Isolates a command that has halted a shard: the logic of `moot shards isolate`."""
+"""Isolates a command that has halted a shard, or at which a document stays parked: the logic of `moot shards isolate`."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from cluster.overview.rows import value_of
 CALL_TIMEOUT_S: Final = 30.0
 POLL_S: Final = 0.25
 POLLS_MAX: Final = 120
+_ASKED_FIRST: Final = ("parked", "isolating", "command")
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,6 +43,7 @@ async def isolate(
         if not isinstance(answer, ClusterError)
         for row in answer.halted
         if (row.shard_id, row.node_id) == (shard, node) and row.HasField("document")
+        if row.kind != "parked" or (row.raft_index, row.offset) == (index, offset)
     }
     silent = [node for node, answer in answers.items() if isinstance(answer, ClusterError)]
     halted = [node for node, row in rows.items() if (row.raft_index, row.offset) == (index, offset)]
@@ -50,7 +52,7 @@ async def isolate(
             f"shard {shard} has not halted at command {offset} of entry {index} on any node that answers"
             + (f"; {', '.join(silent)} did not answer" if silent else "")
         )
-    node = min(halted, key=lambda each: (rows[each].kind != "isolating", rows[each].kind != "command", not rows[each].kind))
+    node = min(halted, key=lambda each: [rows[each].kind != kind for kind in _ASKED_FIRST] + [not rows[each].kind])
     if not rows[node].kind:
         await _check_all_halted(places[node], shard, index, rows, silent)
     fields = {"shard_id": shard, "raft_index": index, "offset": offset, "cause": reason, "unsafe": unsafe}

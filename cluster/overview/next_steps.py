@@ -38,7 +38,7 @@ NEXT_STEPS: Final = {
     "INVALID_PAYLOAD": "moot space show NAME lists the parameters of each channel",
     "DOCUMENT_EXISTS": "read it: moot doc read SPACE/KEY",
     "DOCUMENT_DELETED": "moot doc create SPACE/KEY makes a new one in a later epoch",
-    "DOCUMENT_FROZEN": "reads go on; moot shards list --halted or moot doc divergences says why",
+    "DOCUMENT_FROZEN": "reads go on; moot status says why, and how to thaw it",
     "UNSUPPORTED_PYTHON": "run it on a supported Python; client commands, such as moot status, work on this one",
     "BALANCE_EXHAUSTED": "an operator can pay for more: moot space fund SPACE STEPS",
     "INVALID_BUNDLE": "moot space explain CODE has an example",

@@ -30,6 +30,7 @@ FOLLOWER_PATIENCE: Final = 0.5
 RETRY_PATIENCE: Final = 8.0
 """For a command that another replica has finished."""
 READ_BYTES: Final = 256 * 1024
+SPLIT_WAITS: Final = "a split waits for a parked document"
 
 
 def patience_of(replica: ShardReplica) -> float:

@@ -639,7 +639,7 @@ class ShardReplica:
         try:
             if payload[0] == SPLIT_MARK:
                 if self.cache.parked:
-                    self.health = self.health.after(HealthEvent.DOCUMENT_PARKED, "a split waits for a parked document")
+                    self.health = self.health.after(HealthEvent.DOCUMENT_PARKED, parking.SPLIT_WAITS)
                     return False
                 return apply_split(self, index, term, payload, turn)
             isolated: Mapping[int, Isolation] = NO_ENTRIES

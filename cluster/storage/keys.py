@@ -28,6 +28,7 @@ refuses control characters), so keys also sort by name.
              shard:u32 generation:u32 0x07 space 0x00 key   an empty value: the document is woken for its links
              shard:u32 generation:u32 0x08 hash:32 space 0x00 key
                                                             size:u64 of a large file that the document names
+             shard:u32 generation:u32 0x09 space 0x00 key   an empty value: the document is frozen until an operator repairs it
 
 Invariant: every value except a bundle begins with a crc32 over (family, key, body). It detects a damaged value and a value of
 another key. It cannot detect a missing value or an older value of the same key; code that expects a key checks that itself
@@ -226,6 +227,11 @@ def waits_connected(shard: ShardId, generation: int) -> bytes:
 def waits_sending(shard: ShardId, generation: int) -> bytes:
     """The prefix of the WAITS keys of documents that sent something that is on its way. Their `record_name` follows."""
     return _SHARD_PAIR_KIND.pack(shard, generation, 6)
+
+
+def waits_repair(shard: ShardId, generation: int) -> bytes:
+    """The prefix of the WAITS keys of documents that are frozen after aborts or an isolation. Their `record_name` follows."""
+    return _SHARD_PAIR_KIND.pack(shard, generation, 9)
 
 
 def waits_woken(shard: ShardId, generation: int) -> bytes:

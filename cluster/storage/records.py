@@ -52,7 +52,7 @@ class Waiting(NamedTuple):
     due_ms: the earliest time of an alarm or ask, in Unix milliseconds. asked: the principals that it asks, sorted. connected:
     whether it has connections, which will end. woken: whether its links are followed while it is not in memory. sends: whether
     something that it sent to other documents is on its way. files: hash and size of each large file that it names, sorted;
-    these wait for the document.
+    these wait for the document. repair: whether it is frozen until an operator repairs it.
     """
 
     due_ms: int | None = None
@@ -61,6 +61,7 @@ class Waiting(NamedTuple):
     woken: bool = False
     sends: bool = False
     files: tuple[tuple[str, int], ...] = ()
+    repair: bool = False
 
 
 NOT_WAITING = Waiting()
@@ -176,6 +177,8 @@ class RecordStore:
             _set_empty(batch, woken, present=new.woken)
         if old.sends != new.sends:
             _set_empty(batch, keys.waits_sending(shard, generation) + keys.record_name(document), present=new.sends)
+        if old.repair != new.repair:
+            _set_empty(batch, keys.waits_repair(shard, generation) + keys.record_name(document), present=new.repair)
         if old.files != new.files:
             now_named = set(new.files)
             for hash, size in now_named.symmetric_difference(old.files):
@@ -215,6 +218,10 @@ class RecordStore:
     def sending(self, generation: int, after: bytes, limit: int) -> list[bytes]:
         """The same for documents that sent something that is on its way. Raises StorageDamaged."""
         return self._named(keys.waits_sending(self._shard, generation), after, limit)
+
+    def frozen(self, generation: int, after: bytes, limit: int) -> list[bytes]:
+        """The same for documents that are frozen until an operator repairs them. Raises StorageDamaged."""
+        return self._named(keys.waits_repair(self._shard, generation), after, limit)
 
     def _named(self, prefix: bytes, after: bytes, limit: int) -> list[bytes]:
         """The names (`keys.record_name`) after a prefix in WAITS, after the name `after`."""

@@ -4317,18 +4317,24 @@ class ListHaltedResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     HALTED_FIELD_NUMBER: _builtins.int
+    FROZEN_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def halted(self) -> _containers.RepeatedCompositeFieldContainer[Global___Halted]:
         """By shard."""
+
+    @_builtins.property
+    def frozen(self) -> _containers.RepeatedCompositeFieldContainer[_documents_pb2.Document]:
+        """Documents that are frozen after aborts or an isolation, in the shards that this node leads; at most 100."""
 
     def __init__(
         self,
         *,
         halted: _abc.Iterable[Global___Halted] | None = ...,
+        frozen: _abc.Iterable[_documents_pb2.Document] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["halted", b"halted"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["frozen", b"frozen", "halted", b"halted"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -4361,7 +4367,8 @@ class Halted(_message.Message):
     """The kind of halt, which determines the remedy; empty before release 0.4. At a command: "asking" (the other replicas),
     "rebuilding" (from one that has applied it), "command" (it must be isolated), "isolating", "quorum" (too few voters to
     isolate it), "system" (it is in shard 0). Otherwise: "code" (this node cannot run it), "log" (it contradicts Raft's
-    guarantees), "failed" (an error in Moot), "damaged", "diverged", "stalled", "lost", "lagging".
+    guarantees), "failed" (an error in Moot), "damaged", "diverged", "stalled", "lost", "lagging", "split" (a split waits for a
+    parked document). With "parked", only the document waits: another node may have acknowledged its interrupted command.
     """
     @_builtins.property
     def document(self) -> _documents_pb2.Document:

@@ -24,6 +24,7 @@
 | `account.py` | the document type that keeps it |
 | `documents.py` | history, inspection, repair, thaw, fork and erasure of one document |
 | `faults.py` | halted shards, diverged documents, failures of authors' code |
+| `runaways.py` | documents that stay parked or are frozen; isolates a parked command |
 | `chaos.py` | lets the node fail on purpose, where that is allowed |
 | `access.py` | authorities, tokens, roles and invitations of a secure cluster |
 | `secrets.py` | replaces the secrets of a secure cluster, shuts out a stolen node |

@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from cluster.access import Role
-from cluster.errors import ClusterError, CommandApplied, InvalidRequest, IsolationUnsafe, LogLost
+from cluster.errors import ClusterError, CommandApplied, InvalidRequest, IsolationUnsafe, LogLost, NotHalted
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, Principal, ShardId
 from cluster.node.admin.context import AdminContext, Row, list_limit, wait_until
 from cluster.node.admin.node_calls import call_node
+from cluster.node.admin.runaways import frozen_documents, isolate_parked, parked_rows
 from cluster.node.admin.status import lagging_replicas
 from cluster.pump.pump import Pump
 from cluster.pump.replicas.halts import HALTS_PROTOCOL_VERSION, Remedy
@@ -16,13 +17,15 @@ from cluster.shard.apply.applier import HandlerFailure
 from cluster.shard.halted import halted_document, members_since
 from cluster.shard.messages.divergence import Divergence
 from cluster.shard.model.entries import RULES
+from cluster.shard.parking import SPLIT_WAITS
 from cluster.shard.replica import ShardReplica
 from cluster.shard.system.program import OPERATOR, REASON_CHARACTERS_MAX, REQUIRE_CHANNEL
 
 
 async def list_halted(context: AdminContext, request: Row) -> Row:
     """AdminService.ListHalted: replicas here that do not apply or do not take part, and those whose log was lost. Also replicas
-    elsewhere that do not take entries from their leader here: their own nodes may not know.
+    elsewhere that do not take entries from their leader here: their own nodes may not know. And documents that stay parked, or
+    are frozen.
     """
     pump = context.pump
     rows = [
@@ -50,7 +53,7 @@ async def list_halted(context: AdminContext, request: Row) -> Row:
         }
         for shard, lost in pump.lost.items()
     ]
-    return {"halted": [*rows, *_lagging(context)]}
+    return {"halted": [*rows, *parked_rows(pump), *_lagging(context)], "frozen": await frozen_documents(pump)}
 
 
 def _kind_of(pump: Pump, replica: ShardReplica) -> str:
@@ -62,6 +65,8 @@ def _kind_of(pump: Pump, replica: ShardReplica) -> str:
         return "damaged"
     if health.suspected_offset is not None:
         return pump.halts.remedy(replica, pump.now_ms).value
+    if health.cause == SPLIT_WAITS:
+        return "split"
     return "code" if health.halted else "diverged" if health.diverged else "stalled"
 
 
@@ -92,7 +97,7 @@ def _replacement_of(replica: ShardReplica | None) -> str:
 
 
 async def poison_command(context: AdminContext, request: Row) -> Row:
-    """AdminService.PoisonCommand: isolate the command at which a shard has halted on this node.
+    """AdminService.PoisonCommand: isolate the command at which a shard has halted, or a document is parked, on this node.
 
     Raises InvalidRequest, CommandApplied, IsolationUnsafe or Unavailable; then nothing is changed.
     """
@@ -118,7 +123,12 @@ async def poison_command(context: AdminContext, request: Row) -> Row:
 
     await wait_until(settled)
     if (logged := replica.isolations.find(index, offset, replica.raft.commit_index)) is not None:
+        if logged.abort is not None:
+            raise NotHalted(f"command {offset} of entry {index} is aborted, so it needs no isolation")
         return {"document": {"space": logged.space, "key": logged.key}, "epoch": logged.epoch}
+    for parked in replica.cache.parked.values():
+        if parked.command == (index, offset):
+            return isolate_parked(pump, replica, parked, reason, unsafe=unsafe)
     if not halted():
         raise _not_halted(pump, shard, index, offset)
     document = _document_row(replica)

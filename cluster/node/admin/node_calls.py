@@ -53,7 +53,7 @@ ADDED: Final = {
         "recovery_unfinished": 3,
     },
     "ListNodes": {"nodes.vitals.files_short": 2},
-    "ListHalted": {"halted.kind": 3},
+    "ListHalted": {"halted.kind": 3, "frozen": 3},
     "PoisonCommand": {"pending": 3, "epoch": 3},
     "DeploySpace": {"warnings": 2},
     "GetUsage": {"steps_read": 2},

@@ -50,12 +50,16 @@ class Inquiry:
 
 
 class Aborts:
-    """The inquiries of one node. news: the documents that were parked since the node last logged them."""
+    """The inquiries of one node.
+
+    news: the documents that were parked since the node last logged them. proposed: how many aborts it has proposed.
+    """
 
     def __init__(self, context: PumpContext) -> None:
         self._context = context
         self.inquiries: dict[ShardId, dict[DocumentId, Inquiry]] = {}
         self.news: list[tuple[ShardId, Parked]] = []
+        self.proposed = 0
 
     def look_at(self, replica: ShardReplica, now_ms: float) -> None:
         """Ask about the commands of a replica's parked documents, and decide what can be decided."""
@@ -174,6 +178,7 @@ class Aborts:
             # A key with an epoch counts as deleted. A replica that has created the document is outvoted instead.
             creates = not parked.live.epoch and Trait.CREATES in KINDS[command_at(replica, parked.command).kind].traits
             entry = isolating_entry(replica, parked.live, query, "", unsafe=bool(lacking) and not creates, abort=parked.cause)
+            self.proposed += 1
         replica.handle(Propose([entry]), now_ms, context.turn)
 
 

@@ -189,6 +189,8 @@ class Directory:
         self.work = RecentWork()
         self.shares = Shares()
         self.traces = Traces()
+        self.stuck_at: dict[tuple[int, int, int], str] = {}
+        """The author's line at which the last process was stuck, by the shard, entry and offset of the command."""
         self.watched: set[object] = set()
         self.settings = KnownSettings()
         self.connection_grace_ms = GRACE_MS

@@ -124,7 +124,7 @@ def waiting_of(body: bytes) -> Waiting:
         return NOT_WAITING
     files = _sorted(files_of(record.state))
     if record.frozen:
-        return Waiting(files=files) if files else NOT_WAITING
+        return Waiting(files=files, repair=record.alive and record.frozen == FREEZE_AFTER_POISON)
     waits = waits_of(record.state)
     return Waiting(waits.due_ms, waits.asked, waits.connected, waits.woken, waits.sends or bool(record.parting), files)
 
@@ -307,6 +307,11 @@ class LiveDocument:
         return self.instance is not None
 
     @property
+    def awaits_repair(self) -> bool:
+        """Whether it is frozen after aborts or an isolation."""
+        return self.frozen == FREEZE_AFTER_POISON and self.alive
+
+    @property
     def due_ms(self) -> int | None:
         """When the earliest alarm or ask is due, in Unix milliseconds. None if there is none, or if the document is frozen."""
         pending = None if self.instance is None or self.frozen else self.instance.pending
@@ -314,12 +319,12 @@ class LiveDocument:
 
     @property
     def waiting(self) -> Waiting:
-        """The things that it waits for now. A frozen document takes no commands, so it waits for nothing. Its files stay."""
+        """The things that it waits for now. A frozen document waits for nothing but an operator. Its files stay."""
         instance = self.instance
         blobs = None if instance is None else instance.blobs
         files = () if blobs is None else _sorted(blobs.files)
         if self.frozen:
-            return Waiting(files=files) if files else NOT_WAITING
+            return Waiting(files=files, repair=self.awaits_repair)
         if instance is None:
             return Waiting(sends=True) if self.parting else NOT_WAITING
         woken = instance.links is not None and instance.links.wakes

@@ -1,0 +1,31 @@
+"""TEST HOOK, off unless configured: makes every step of this process free, as if all prices were missing.
+
+Only the guard (`cluster.node.guard`) then ends a runaway, which is what the acceptance test and the benchmark observe.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.documents.meter import METER, SEMANTICS, Meter
+
+_BUDGET: Final = 1 << 50
+
+
+class _FreeMeter(Meter):
+    """A meter whose budget never falls. It can still be disarmed, and exhausted by another limit."""
+
+    __slots__ = ()
+
+    def begin(self, steps: int, depth: int, semantics: int = SEMANTICS) -> None:
+        """See Meter."""
+        super().begin(_BUDGET, depth, semantics)
+
+    def __setattr__(self, name: str, value: object) -> None:
+        is_charge = name == "steps_left" and isinstance(value, int) and 0 <= value < self.steps_allowed and self.runs
+        object.__setattr__(self, name, self.steps_allowed if is_charge else value)
+
+
+def switch_off_charges() -> None:
+    """Stop charging steps, for the rest of the process."""
+    METER.__class__ = _FreeMeter
