@@ -3,6 +3,8 @@
 x-node: &node
   image: moot
   restart: unless-stopped
+  # The kernel ends a node that is stuck with a signal, which process 1 of a container would ignore.
+  init: true
   # Longer than a drain: leaderships are handed over before the process ends.
   stop_grace_period: 30s
   # One node may use one core; a runaway document type must not take the machine with it.

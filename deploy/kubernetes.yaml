@@ -66,6 +66,7 @@ spec:
       labels: {app: moot, set: moot}
     spec:
       automountServiceAccountToken: false # a node never talks to Kubernetes
+      shareProcessNamespace: true # as process 1, a stuck node would ignore the signal that ends it
       terminationGracePeriodSeconds: 30 # leaderships are handed over before the process ends
       securityContext:
         runAsNonRoot: true

@@ -29,6 +29,7 @@ in GROUP_TOPIC.py. Modules are imported when one of their commands is used.
     local_commands.py      `moot up`, `down`, `kill`, `pause`, `restart`
     local.py               the processes and files of a cluster on this machine
     ports.py               free ports of this machine, and who holds the others
+    local_supervisor.py    restarts nodes of `moot up` that were stuck
     local_dashboard.py     the dashboard of `moot up`
     launcher.py            starts those processes as copies of one, which is faster
 

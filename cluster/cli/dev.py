@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import secrets
+import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -60,6 +61,8 @@ def dev(
     require_supported_python()
     if not split_class(path)[0].exists():
         raise WrongUsage(f"there is no {path}", state="nothing was started")
+    from cluster.config import NodeConfig
+    from cluster.node.guard import Guard
     from cluster.web.development_node import DevelopmentNode
 
     def printed(line: str) -> None:
@@ -68,7 +71,9 @@ def dev(
         else:
             out.print(line, end="", soft_wrap=True)
 
-    node = DevelopmentNode(path, lambda: time.time_ns() // 1_000_000, secrets.randbits(64), printed)
+    defaults = NodeConfig(node_id="dev", data_dir=".")
+    guard = Guard(defaults.runaway_cpu_ms, defaults.runaway_memory_bytes, defaults.watchdog_ms)
+    node = DevelopmentNode(path, lambda: time.time_ns() // 1_000_000, secrets.randbits(64), printed, guard.step)
     if check:
         build(path)
         node.look_at_files()
@@ -80,7 +85,11 @@ def dev(
 
     with contextlib.suppress(KeyboardInterrupt), ModuleBuilder(node, told) as builder:
         builder.look_at_files(wait=True)
-        asyncio.run(_serve(node, builder.look_at_files, port))
+        guard.install(sys.stderr.fileno())
+        try:
+            asyncio.run(_serve(node, builder.look_at_files, port))
+        finally:
+            guard.uninstall()
     return Exit.DONE
 
 

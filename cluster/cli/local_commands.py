@@ -14,6 +14,7 @@ from rich.live import Live
 
 from cluster.cli.local import NODES_MAX, PORT_BASE, ClusterExists, LocalCluster, LocalNode
 from cluster.cli.local_dashboard import LocalDashboard
+from cluster.cli.local_supervisor import supervised
 from cluster.cli.output import CommandFailed, Exit, WrongUsage, command, if_json, note, out, print_line, say, table, wants_json
 from cluster.cli.overview import overview
 from cluster.cli.ports import preferred
@@ -68,7 +69,8 @@ def up(
     If the cluster exists, it starts the nodes that are stopped. It shows the state of the cluster until Ctrl-C, which stops all
     nodes. The data is kept for the next `moot up`.
 
-    In the folder of a project it also runs the functions with @worker, like moot worker --reload, but not with --detach.
+    Unless you use --detach, it restarts a node that ended because a document's code was stuck. In the folder of a project it
+    then also runs the functions with @worker, like moot worker --reload.
 
     With --secure all commands work as before, because they find the cluster's secrets in its folder. Applications use the
     context file there.
@@ -271,12 +273,16 @@ async def _show(local: LocalCluster, page: LocalDashboard | None) -> None:
     for number in (signal.SIGINT, signal.SIGTERM):
         loop.add_signal_handler(number, stop.set)
     if wants_json():
-        async with project_workers(local, lambda line: print_line({"worker": line})):
+        supervisor = supervised(local, lambda node: print_line({"restarted": node.node_id}))
+        async with supervisor, project_workers(local, lambda line: print_line({"worker": line})):
             await stop.wait()
         return
     way = way_of_local(local)
     offered = page.offered() if page is not None else contextlib.nullcontext()
-    async with offered, project_workers(local, lambda line: out.print(line, soft_wrap=True)):
+    supervisor = supervised(
+        local, lambda node: say(f"{node.node_id} was stuck, and is restarted", hint=_short(local.log_path(node)))
+    )
+    async with offered, supervisor, project_workers(local, lambda line: out.print(line, soft_wrap=True)):
         with Live(console=out, auto_refresh=False, transient=True) as live:
             while not stop.is_set():
                 local.refresh()

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Mapping
+from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 from typing import Any, Final
 
@@ -80,11 +81,19 @@ class DevelopmentNode:
 
     path: the author's file or directory. clock_ms: Unix milliseconds. on_print: told of each line that handlers print, and
     of what failed. saves: how many saves were deployed since the start. findings: why the newest files are not deployed; empty
-    if they are.
+    if they are. guarded: entered while the node may run the author's code.
     """
 
-    def __init__(self, path: Path, clock_ms: Callable[[], int], seed: int, on_print: Callable[[str], None] = to_stdout) -> None:
+    def __init__(
+        self,
+        path: Path,
+        clock_ms: Callable[[], int],
+        seed: int,
+        on_print: Callable[[str], None] = to_stdout,
+        guarded: Callable[[], AbstractContextManager[None]] = nullcontext,
+    ) -> None:
         self.path = path
+        self._guarded = guarded
         self._on_print = on_print
         self.saves = 0
         self.findings = ""
@@ -101,6 +110,7 @@ class DevelopmentNode:
     def _begin(self) -> None:
         self._loader = SavingLoader()
         self._node = SimulatedNode(self._random.getrandbits(64), self._clock_ms(), None, self._loader, self._on_print)
+        self._node.guarded = self._guarded
         self._failures_told = 0
         self._viewers: dict[tuple[str, DocumentId], Viewer] = {}
 
