@@ -7,6 +7,7 @@ peers/        the same counter and orders on Moot, workerd, Restate, etcd, Redis
 http.py       what a POST costs a node, beside the same message by gRPC
 failover.py   how long writes pause when a leader is killed, paused or transferred, also compared with etcd
 flood.py      what others keep of a node while one principal floods it
+runaways.py   how long a document waits while its neighbours run away
 strangers.py  what callers without an account can make a node hold, and whether others get their answers
 recover.py    how fast a cluster restarts when it must replay its whole log
 idle.py       CPU and memory of thousands of groups that are not used
@@ -28,6 +29,7 @@ What they use, and comparisons:
 measuring.py  what all of them need, and what a benchmark is
 lists.py      the load generator of `query`
 pages.py      the load generator of `watch`: many WebSockets in a process of its own
+runaway_document.py  the document type of `runaways`
 relay.py      the document type of `links`
 grpc_shop.py  the services of `services` without Moot
 load.py       the load generator of `send` and `grow`, a process of its own

@@ -126,7 +126,7 @@ COMMANDS: Final[dict[str, Listed | Group]] = {
         "Operating",
         "Measure throughput, latency, CPU and recovery of a local cluster.",
         {
-            "bench": "send flood strangers watch recover failover gossip idle aggregate query grow "
+            "bench": "send flood runaways strangers watch recover failover gossip idle aggregate query grow "
             "links services crowd tally http views steps wasm",
             "bench_peers": "peers",
         },

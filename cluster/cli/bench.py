@@ -197,6 +197,30 @@ def flood(
 
 
 @command
+def runaways(
+    count: Annotated[int, typer.Option("--count", help="How many of the runaways to run.", min=1, max=50)] = 50,
+    folder: InFolder = None,
+) -> Exit:
+    """Measure how long a document waits while handlers, views and policies on its shard run away.
+
+    Three nodes run with the default limits, and charge no steps, so only their guard ends a runaway.
+
+    Exit codes: 0 the longest wait was at most 2 s. 1 it was longer, a node ended, or a shard halted. 2 wrong command line.
+
+    Example: moot bench runaways --count 10
+    """
+    from chaos.bench.runaways import bench_runaways
+
+    found = measured(bench_runaways, folder, count=count)
+    shown = table("runaway", "in", "ended", ">the neighbour waited")
+    for row in found["runaways"]:
+        shown.add(row["name"], row["place"], row["ended"], f"{row['wait_ms']:,} ms")
+    out.print(shown)
+    say(f"\nlongest wait of the neighbour: {found['longest_wait_ms']:,} ms")
+    return Exit.DONE if found["longest_wait_ms"] <= 2_000 else Exit.NO
+
+
+@command
 def strangers(
     connections: Annotated[int, typer.Option("--connections", help="Connections of strangers.", min=1, max=1_000)] = 10,
     seconds: Seconds = 5.0,

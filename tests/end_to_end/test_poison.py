@@ -1,24 +1,28 @@
-"""A poisoned command ends every node that applies it. Its shard is halted until an operator isolates the command; other shards
-continue.
+"""A command that ends every node is aborted without an operator. One that halts every replica is isolated by an operator, while
+other shards continue.
 
-The nodes run with the test hook `poison_hook`: a payload with the marker ends the process, as a bug in Moot would.
+The test hooks `poison_hook` and `halt_hook` stand in for bugs in Moot.
 """
 
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from chaos.live.processes import LiveCluster, until
+from chaos.live.tasks import meanwhile
 from cluster.cli.local_commands import example
-from cluster.errors import ClusterError, DocumentFrozen, OutcomeUnknown, Unavailable
+from cluster.errors import BudgetExceeded, ClusterError, DocumentFrozen, OutcomeUnknown, Unavailable
 from cluster.ids import DocumentId
-from cluster.node.poison import ENDINGS_TO_SUSPECT
+from cluster.node.poison import ENDINGS_TO_SUSPECT, HOOK_EXIT_CODE
 from cluster.overview.calls import Way
 from cluster.overview.history import exported_history
+from cluster.overview.status import overview_data
 from cluster.replay.verify import replay
 from cluster.session.client_events import Settings
 from cluster.shard.halted import EPOCHS_SKIPPED
@@ -28,20 +32,31 @@ MARKER = "the-poison"
 SHARDS = 4
 EPOCH = 2 + EPOCHS_SKIPPED
 """Of the document after its command was isolated while a node was down."""
-ENDED_BY_THE_HOOK = 86
 SEND_TIMEOUT_MS = 3_000
 
 
-async def test_poison_halts_its_shard_until_an_operator_isolates_the_command(folder: Path) -> None:
-    async with LiveCluster(folder, shards=SHARDS, settings={"poison_hook": MARKER}) as live:
+async def test_a_command_that_ends_every_node_is_aborted(folder: Path) -> None:
+    async with LiveCluster(folder, shards=1, settings={"poison_hook": MARKER}) as live:
+        await live.deploy("counter", example("counter"))
+        deaths = Counter[str]()
+        async with meanwhile(_supervise(live, deaths)), live.client(settings=Settings(operation_timeout_ms=120_000)) as client:
+            await client.create("counter", "victim")
+            with pytest.raises(BudgetExceeded) as aborted:
+                await client.send("counter", "victim", "put", {"value": MARKER})
+            assert aborted.value.details["limit"] == "crash"
+            assert (await client.send("counter", "victim", "add", {"amount": 1})).value == 1
+            await live.converged("counter", "victim", 3)
+        assert max(deaths.values()) == ENDINGS_TO_SUSPECT, "no node dies a third time"
+
+
+async def test_a_command_halts_its_shard_until_an_operator_isolates_it(folder: Path) -> None:
+    async with LiveCluster(folder, shards=SHARDS, settings={"halt_hook": MARKER}) as live:
         await live.deploy("counter", example("counter"))
         async with live.client() as client:
             await asyncio.gather(*(client.create("counter", f"k{number}") for number in range(12)))
         victim, neighbour, elsewhere = await _three_documents(live)
-        await _poison(live, victim)
-        supervisor = Supervisor(live)
-        place = await until(supervisor.halted, "the shard is halted on every node, with its place", 90)
-        assert max(supervisor.deaths.values()) <= ENDINGS_TO_SUSPECT, "no node dies a third time"
+        async with meanwhile(_poison(live, victim)):
+            place = await until(lambda: _halted_everywhere(live), "the shard is halted on every node, with its place")
 
         async with live.client() as client:
             assert (await client.send("counter", elsewhere, "add", b'{"amount":2}')).value == 2, "other shards serve"
@@ -67,6 +82,7 @@ async def test_poison_halts_its_shard_until_an_operator_isolates_the_command(fol
         inspected = await live.converged("counter", victim, 2)
         assert len({each.record_hash for each in inspected.values()}) == 1
         assert all(each.frozen for each in inspected.values())
+        assert (await overview_data([live.place(node) for node in live.nodes]))["frozen"] == [f"counter/{victim}"]
         await _repair(live, victim)
         async with live.client() as client:
             assert (await client.send("counter", victim, "add", b'{"amount":1}')).value == 8, "repaired and thawed"
@@ -91,47 +107,29 @@ async def _three_documents(live: LiveCluster) -> tuple[str, str, str]:
 
 
 async def _poison(live: LiveCluster, key: str) -> None:
-    """Send the command, and wait until a node dies of it. The others die later, when they apply the entry."""
-    client = live.client(live.nodes[0])
-    try:
-        async with client as session:
-            session.send_nowait("counter", key, "put", {"value": MARKER})
-            await until(lambda: _somebody_died(live), "a node dies of the command")
-    except ClusterError:
-        pass
+    with suppress(ClusterError):
+        async with live.client() as client:
+            await client.send("counter", key, "put", {"value": MARKER})
 
 
-async def _somebody_died(live: LiveCluster) -> bool:
-    return any(live.local.exit_code(node) == ENDED_BY_THE_HOOK for node in live.nodes)
-
-
-class Supervisor:
-    """Restarts nodes that have stopped, like a service manager, and counts how often each died of the command."""
-
-    def __init__(self, live: LiveCluster) -> None:
-        self._live = live
-        self.deaths = {node.node_id: 0 for node in live.nodes}
-
-    async def halted(self) -> tuple[int, int, int] | None:
-        """Restart dead nodes. Returns the halted command (shard, index, offset) when all nodes run and report it, else None."""
-        for node in self._live.nodes:
-            if self._live.local.state(node) == "stopped":
-                assert self._live.local.exit_code(node) == ENDED_BY_THE_HOOK
-                self.deaths[node.node_id] += 1
-                self._live.local.start(node)
-        return await _halted_everywhere(self._live)
+async def _supervise(live: LiveCluster, deaths: Counter[str]) -> None:
+    """Restart nodes like a service manager, and count how often each died of the command."""
+    while True:
+        for node in live.nodes:
+            if live.local.exit_code(node) == HOOK_EXIT_CODE:
+                deaths[node.node_id] += 1
+                live.local.start(node)
+        await asyncio.sleep(0.1)
 
 
 async def _halted_everywhere(live: LiveCluster) -> tuple[int, int, int] | None:
     places = set()
     for node in live.nodes:
-        if live.local.state(node) != "running":
-            return None
         try:
             listed = await live.ask(node, "ListHalted")
         except ClusterError:
             return None
-        halted = [each for each in listed.halted if each.HasField("document")]  # others wait for code after their start
+        halted = [each for each in listed.halted if each.HasField("document")]
         if not halted:
             return None
         places |= {(each.shard_id, each.raft_index, each.offset) for each in halted}

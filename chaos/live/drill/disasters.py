@@ -27,8 +27,7 @@ from cluster.errors import ClusterError
 from cluster.overview.status import overview_data
 
 POISON: Final = "poison-of-the-drill"
-"""The setting `poison_hook` of the nodes."""
-SUPERVISOR_PAUSE_S: Final = 0.1
+"""The setting `halt_hook` of the nodes."""
 Status = dict[str, Any]
 
 
@@ -93,7 +92,7 @@ def _recommended(status: Status, pattern: str) -> list[str]:
 
 
 async def halt(scene: Scene) -> float:
-    """A command crashes every node that applies it."""
+    """A command halts every replica that applies it, as an error in Moot would."""
     live, key = scene.live, next(iter(scene.writers.acknowledged))
     pattern = r"moot shards isolate \d+ \d+ \d+"
 
@@ -102,14 +101,7 @@ async def halt(scene: Scene) -> float:
             async with live.client(settings=SETTINGS) as client:
                 await client.send(SPACE, key, "write", {"number": 0, "note": POISON})
 
-    async def supervise() -> None:
-        while True:
-            for node in live.nodes:
-                if live.local.start(node):
-                    scene.terminal.tell(f"{node.node_id} has crashed, and its supervisor restarts it")
-            await asyncio.sleep(SUPERVISOR_PAUSE_S)
-
-    async with meanwhile(poison(), supervise()):
+    async with meanwhile(poison()):
         status = await scene.until_status(
             "all replicas have halted", lambda status: len(_recommended(status, pattern)) == len(live.nodes)
         )

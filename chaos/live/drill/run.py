@@ -46,7 +46,7 @@ async def run_drill(
     report, step = Report(), "start"
     archive = folder / "archive"
     archive.mkdir()
-    settings: dict[str, str | int] = {"archive": str(archive), "archive_every_ms": ARCHIVE_EVERY_MS, "poison_hook": POISON}
+    settings: dict[str, str | int] = {"archive": str(archive), "archive_every_ms": ARCHIVE_EVERY_MS, "halt_hook": POISON}
     live = LiveCluster(folder / "cluster", shards=SHARDS, settings=settings)
     spare = LiveCluster(folder / "restored", 1, shards=SHARDS, settings=settings)
     try:
