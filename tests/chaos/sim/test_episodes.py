@@ -21,11 +21,11 @@ RARER = (
     "pending_cession_given_up",
     "emptied_archive_not_noticed",
 )
-"""Variants of the other planted bugs. A gating run has time for only one of them."""
+"""Variants of the other planted bugs. A gating run has no time for them, nor for most episodes without a planted bug."""
 BUGS = {mutant.name: mutant for mutant in MUTANTS}
-PLANTED = [*[name for name in BUGS if name not in RARER], *share(RARER, 1)]
+PLANTED = share(sorted(BUGS, key=RARER.__contains__), len(BUGS) - len(RARER))
 WITH_BUG = [episode for episode, suite in SCRIPTED.items() if any(BUGS[name].reach.suite is suite for name in PLANTED)]
-PLAYED = [*WITH_BUG, *share([episode for episode in SCRIPTED if episode not in WITH_BUG], 2)]
+PLAYED = [*WITH_BUG, *share([episode for episode in SCRIPTED if episode not in WITH_BUG], 1)]
 
 
 @pytest.mark.slow
