@@ -130,6 +130,10 @@ class Bucket:
             raise FileNotFoundError(path)
         return SimpleNamespace(bytes=lambda: self.objects[path])
 
+    def get_range(self, path: str, start: int, length: int) -> bytes:
+        """Read a part of an object. Raises FileNotFoundError if there is none."""
+        return bytes(self.get(path).bytes()[start : start + length])
+
     def list(self, folder: str, chunk_size: int) -> Iterable[list[dict[str, str]]]:
         """The names of all objects in a folder and those below it."""
         return [[{"path": path} for path in self.objects if path.startswith(f"{folder}/")]]

@@ -6,6 +6,7 @@ emptied.
 
 from __future__ import annotations
 
+from hashlib import blake2b
 from typing import Final
 
 from cluster.archive.names import IDENTITY
@@ -18,6 +19,11 @@ ID_BYTES: Final = 16
 def encode_identity(cluster: str, archive_id: bytes) -> bytes:
     """The bytes of the object `IDENTITY`."""
     return seal(cluster, 0, archive_id, [])
+
+
+def located(archive_id: bytes, address: str) -> bytes:
+    """The id by which nodes know the archive at an address. A copy has the same object, and may lack any of the others."""
+    return blake2b(archive_id + address.encode(), digest_size=ID_BYTES).digest()
 
 
 def decode_identity(cluster: str, body: bytes) -> bytes:

@@ -65,6 +65,13 @@ class Objects(Protocol):
         """Raises ObjectGone if there is none of this name, Unavailable if the store does not answer."""
 
 
+class Store(Objects, Protocol):
+    """An archive that a node writes to."""
+
+    def has(self, name: str) -> bool:
+        """Whether an object exists, without reading all of it. Raises Unavailable."""
+
+
 class Upload(NamedTuple):
     """An object that is to be stored. encode: makes its bytes, which takes a while, so it may run in a thread."""
 
@@ -87,11 +94,18 @@ class Download(NamedTuple):
         """Wants the sorted names of the objects in a folder, whose name ends with a slash."""
         return cls(folder, bytes)
 
-    def read(self, objects: Objects) -> object:
+    @classmethod
+    def presence(cls, name: str) -> Download:
+        """Wants to know only whether an object exists."""
+        return cls(f"{name}?", bytes)
+
+    def read(self, objects: Store) -> object:
         """What is wanted, out of this archive. Raises what `Objects.read` and `decode` raise."""
         name = self.name
         if name.endswith("/"):
             return list(objects.names(name))
+        if name.endswith("?"):
+            return objects.has(name[:-1])
         if name.endswith("-"):
             name = max(objects.names(name), default=name)
         return self.decode(objects.read(name))

@@ -761,11 +761,14 @@ def archive_rules(config: NodeConfig) -> ArchiveConfig | None:
     """How this node ships to the archive; None if there is none."""
     if not config.archive:
         return None
+    from cluster.node.object_store import address_of
+
     return ArchiveConfig(
         every_ms=config.archive_every_ms,
         backlog_bytes=config.archive_backlog_bytes,
         cold_after_ms=float(config.cold_after_days * DAY_MS),
         kept_ms=config.archive_days * DAY_MS or math.inf,
+        address=address_of(config.archive),
     )
 
 

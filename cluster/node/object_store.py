@@ -193,6 +193,16 @@ class ObjectStore:
         except self._errors:
             return self.read(name)[:size]  # an empty object has no first byte; any other error comes again
 
+    def has(self, name: str) -> bool:
+        """Whether an object exists. Raises Unavailable."""
+        try:
+            self._client().get_range(self._path(name), start=0, length=1)
+        except FileNotFoundError:
+            return False
+        except self._errors as error:
+            raise self._unavailable(error) from error
+        return True
+
     def delete(self, name: str) -> None:
         """Delete an object. That it is not there is no error. Raises Unavailable."""
         try:
@@ -260,6 +270,11 @@ class ObjectStore:
             why = _READ_ONLY
         said = ", ".join(dict.fromkeys(causes)) or str(error).partition("\n")[0]
         return Unavailable(f"{self._url}: {why} ({said})" if why else f"{self._url}: {said}")
+
+
+def address_of(url: str) -> str:
+    """One spelling for all URLs of a store."""
+    return str(_folder(url) or url.rstrip("/"))
 
 
 def _folder(url: str) -> Path | None:

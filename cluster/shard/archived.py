@@ -26,7 +26,11 @@ class Archived(Struct, frozen=True, array_like=True, order=True):
     documents leave the disks.
 
     archive: the id of the archive that this is about (`cluster.archive.identity`); empty in what releases up to 0.3 noted.
-    files_checked: whether the shard's large files that count as archived are known to be in that archive.
+    files_checked: whether the shard's large files that count as archived are known to be in that archive. refills: how
+    often a leader has started over, because the store was another one or had lost objects.
+
+    base_folder, logs: the objects that an audit looks for (`cluster.pump.archiving.audit`). The logs are the newest object with
+    entries after the base, and an earlier one. healed: the last archived entry with a heal; no earlier base counts.
     """
 
     line: int = 0
@@ -36,10 +40,18 @@ class Archived(Struct, frozen=True, array_like=True, order=True):
     marks: Marks = ()
     archive: bytes = b""
     files_checked: bool = False
+    refills: int = 0
+    base_folder: str = ""
+    logs: tuple[str, ...] = ()
+    healed: LogIndex = LogIndex(0)
+
+    def continues(self, other: Archived) -> bool:
+        """Whether no leader has started over between `other` and this."""
+        return (self.archive, self.refills, self.line) == (other.archive, other.refills, other.line)
 
     def supersedes(self, other: Archived) -> bool:
         """Whether a follower that knows `other` is to take this from its leader."""
-        return self.archive != other.archive or self > other
+        return (self.archive, self.refills) != (other.archive, other.refills) or self > other
 
 
 def marked(marks: Marks, at_ms: int, index: LogIndex, keep_ms: float) -> Marks:

@@ -92,12 +92,12 @@ class FileStore:
         _put(batch, keys.file_whole(hash), _encode(file))
         self._unwritten[hash] = file
 
-    def note_archived(self, batch: Batch, hash: str) -> None:
-        """The archive has this file, which may be here. Raises StorageDamaged."""
+    def note_archived(self, batch: Batch, hash: str, *, archived: bool = True) -> None:
+        """Note whether the archive has this file, which may be here. Raises StorageDamaged."""
         file = self.find(hash)
-        if file is not None and not file.archived:
-            self._unwritten[hash] = archived = file._replace(archived=True)
-            _put(batch, keys.file_whole(hash), _encode(archived))
+        if file is not None and file.archived != archived:
+            self._unwritten[hash] = noted = file._replace(archived=archived)
+            _put(batch, keys.file_whole(hash), _encode(noted))
 
     def give_up(self, batch: Batch, receipt: bytes) -> None:
         """Erase what was stored of a receipt that will not be completed."""

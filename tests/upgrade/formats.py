@@ -84,7 +84,10 @@ _SINCE_4 = {
     "VerdictItem.later_history": "0.4.0: older releases do not look at it, and take over the history of one epoch",
     "divergence reports": "0.4.0: older releases neither read nor write them, and forget reports when they restart",
     "Archived.archive": "0.4.0: an older node drops it, so the next newer leader starts over with that shard",
-    "Archived.files_checked": "0.4.0: likewise",
+    **dict.fromkeys(
+        ("Archived.files_checked", "Archived.refills", "Archived.base_folder", "Archived.logs", "Archived.healed"),
+        "0.4.0: likewise",
+    ),
     "Decisions.next_shard": "0.4.0: left out until the system shard is recovered; after that, older releases are refused",
     "Recover.next_shard": "0.4.0: sent only while all surviving nodes know it; after that, older releases are refused",
     "Recover.version": "0.4.0: likewise",

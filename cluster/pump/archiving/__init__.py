@@ -2,6 +2,7 @@
 
 archiver   the whole: what is kept for the archive, what is told to other nodes
 identity   which archive the store is
+audit      whether it still has what it has acknowledged
 decisions  whether it has the decisions that a restore needs
 uploads    objects on their way to the store, and what is tried again
 logs       committed log entries

@@ -4,7 +4,8 @@ The leader tells the other replicas how far the archive is, because each cuts it
 a node keeps more than it may, logs are cut all the same. Then the archive has a gap, and a new base is written behind it.
 Commands never wait for the store.
 
-`Archived` names the archive that it is about. A leader that finds another one in the store starts over with its shard.
+`Archived` names the archive that it is about. A leader that finds another one in the store starts over with its shard. So does
+one whose audit finds that the store has lost an object.
 
 Invariant: `Archived.base` is only ever the point of a base behind which all entries up to `Archived.through` have arrived.
 """
@@ -19,12 +20,12 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from cluster.archive.logs import LogPart
 from cluster.archive.names import node_name
 from cluster.archive.objects import Download, Upload, seal
 from cluster.errors import StorageDamaged
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ShardId
 from cluster.placement.recovery_sources import has_quorum
+from cluster.pump.archiving.audit import Auditor
 from cluster.pump.archiving.bases import Base, BaseWriter
 from cluster.pump.archiving.code import CodeShipper
 from cluster.pump.archiving.config import ArchiveConfig
@@ -34,7 +35,7 @@ from cluster.pump.archiving.fetching import Fetcher
 from cluster.pump.archiving.files import FileShipper
 from cluster.pump.archiving.history import HistoryShipper
 from cluster.pump.archiving.identity import ArchiveIdentity
-from cluster.pump.archiving.logs import LogShipper
+from cluster.pump.archiving.logs import LogObject, LogShipper
 from cluster.pump.archiving.lost_files import LostFiles
 from cluster.pump.archiving.lost_packs import LostPacks
 from cluster.pump.archiving.packing import Packer
@@ -74,13 +75,14 @@ class Archiver:
         self.downloads = Downloads()
         own = Upload(node_name(context.node), partial(seal, cluster, 0, context.liveness.store_id, []))
         self.identity = ArchiveIdentity(
-            cluster, own, self.uploads, self.downloads, entropy, config.check_every_ms, self._confirmed
+            cluster, config.address, own, self.uploads, self.downloads, entropy, config.check_every_ms, self._confirmed
         )
         self._unseen: list[ShardId] = []
         """Shards that have not been looked at since the archive was identified."""
         self._lost_packs = LostPacks(self.downloads)
         self._decisions = NeededDecisions(context.directory)
-        code = self._code = CodeShipper(cluster, bundle, context.directory.missing, self.uploads)
+        code = self._code = CodeShipper(cluster, bundle, context.directory.missing, self.uploads, self.downloads)
+        self._auditor = Auditor(context, self.downloads, self._intact, self._lost)
         self._logs = LogShipper(
             context.node,
             boot,
@@ -94,7 +96,7 @@ class Archiver:
             context.clocks.stamp,
             code.ship,
         )
-        self._bases = BaseWriter(context, config, boot, code, self.uploads, self._lost_packs, self._written)
+        self._bases = BaseWriter(context, config, boot, code, self.uploads, self._lost_packs, self._written, self._lost)
         self.history = HistoryShipper(context.directory, context.node, boot, self.uploads, config.kept_ms)
         self.files = FileShipper(context, self.uploads, self.downloads, config.file_bytes_per_second, self._files_checked)
         self._lost_files = LostFiles(context, self.downloads, config.file_bytes_per_second)
@@ -126,6 +128,8 @@ class Archiver:
         if replica.serves:
             if self.identity.id and hold.archived.archive != self.identity.id:
                 self._start_over(replica, hold, now_ms)
+            if self.identity.id:
+                self._auditor.look_at(replica)
             if hold.since_ms == math.inf and hold.archived.through < replica.applied:
                 hold.since_ms = self._oldest_ms(replica, hold, now_ms)
             if replica.id == SYSTEM_SHARD:
@@ -135,24 +139,45 @@ class Archiver:
             self.files.look_at(replica)
 
     def _start_over(self, replica: ShardReplica, hold: LogHold, now_ms: float) -> None:
-        """What is known of a shard is about another archive. The marks stay: they are about the log."""
+        """What is known of a shard is not true of this store. The marks stay: they are about the log."""
         has_files = True
         with suppress(StorageDamaged):
             has_files = bool(replica.stored.named_files(b"", 1)[0]) or any(self._context.directory.files.store.hashes())
-        anew = Archived(hold.archived.line, marks=hold.archived.marks, archive=self.identity.id, files_checked=not has_files)
-        self._note(replica, hold, anew, math.inf)
+        before = hold.archived
+        anew = Archived(before.line, marks=before.marks, archive=self.identity.id, files_checked=not has_files)
+        self._note(replica, hold, replace(anew, refills=before.refills + 1), math.inf)
         self.files.look_again(replica.id)
+
+    def _lost(self, replica: ShardReplica, now_ms: float) -> None:
+        """The store has lost an object of a shard. While its id is unknown, the next id decides what follows."""
+        if self.identity.id and replica.archive is not None and replica.serves:
+            self._bases.abandon(replica.id)
+            self._packer.start_over(now_ms)
+            self._start_over(replica, replica.archive, now_ms)
+            self.look_at(replica, now_ms)
+            self.tell([replica])
+
+    def _intact(self, replica: ShardReplica, audited: Archived) -> None:
+        """An audit has found a shard's objects. The next one begins with the newest of its logs."""
+        assert replica.archive is not None, "archiving is on"
+        archived = replica.archive.archived
+        if len(audited.logs) > 1 and archived.logs[:1] == audited.logs[:1]:
+            logs = tuple(dict.fromkeys([audited.logs[-1], archived.logs[-1]]))
+            self._note(replica, replica.archive, replace(archived, logs=logs), math.inf)
 
     def _confirmed(self, is_new: bool, now_ms: float) -> None:
         """The id of the archive was read. is_new: nothing that this process has stored so far is known to be there."""
         if is_new:
             self._code.start_over()
+            self._auditor.start_over()
             self._bases.start_over()
             self._packer.start_over(now_ms)
             self.files.start_over()
             self.history.start_over()
             self._unseen = list(self._context.replicas)
         self._code.ship(self._logs.overdue)
+        self._code.audit(self._context.directory.codes)
+        self._auditor.begin_round()
         self._bases.look_for_packs()
 
     def _oldest_ms(self, replica: ShardReplica, hold: LogHold, now_ms: float) -> float:
@@ -187,6 +212,7 @@ class Archiver:
                 self.look_at(replica, now_ms)
             if expired():
                 return
+        self._auditor.tick(now_ms)
         self._logs.tick(now_ms, self._context.clocks.read_ms(now_ms), expired)
         self._bases.tick(now_ms, expired)
         self._packer.tick(now_ms, expired)
@@ -202,7 +228,7 @@ class Archiver:
         if not self.identity.id:
             return waiting_ms
         shipping_ms = min(self._logs.deadline_ms, self._bases.deadline_ms, self.files.deadline_ms, self._packer.deadline_ms)
-        return -math.inf if self._unseen else min(shipping_ms, waiting_ms)
+        return -math.inf if self._unseen else min(shipping_ms, waiting_ms, self._auditor.deadline_ms)
 
     @property
     def busy(self) -> bool:
@@ -279,16 +305,17 @@ class Archiver:
 
         A new leader knows that only when it has shipped an entry of its own term: the last one may have left a gap unreported.
         """
-        if not self.identity.id or not self._code.has(self._logs.overdue):
+        if not self.identity.id or not self._code.intact or not self._code.has(self._logs.overdue):
             return []
         replicas, decisions = self._context.replicas.values(), self._decisions
         shipped = [each for each in replicas if each.serves and self._has_base(each) and _has_shipped(each)]
-        return [each for each in decisions.mapped(shipped) if each.id != SYSTEM_SHARD or decisions.are_archived(each)]
+        audited = list(filter(self._auditor.has_passed, shipped))
+        return [each for each in decisions.mapped(audited) if each.id != SYSTEM_SHARD or decisions.are_archived(each)]
 
     @property
     def trouble(self) -> str:
         """Why the store did not take or give the last object; empty if it did."""
-        return self.uploads.trouble or self.identity.trouble
+        return self.uploads.trouble or self.identity.trouble or self._auditor.trouble
 
     def _has_base(self, replica: ShardReplica) -> bool:
         """Whether a shard has a base in this archive, and its log still has all entries that are to follow there."""
@@ -298,10 +325,11 @@ class Archiver:
         is_here = archived.archive == self.identity.id or not self.identity.id
         return is_here and archived.base > 0 and replica.raft.snapshot.index <= max(archived.through, archived.base)
 
-    def _arrived(self, parts: list[LogPart], began_ms: float, now_ms: float) -> None:
-        """An object with these parts has arrived."""
+    def _arrived(self, shipped: LogObject, now_ms: float) -> None:
+        """An object with log entries has arrived."""
+        self._auditor.log_stored(shipped.name)
         told = []
-        for part in parts:
+        for part in shipped.parts:
             replica = self._context.replicas.get(part.shard)
             if replica is None or replica.archive is None or replica.archive.archived.line != part.line:
                 continue
@@ -314,8 +342,10 @@ class Archiver:
             if part.first > max(before.through, base) + 1:
                 base = LogIndex(0)
                 self._bases.gap(part.shard, part.first)
-            archived = replace(before, through=max(before.through, part.last), base=base)
-            self._note(replica, replica.archive, archived, began_ms)
+            logs = (*before.logs[:1], shipped.name) if part.last >= max(part.first, base + 1) else before.logs
+            healed = max(before.healed, shipped.healed.get(part.shard, before.healed))
+            archived = replace(before, through=max(before.through, part.last), base=base, logs=logs, healed=healed)
+            self._note(replica, replica.archive, archived, shipped.began_ms)
             self.look_at(replica, now_ms)
         self.tell(told)
 
@@ -339,7 +369,9 @@ class Archiver:
         assert replica.archive is not None, "archiving is on"
         marks, cold_ms = replica.archive.archived.marks, self._config.cold_after_ms
         marks = marked(marks, base.began_ms, point, cold_ms) if cold_ms else ()
-        archived = replace(replica.archive.archived, base=point, based_ms=base.began_ms, marks=marks)
+        before = replica.archive.archived
+        logs = before.logs[-1:] if before.through > point else ()  # retention may delete the others
+        archived = replace(before, base=point, based_ms=base.began_ms, marks=marks, base_folder=base.name.folder, logs=logs)
         self._note(replica, replica.archive, archived, now_ms)
         replica.archive.commands_based = base.commands
         if not archived.files_checked:
@@ -367,7 +399,9 @@ class Archiver:
             self._context.turn.send_now(node, ArchivedItem(shards))
 
     def _note(self, replica: ShardReplica, hold: LogHold, archived: Archived, at_ms: float) -> None:
-        if archived.base < replica.isolations.unsafe_at:  # it may contain the abandoned run: see `cluster.restore.abandoned`
+        # An earlier base may contain an abandoned run (`cluster.restore.abandoned`). Or it may contain the state that a heal
+        # has outvoted, or be replayed to it: a heal carries no record.
+        if archived.base < max(replica.isolations.unsafe_at, archived.healed):
             archived = replace(archived, base=LogIndex(0))
         if archived.base != hold.archived.base:
             hold.commands_based = replica.commands_run

@@ -46,7 +46,7 @@ OBJECTS_AT_ONCE_MAX = 2
 """Objects with records on their way to the store. They are in memory until they have arrived."""
 
 DOUBT_PAUSE_MS = 1_000.0
-"""How often to look whether a document is still doubted."""
+"""How often to look whether a document is still doubted, or being shelved."""
 
 LOOK_FOR_CODE_MS = 200.0
 """How often to look whether a missing bundle has come from another node."""
@@ -108,7 +108,9 @@ class Base:
 
 
 class BaseWriter:
-    """boot: how often this node has started. written: called when a base is complete."""
+    """boot: how often this node has started. written: called when a base is complete. lost: called with a shard that has
+    a base, if the store has lost packs of it.
+    """
 
     def __init__(
         self,
@@ -119,6 +121,7 @@ class BaseWriter:
         uploads: Uploads,
         lost_packs: LostPacks,
         written: Callable[[Base, float], None],
+        lost: Callable[[ShardReplica, float], None],
     ) -> None:
         self._context = context
         self._boot = boot
@@ -126,6 +129,7 @@ class BaseWriter:
         self._uploads = uploads
         self._lost_packs = lost_packs
         self._written = written
+        self._lost = lost
         self._every_ms = config.base_every_ms
         self._object_bytes = config.object_bytes
         self._read_bytes = min(READ_BYTES, config.object_bytes)
@@ -153,6 +157,11 @@ class BaseWriter:
             self._give_up(self._base)
         self._lost_packs.missing.clear()
         self._queue.hurry()
+
+    def abandon(self, shard: ShardId) -> None:
+        """The store may have lost what has arrived of this shard's present base."""
+        if self._base is not None and self._base.replica.id == shard:
+            self._give_up(self._base)
 
     def look_for_packs(self) -> None:
         """Check whether the operator has brought missing packs. Then their shards get another base."""
@@ -203,7 +212,7 @@ class BaseWriter:
             raft, point = replica.raft, replica.applied
             if replica.intake.led_term != raft.term:
                 continue  # it is catching up, and is looked at again when it has
-            if replica.cache.doubted:
+            if replica.cache.doubted or _may_shelve_into_lost_pack(replica):
                 self._queue.postpone(replica, now_ms, DOUBT_PAUSE_MS)
                 continue
             self._number += 1
@@ -327,11 +336,9 @@ class BaseWriter:
             self._queue.postpone(base.replica, now_ms, CODE_PAUSE_MS)
 
     def _ended(self, base: Base, now_ms: float) -> None:
-        """The last object has arrived. If the shard had no base in this archive, its packs may be in another one."""
-        hold = base.replica.archive
-        assert hold is not None, "archiving is on"
+        """The last object has arrived. The base counts when the store has listed its packs."""
         base.ended = True
-        if base.packs and not hold.archived.base:
+        if base.packs:
             self._check_packs(base)
         else:
             self._complete(base, now_ms)
@@ -349,6 +356,8 @@ class BaseWriter:
             self._base = None
             self._lost_packs.missing[base.name.shard] = max(missing)  # a copy in the order of the names brings it last
             self._queue.postpone(base.replica, now_ms, self._every_ms)
+            if base.replica.archive is not None and base.replica.archive.archived.base:
+                self._lost(base.replica, now_ms)
         else:
             self._complete(base, now_ms)
 
@@ -361,6 +370,13 @@ class BaseWriter:
     def _give_up(self, base: Base) -> None:
         self._base = None
         self._uploads.drop(base.name.folder)
+
+
+def _may_shelve_into_lost_pack(replica: ShardReplica) -> bool:
+    """Whether documents are being shelved whose pack was read back before the leader started over. The first base waits for
+    that, so that it names the pack.
+    """
+    return bool(replica.cache.shelving) and replica.archive is not None and not replica.archive.archived.base
 
 
 def _last_row(replica: ShardReplica, name: bytes, head: RecordHead) -> LastRow | None:

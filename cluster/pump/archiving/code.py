@@ -6,8 +6,9 @@ from collections.abc import Callable, Iterable, Set
 from functools import partial
 
 from cluster.archive.bases import encode_code
-from cluster.archive.names import code_name
-from cluster.archive.objects import Upload
+from cluster.archive.names import CODE, code_name
+from cluster.archive.objects import Download, Upload
+from cluster.pump.archiving.downloads import Downloads
 from cluster.pump.archiving.uploads import Uploads
 from cluster.shard.system.program import SYSTEM_CODE
 
@@ -26,16 +27,25 @@ class CodeShipper:
         bundle: Callable[[bytes], bytes | None],
         missing: set[bytes],
         uploads: Uploads,
+        downloads: Downloads,
     ) -> None:
         self._cluster = cluster
         self._bundle = bundle
         self._missing = missing
         self._uploads = uploads
+        self._downloads = downloads
         self.arrived: Callable[[], None] = lambda: None
         """Called when the archive has one more."""
         self._there = {SYSTEM_CODE}
         """What the archive has, as far as this process knows. The system's own code is part of each release."""
         self._on_its_way: set[bytes] = set()
+        self._lost: set[bytes] | None = None
+        """Bundles that the last audit did not find, and that have not arrived since; None before the first audit."""
+
+    @property
+    def intact(self) -> bool:
+        """Whether the store has all bundles that the last audit looked for."""
+        return self._lost is not None and not self._lost
 
     @property
     def busy(self) -> bool:
@@ -44,7 +54,19 @@ class CodeShipper:
 
     def start_over(self) -> None:
         """The store is another archive, which may have no code."""
-        self._there = {SYSTEM_CODE}
+        self._there, self._lost = {SYSTEM_CODE}, None
+
+    def audit(self, deployed: Set[bytes]) -> None:
+        """Ship again what the store lacks of the deployed bundles, and of those that it has acknowledged."""
+        self._downloads.add(Download.listing(CODE), partial(self._listed, (self._there | deployed) - {SYSTEM_CODE}))
+
+    def _listed(self, expected: Set[bytes], names: list[str] | Exception, now_ms: float) -> None:
+        if not isinstance(names, Exception):
+            listed = set(names)
+            absent = {code_hash for code_hash in expected if code_name(code_hash) not in listed}
+            self._there -= absent
+            self._lost = self.at_hand(absent)
+            self.ship(self._lost)
 
     def has(self, codes: Set[bytes]) -> bool:
         """Whether the archive has all these bundles."""
@@ -71,4 +93,7 @@ class CodeShipper:
     def _stored(self, code_hash: bytes, now_ms: float) -> None:
         self._on_its_way.discard(code_hash)
         self._there.add(code_hash)
+        if self._lost:
+            self._lost.discard(code_hash)
+            self.ship(self._lost)
         self.arrived()

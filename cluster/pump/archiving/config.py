@@ -15,7 +15,7 @@ class ArchiveConfig:
     file_bytes_per_second: how fast large files are shipped, and come back after a restore unless somebody waits for them.
     cold_after_ms: documents that nobody used for so long leave the disks; 0 for never. cold_bytes_min: smaller records stay, as
     a stub would need as much room.
-    kept_ms: the archive deletes what is older.
+    kept_ms: the archive deletes what is older. address: of the store, the same on all nodes.
     """
 
     every_ms: float = 5_000.0
@@ -28,8 +28,9 @@ class ArchiveConfig:
     cold_after_ms: float = 0.0
     cold_bytes_min: int = 4 * 1024
     kept_ms: float = math.inf
+    address: str = ""
 
     @property
     def check_every_ms(self) -> float:
-        """How often a node checks that the store is still the same archive: once a minute with the default `every_ms`."""
+        """How often a node checks that the store is the same archive and has its objects: by default once a minute."""
         return min(60_000.0, max(1_000.0, 12 * self.every_ms))

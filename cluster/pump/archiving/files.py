@@ -4,6 +4,7 @@ Documents do not wait for it, and bases and logs name files that are still on th
 archived (`StoredFile`). So a new leader looks through the names of its shard, and ships what the last one has not.
 
 That note does not say which archive it means. So until `Archived.files_checked`, the leader asks the store for each such file.
+Nor does the note hold while no document names the file. So every replica withdraws it when a command names the file again.
 
 Invariant: a file counts as archived only after all its pieces have arrived. A piece that took so long that it may be outdated
 is shipped again, under another day (`cluster.archive.retention`).
@@ -41,7 +42,7 @@ LATE_MS: Final = DAY_MS / 2
 class _Shipment:
     """A file that is being shipped. parts: those of the present piece that are read. done: parts of earlier pieces. name,
     named_ms: of the piece that is on its way; None if none is. in_doubt: the store is to be asked first whether it has the
-    file. asked: its answer is awaited.
+    file. asked: its answer is awaited. withdrawn: replicas may have withdrawn their notes that it is archived.
     """
 
     hash: str
@@ -53,6 +54,7 @@ class _Shipment:
     named_ms: float = 0.0
     in_doubt: bool = False
     asked: bool = False
+    withdrawn: bool = False
 
     @property
     def waits(self) -> bool:
@@ -87,8 +89,10 @@ class FileShipper:
         """In which each shard was led here when its names were looked through, unless some were passed over since."""
         self._scans: dict[ShardId, bytes] = {}
         """Shards whose names are to be looked through, and how far that is."""
-        self._queue: dict[tuple[str, ShardId], None] = {}
-        """Files that the archive lacks, once for each shard that names them: any of these may get another leader."""
+        self._queue: dict[tuple[str, ShardId], bool] = {}
+        """Files that the archive may lack, once for each shard that names them: any of these may get another leader. True for
+        those whose note is not to be trusted: it is older than the name, or came from another node.
+        """
         self._absent: dict[str, set[ShardId]] = {}
         """The same for files that are still to come to this node."""
         self._shipment: _Shipment | None = None
@@ -175,19 +179,30 @@ class FileShipper:
             self._due_ms = now_ms + RETRY_MS
             return
         shipment.in_doubt = False
-        there = {name.number for name in map(parse_file_name, names) if name is not None}
-        if self._shipment is shipment and there.issuperset(range(-(-part_count(shipment.file.size) // PIECE_PARTS))):
+        if self._shipment is shipment and has_pieces(shipment.file, names):
             self._shipment = None
+            if shipment.withdrawn:
+                self._tell(shipment)
 
     def _hear(self) -> None:
         """Take note of files that have got names, or are not waited for any more, since the last call."""
         if self._files.named_now:
             named, self._files.named_now = self._files.named_now, {}
             for hash, name in named:
-                self._note(hash, self._context.router.shard_of(*name))
+                self._named(hash, self._context.router.shard_of(*name))
         if self._files.settled:
             settled, self._files.settled = self._files.settled, {}
-            self._queue |= {(hash, shard): None for hash in settled for shard in sorted(self._absent.pop(hash, ()))}
+            self._queue |= {(hash, shard): True for hash in settled for shard in sorted(self._absent.pop(hash, ()))}
+
+    def _named(self, hash: str, shard: ShardId) -> None:
+        """A command has named a file. The archive may have lost or deleted it while it had no name."""
+        file = self._find(hash)
+        if file is None or not file.archived:
+            self._note(hash, shard)
+            return
+        self._files.store.note_archived(self._context.turn.batch, hash, archived=False)
+        if self._served(shard) is not None:
+            self._queue[hash, shard] = True
 
     def _served(self, shard: ShardId) -> ShardReplica | None:
         """The replica of a shard, if it serves. If not, its files are left to whoever does next. That can be this one again, in
@@ -224,7 +239,7 @@ class FileShipper:
         if file is None:
             self._absent.setdefault(hash, set()).add(shard)
         elif not file.archived or _is_unchecked(replica):
-            self._queue[hash, shard] = None
+            self._queue.setdefault((hash, shard), False)
 
     def _find(self, hash: str) -> StoredFile | None:
         try:
@@ -236,15 +251,15 @@ class FileShipper:
     def _next(self) -> _Shipment | None:
         """The next file that is still to be shipped by this node."""
         hash, shard = next(iter(self._queue))
-        del self._queue[hash, shard]
+        withdrawn = self._queue.pop((hash, shard))
         replica, file = self._served(shard), self._find(hash)
         if replica is None:
             return None
         if file is None and replica.stored.names_file(hash):  # it was damaged, and comes again
             self._absent.setdefault(hash, set()).add(shard)
-        if file is None or (file.archived and not _is_unchecked(replica)):
+        if file is None or (file.archived and not withdrawn and not _is_unchecked(replica)):
             return None
-        return _Shipment(hash, shard, file, in_doubt=file.archived)
+        return _Shipment(hash, shard, file, in_doubt=file.archived or withdrawn, withdrawn=withdrawn)
 
     def _read(self, shipment: _Shipment, expired: Callable[[], bool]) -> bool:
         """Read the next parts of a file. Returns whether the present piece is complete."""
@@ -264,7 +279,7 @@ class FileShipper:
         self._shipment = None
         if self._find(shipment.hash) == shipment.file:
             self._files.found_damaged(shipment.hash, self._context.turn.batch)
-        self._queue[shipment.hash, shipment.shard] = None
+        self._queue[shipment.hash, shipment.shard] = False
 
     def _hand_out(self, shipment: _Shipment, now_ms: float) -> None:
         replica = self._replicas.get(shipment.shard)
@@ -297,6 +312,12 @@ class FileShipper:
         for _, node in () if replica is None else replica.raft.configuration.places:
             if node != self._context.node and node in self._context.connected:
                 self._context.turn.send_now(node, FileArchived(shipment.hash))
+
+
+def has_pieces(file: StoredFile, names: list[str]) -> bool:
+    """Whether the listing of a file's folder has all its pieces."""
+    there = {name.number for name in map(parse_file_name, names) if name is not None}
+    return there.issuperset(range(-(-part_count(file.size) // PIECE_PARTS)))
 
 
 def _is_unchecked(replica: ShardReplica) -> bool:

@@ -17,7 +17,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from cluster.archive.identity import ID_BYTES, decode_identity, encode_identity
+from cluster.archive.identity import ID_BYTES, decode_identity, encode_identity, located
 from cluster.archive.names import IDENTITY
 from cluster.archive.objects import Download, ObjectGone, Upload
 from cluster.errors import ArchiveDamaged
@@ -29,7 +29,7 @@ PATIENCE_MS: Final = 180_000.0
 
 
 class ArchiveIdentity:
-    """id: of the archive; empty while it is unknown. trouble: why the last read failed; empty if it did not.
+    """id: of the archive at `address`; empty while it is unknown. trouble: why the last read failed; empty if it did not.
 
     confirmed: called after each read that found the id, with whether it was unknown until then.
     """
@@ -37,6 +37,7 @@ class ArchiveIdentity:
     def __init__(
         self,
         cluster: str,
+        address: str,
         introduction: Upload,
         uploads: Uploads,
         downloads: Downloads,
@@ -49,6 +50,7 @@ class ArchiveIdentity:
         self.deadline_ms = math.inf
         """When the id is read next, or the present read is given up."""
         self._cluster = cluster
+        self._address = address
         self._introduction = introduction
         self._uploads = uploads
         self._downloads = downloads
@@ -79,7 +81,10 @@ class ArchiveIdentity:
 
     def _read(self, now_ms: float) -> None:
         self._reading, self.deadline_ms = True, now_ms + PATIENCE_MS
-        self._downloads.add(Download(IDENTITY, partial(decode_identity, self._cluster)), self._answered)
+        self._downloads.add(Download(IDENTITY, self._decode), self._answered)
+
+    def _decode(self, body: bytes) -> bytes:
+        return located(decode_identity(self._cluster, body), self._address)
 
     def _answered(self, found: bytes | Exception, now_ms: float) -> None:
         self._reading, self.trouble = False, ""

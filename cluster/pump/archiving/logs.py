@@ -23,7 +23,7 @@ from cluster.pump.archiving.uploads import Uploads
 from cluster.raft.messages import Run
 from cluster.shard.apply.kinds import NEED_CODE
 from cluster.shard.model.directory import Directory
-from cluster.shard.model.entries import SPLIT_MARK, decode_entry
+from cluster.shard.model.entries import SPLIT_MARK, Command, CommandKind, decode_entry
 from cluster.shard.replica import ShardReplica
 
 ROLL_CALL_MS = 6 * 3600 * 1000.0
@@ -35,9 +35,21 @@ LOOK_FOR_CODE_MS = 20.0
 CODE_PATIENCE_MS = 10_000.0
 """An object waits no longer for code, and later ones do not wait for the same. One bundle that is lost, or damaged in the
 store, must not hold back all shards."""
+_HEAL = int(CommandKind.HEAL)
+_NOTED = NEED_CODE | {_HEAL}
 
-Arrived = Callable[[list[LogPart], float, float], None]
-"""Called with the parts that have arrived, when their object was begun, and the present time."""
+
+class LogObject(NamedTuple):
+    """healed: by shard, the last entry with a heal. began_ms: when the object was begun."""
+
+    name: str
+    parts: list[LogPart]
+    healed: dict[ShardId, LogIndex]
+    began_ms: float
+
+
+Arrived = Callable[[LogObject, float], None]
+"""Called with an object that has arrived, and the present time."""
 Unreadable = Callable[[ShardReplica, StorageDamaged, float], None]
 """Called with a replica whose log cannot be read, why, and the present time."""
 
@@ -99,6 +111,7 @@ class LogShipper:
         self._pieces: list[Piece] = []
         self._bytes = 0
         self._codes: set[bytes] = set()
+        self._healed: dict[ShardId, LogIndex] = {}
         self._held: _Held | None = None
         self.overdue: set[bytes] = set()
         """The code of objects that have waited in vain."""
@@ -143,7 +156,11 @@ class LogShipper:
         runs: list[Run] = []
         try:
             runs = self._entries(self._replicas.get(shard), begun)
-            self._codes.update(_codes_in(runs))
+            for index, command in _commands_in(runs):
+                if command.kind in NEED_CODE:
+                    self._codes.add(command.code_hash)
+                if command.kind == _HEAL:
+                    self._healed[shard] = index
         except StorageDamaged as error:
             self._unreadable(self._replicas[shard], error, now_ms)
         if not runs:
@@ -198,8 +215,8 @@ class LogShipper:
         cluster = self._directory.cluster_id.hex()
         encode = partial(encode_log, cluster, self._directory.semantics, pieces)
         notes = list(notes_of(cluster, pieces, self._replicas))
-        stored = partial(self._stored, [part for part, _ in pieces], self._began_ms, next_ms)
-        codes, self._codes = self._codes, set()
+        stored = partial(self._stored, LogObject(name, [part for part, _ in pieces], self._healed, self._began_ms), next_ms)
+        codes, self._codes, self._healed = self._codes, set(), {}
         self._hand_out(
             _Held(Upload(name, encode), partial(self._note, notes, stored), codes, now_ms + CODE_PATIENCE_MS), now_ms
         )
@@ -230,16 +247,16 @@ class LogShipper:
         if archived.through and archived.line == lineage.line:
             self._pieces.append((part_of(shard, lineage, LogIndex(archived.through + 1), archived.through), []))
 
-    def _stored(self, parts: list[LogPart], began_ms: float, next_ms: float, now_ms: float) -> None:
+    def _stored(self, shipped: LogObject, next_ms: float, now_ms: float) -> None:
         """Everything has arrived. If the object was full, there is more, and the next one follows at once."""
         self._on_its_way = False
-        self._arrived(parts, began_ms, now_ms)
+        self._arrived(shipped, now_ms)
         self.deadline_ms = max(now_ms, next_ms if self.behind else self._called_ms + ROLL_CALL_MS)
 
 
-def _codes_in(runs: list[Run]) -> Iterator[bytes]:
-    """The hashes of the code that these entries need. Raises StorageDamaged."""
+def _commands_in(runs: list[Run]) -> Iterator[tuple[LogIndex, Command]]:
+    """The commands of these entries that need code or heal a document, with their entries. Raises StorageDamaged."""
     for run in runs:
-        for payload in run.payloads:
+        for index, payload in enumerate(run.payloads, run.first_index):
             if payload and payload[0] != SPLIT_MARK:
-                yield from [command.code_hash for command in decode_entry(payload).commands if command.kind in NEED_CODE]
+                yield from [(LogIndex(index), each) for each in decode_entry(payload).commands if each.kind in _NOTED]

@@ -119,7 +119,7 @@ class Packer:
         return search.packed_ms + PATIENCE_MS if search is not None and search.pack else self._due_ms
 
     def start_over(self, now_ms: float) -> None:
-        """The store is another archive, which may lack the pack that was just read back."""
+        """The store may have lost the pack that was just read back."""
         if self._search is not None:
             self._search, self._due_ms = None, now_ms
 

@@ -79,6 +79,10 @@ class Store:
             raise ObjectGone(f"{name} is not in the archive", object=name)
         return self.objects[name]
 
+    def has(self, name: str) -> bool:
+        """See `cluster.archive.objects.Store`."""
+        return name in self.objects
+
     def entries(self, shard: ShardId = SHARD) -> dict[int, tuple[int, bytes]]:
         """All entries of a shard in the archive: term and payload by index. Those that are there twice are equal."""
         found: dict[int, tuple[int, bytes]] = {}

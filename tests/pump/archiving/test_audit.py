@@ -1,0 +1,159 @@
+"""Nodes notice that the store has lost objects although its id is the same, and store them again."""
+
+import pytest
+
+from cluster.archive.identity import located
+from cluster.archive.names import BASES, CODE, FILES, LOGS, PACKS
+from cluster.config import NodeConfig
+from cluster.node.node import archive_rules
+from cluster.pump.archiving import audit
+from cluster.pump.archiving.config import ArchiveConfig
+from cluster.pump.config import PumpConfig
+from cluster.session.operations import Kind
+from tests.pump import planting
+from tests.pump.archiving.films import archived, hung, names
+from tests.pump.archiving.store import Store, add, leader_of, shard_of
+from tests.pump.archiving.test_identity import CHECK_MS, findings, until_complete, used
+from tests.pump.archiving.test_shelving import with_cold
+from tests.pump.files.album import ALBUM
+from tests.pump.world import tallies
+from tests.restore.restored import record, restored
+
+DAY_MS = ArchiveConfig().base_every_ms
+SIZE = 300_000
+
+
+def delete(store: Store, prefix: str) -> None:
+    assert store.names(prefix)
+    store.objects = {name: body for name, body in store.objects.items() if not name.startswith(prefix)}
+
+
+def rolled_back() -> tuple:
+    world, store = used()
+    backup = dict(store.objects)
+    add(world.client(), store, 30)
+    store.run(200)
+    store.objects = backup
+    return world, store
+
+
+def test_a_new_leader_does_not_confirm_a_store_that_was_rolled_back() -> None:
+    world, store = rolled_back()
+    world.restart_all(lose_unsynced=False)
+    until_complete(store)
+    assert record(restored(store), "a") == record(world, "a")
+    assert len({node.pump.replicas[shard_of(world)].archive.archived.refills for node in world.nodes.values()}) == 1
+
+
+def test_later_objects_do_not_hide_a_rollback(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(audit, "SHARDS_PER_ROUND", 0)  # as if other shards had their turns
+    world, store = rolled_back()
+    add(world.client(), store, 30)
+    store.run(CHECK_MS + 100)
+    until_complete(store)
+    assert record(restored(store), "a") == record(world, "a")
+
+
+@pytest.mark.parametrize("folder", [BASES, CODE])
+def test_an_idle_cluster_refills_a_deleted_folder(folder: str) -> None:
+    world, store = used()
+    delete(store, folder)
+    store.refuses = lambda name: True
+    store.run(CHECK_MS + 100)
+    assert len(findings(world)) == 2, "the store refuses objects, and the archive is incomplete"
+    store.refuses = lambda name: False
+    until_complete(store)
+    assert record(restored(store), "a") == record(world, "a")
+
+
+def test_retention_may_delete_the_logs_before_a_base() -> None:
+    world, client = tallies("a", pump=PumpConfig(archive=ArchiveConfig(every_ms=100, base_every_ms=300)))
+    store = Store(world)
+    add(client, store, 30)
+    store.run(500)
+    world.restart_all(lose_unsynced=False)
+    outdated = store.names(LOGS)
+    until_complete(store)
+    store.run(1_000)
+    before = store.names(BASES)
+    for name in outdated:
+        del store.objects[name]
+    store.run(CHECK_MS + 100)
+    assert (store.names(BASES), findings(world)) == (before, [])
+
+
+def test_an_idle_node_audits_a_bounded_number_of_shards(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(audit, "SHARDS_PER_ROUND", 1)
+    world, _ = tallies(nodes=1, shards=4, pump=PumpConfig(archive=ArchiveConfig(every_ms=50)))
+    store, ends = Store(world), []
+    until_complete(store)
+    store.unreadable = lambda name: name.endswith("/end") and ends.append(name)
+    store.run(5 * 1_000)
+    assert sorted(ends) == [name for name in store.names(BASES) if name.endswith("/end")]
+
+
+def test_a_copy_at_another_address_is_another_archive() -> None:
+    urls = ("/mnt/a", "file:///mnt/a/", "/mnt/b")
+    one, same, other = (located(bytes(16), archive_rules(NodeConfig("n1", "data", archive=url)).address) for url in urls)
+    assert one == same != other
+
+
+@pytest.mark.slow
+def test_deleted_files_are_shipped_again() -> None:
+    _, store, client = archived(base_every_ms=DAY_MS)
+    hash, _ = hung(client, size=SIZE)
+    until_complete(store)
+    delete(store, FILES)
+    store.run(CHECK_MS + 100)
+    until_complete(store)
+    assert names(store, hash)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fails_over", [False, True])
+def test_a_file_that_was_deleted_while_it_had_no_name_is_shipped_again(
+    monkeypatch: pytest.MonkeyPatch, fails_over: bool
+) -> None:
+    monkeypatch.setattr(audit.Auditor, "_sample_files", lambda *_: None)
+    world, store, client = archived(base_every_ms=DAY_MS)
+    hash, _ = hung(client, size=SIZE)
+    until_complete(store)
+    client.insist(Kind.SEND, "wall", "take_down", {"name": "film1"}, **ALBUM)
+    delete(store, FILES)
+    hung(client, size=SIZE)
+    if fails_over:
+        world.run(200)
+        leader_of(world, world.nodes["n1"].pump.router.shard_of("album", "wall")).crash()
+    until_complete(store)
+    assert names(store, hash)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("finder", ["audit", "base"])
+def test_deleted_packs_are_reported(monkeypatch: pytest.MonkeyPatch, finder: str) -> None:
+    monkeypatch.setattr("cluster.shard.model.directory.Decisions.upgraded", True)
+    world, store, client = with_cold()
+    store.run(500)
+    delete(store, PACKS)
+    if finder == "base":
+        monkeypatch.setattr(audit, "SHARDS_PER_ROUND", 0)
+        client.insist(Kind.CREATE, next(key for key in "bcdefgh" if world.leader(key).pump.router.shard_of("tally", key) == 1))
+    store.run(CHECK_MS + 200)
+    assert findings(world) == [
+        f"shard {shard_of(world)}: the archive lacks the packs of cold documents, and cannot be restored"
+    ]
+
+
+@pytest.mark.slow
+def test_a_restore_after_a_heal_has_the_state_of_the_majority() -> None:
+    world, outvoted, _ = planting.with_one_that_differs(pump=PumpConfig(archive=ArchiveConfig(every_ms=100)))
+    store = Store(world)
+    until_complete(store)
+    planting.claim(world.client(planting.leader_of(world).name), 1, planting.MARKER)
+    world.run_until(lambda: planting.healed(world))
+    store.refuses = lambda name: name.startswith(BASES)
+    store.run(300)
+    assert "still to get a base" in findings(world)[-1]
+    store.refuses = lambda name: False
+    until_complete(store)
+    assert record(restored(store, loader=lambda node: world.loader(outvoted)), "a", "board") == record(world, "a", "board")
