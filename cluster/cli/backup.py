@@ -95,6 +95,7 @@ def verify(store: Store, cluster: ClusterId = "", key_file: KeyFile = "", machin
     with progress("reading", None) as advance:
         catalog, plan = verify_with_plan(place.archive(cluster, advance))
     row = _row(cluster, catalog, plan) | {"files": catalog.files, "file_bytes": catalog.file_bytes}
+    row["files_unarchived"] = catalog.files_unarchived
     sound = not row["problems"] and not row["missing"]
     if_json(row)
     _say_wrong(row)
@@ -102,6 +103,9 @@ def verify(store: Store, cluster: ClusterId = "", key_file: KeyFile = "", machin
         say(f"{cluster} is sound: {counted(row['shards'], 'shard')} up to {moment(row['newest_ms'], seconds=True)} UTC")
         if catalog.files:
             say(f"and {counted(catalog.files, 'file')} of more than 256 KiB, together {size(catalog.file_bytes)}")
+    if catalog.files_unarchived:
+        files = counted(catalog.files_unarchived, "file")
+        say(f"the archive lacks {files} that recent commands bring: still on the way, refused by a document, or lost", "yellow")
     say_cut(row)
     return Exit.DONE if sound else Exit.NO
 

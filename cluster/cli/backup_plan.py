@@ -30,10 +30,15 @@ def shard_rows(plan: Plan) -> list[dict[str, Any]]:
 
 
 def cut_fields(plan: Plan | None) -> dict[str, Any]:
-    """left_out, unverified: see `Plan`. erased: how many documents are omitted because they were erased after the end."""
+    """left_out, unverified, healed: see `Plan`. erased: how many documents are omitted because of a later erasure."""
     if plan is None:
-        return {"left_out": [], "unverified": [], "erased": 0}
-    return {"left_out": [row._asdict() for row in plan.left_out], "unverified": plan.unverified, "erased": len(plan.erased)}
+        return {"left_out": [], "unverified": [], "erased": 0, "healed": []}
+    return {
+        "left_out": [row._asdict() for row in plan.left_out],
+        "unverified": plan.unverified,
+        "erased": len(plan.erased),
+        "healed": [str(document) for document in plan.healed],
+    }
 
 
 def say_shards(rows: list[dict[str, Any]]) -> None:
@@ -60,3 +65,8 @@ def say_cut(row: dict[str, Any], prefix: str = "") -> None:
         say(f"{prefix}left out because of a later erasure: {counted(row['erased'], 'document')}")
     for reason in row["unverified"]:
         say(f"{prefix}messages between documents may be lost or repeated: {reason}", "yellow")
+    for document in row["healed"]:
+        say(
+            f"{prefix}check {document} after a restore: replay may repeat a state that its replicas outvoted",
+            "yellow",
+        )

@@ -10,6 +10,7 @@ decisions   the system document: replayed, and changed for a cluster of one node
 abandoned   which objects an unsafe isolation has outdated
 erased      what no restore may bring back
 code        checks that records and entries are readable and have their code
+replayed    the heals and uploaded files in the entries that are replayed
 restore     writes records, logs, code and decisions
 survivors   what an archive has, and the survivors of a shard lack
 history     old commands of a document, for nodes that have deleted them

@@ -33,6 +33,7 @@ from cluster.raft.lineage import Lineage
 from cluster.raft.messages import Run
 from cluster.restore.abandoned import abandoned_runs, is_same_entry
 from cluster.restore.past import Base, Division, Line, Past, Stretch, has_happened, past_of
+from cluster.restore.replayed import Heal, heals_in
 from cluster.shard.model.causes import causes_in, newest
 from cluster.shard.model.entries import SEMANTICS, SPLIT_MARK, decode_split, entry_time_ms
 from cluster.storage.bundles import bundle_hash
@@ -173,6 +174,10 @@ class Catalog:
     at_ms: float = math.inf
     cuts: dict[tuple[ShardId, int], LogIndex] = field(default_factory=dict)
     mapped: list[ShardId] = field(default_factory=list)
+    files_unarchived: int = 0
+    """How many files the replayed commands bring that the archive lacks, if all objects were read."""
+    heals: dict[tuple[ShardId, int], set[Heal]] = field(default_factory=dict)
+    """By shard and line."""
 
     @property
     def shards(self) -> Sequence[int]:
@@ -399,6 +404,8 @@ def _note_log(catalog: Catalog, name: str, pieces: list[Piece]) -> None:
         for run in runs:
             _note_divisions(catalog, part, run)
             _drop_tainted_bases(catalog, part, run)
+            for heal in heals_in(run):
+                catalog.heals.setdefault((part.shard, part.line), set()).add(heal)
 
 
 def _drop_tainted_bases(catalog: Catalog, part: LogPart, run: Run) -> None:

@@ -94,6 +94,13 @@ class Plan:
         return sorted({stretch.name for shard in self.others for stretch in self.pasts[shard.shard].entries})
 
     @property
+    def healed(self) -> list[DocumentId]:
+        """The documents whose replay passes a heal, and may repeat the state that was outvoted."""
+        stretches = [stretch for shard in self.others for stretch in self.pasts[shard.shard].entries]
+        heals = [(each, heal) for each in stretches for heal in self.catalog.heals.get((each.shard, each.line), ())]
+        return sorted({heal.document for each, heal in heals if each.first <= heal.entry <= each.last})
+
+    @property
     def others(self) -> list[Shard]:
         """All shards but the system shard."""
         return [shard for shard in self.shard_map.shards if shard.shard != SYSTEM_SHARD]

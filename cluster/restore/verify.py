@@ -9,7 +9,9 @@ from cluster.archive.erased import decode_erased
 from cluster.archive.history import decode_history, parse_history_name
 from cluster.archive.names import BASES, CODE, ERASED, FILES, HISTORY, KEY, LOGS, NODES, PACKS, RESTORES, is_pack_name
 from cluster.errors import ArchiveDamaged
-from cluster.restore.catalog import Archive, Catalog, read_catalog
+from cluster.restore.catalog import Archive, Catalog, read_catalog, sound
+from cluster.restore.past import Stretch
+from cluster.restore.replayed import files_in
 from cluster.restore.restore import Plan, check_plan, planned
 from cluster.shard.model.document import packs_of
 
@@ -35,11 +37,12 @@ def verify_with_plan(archive: Archive) -> tuple[Catalog, Plan | None]:
     old = [name for name in archive.names(HISTORY) if parse_history_name(name) is not None]
     _note_wrong(catalog, archive.each(old, lambda name, body: decode_history(name, body, archive.cluster)))
     _note_wrong(catalog, archive.each(archive.names(ERASED), lambda name, body: decode_erased(name, body, archive.cluster)))
-    _verify_files(archive, catalog)
+    files = _verify_files(archive, catalog)
     plan = None
     try:
         plan = planned(archive, catalog)
         check_plan(archive, plan)
+        catalog.files_unarchived = len(_replayed_files(archive, plan) - files)
     except ArchiveDamaged as error:
         catalog.problems.setdefault(error.details["object"], error.message)
     for name in archive.names(""):
@@ -49,8 +52,8 @@ def verify_with_plan(archive: Archive) -> tuple[Catalog, Plan | None]:
     return catalog, plan
 
 
-def _verify_files(archive: Archive, catalog: Catalog) -> None:
-    """Read all large files, and find out whether those are complete that the newest bases name."""
+def _verify_files(archive: Archive, catalog: Catalog) -> set[str]:
+    """Read all large files, and find out whether those are complete that the newest bases name. Returns the complete ones."""
     sizes: dict[str, int] = {}
     here: dict[str, dict[int, int]] = {}
     for name, piece in archive.files(archive.names(FILES)):
@@ -66,6 +69,17 @@ def _verify_files(archive: Archive, catalog: Catalog) -> None:
     if missing:
         what = f"{len(missing)} files of more than 256 KiB are missing, or still on their way; documents name them"
         catalog.problems[FILES] = what
+    return complete
+
+
+def _replayed_files(archive: Archive, plan: Plan) -> set[str]:
+    """The uploaded files in the entries after the bases. Raises ArchiveDamaged."""
+    wanted: dict[str, list[Stretch]] = {}
+    for shard in plan.others:
+        for stretch in plan.pasts[shard.shard].entries:
+            wanted.setdefault(stretch.name, []).append(stretch)
+    runs = (run for name, pieces in sound(archive.logs(wanted)) for stretch in wanted[name] for run in stretch.cut(pieces))
+    return {hash for run in runs for hash in files_in(run)}
 
 
 def _noting_packs(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
+from typing import Any
 
 from cluster.archive.bases import BaseEnd, Records, decode_end, decode_records
 from cluster.archive.logs import decode_log
@@ -34,11 +35,11 @@ class Store:
         self.refuses: Callable[[str], bool] = lambda name: False
         self.unreadable: Callable[[str], bool] = lambda name: False
 
-    def run(self, duration_ms: float) -> None:
-        """Let time pass, and store what the nodes ship."""
+    def run(self, duration_ms: float, **more: Any) -> None:
+        """Let time pass, and store what the nodes ship. more: see `World.run`."""
         ends_ms = self.world.now_ms + duration_ms
         while self.world.now_ms < ends_ms:
-            self.world.run(min(10.0, ends_ms - self.world.now_ms))
+            self.world.run(min(10.0, ends_ms - self.world.now_ms), **more)
             for node in self.world.nodes.values():
                 if node.up and node.pump.archiver is not None:
                     self._serve(node.pump.archiver.take_uploads(), node.pump.archiver.uploads)

@@ -9,12 +9,15 @@ from cluster.node.node import archive_rules
 from cluster.pump.archiving import audit
 from cluster.pump.archiving.config import ArchiveConfig
 from cluster.pump.config import PumpConfig
+from cluster.restore.catalog import Archive
+from cluster.restore.restore import plan_restore
+from cluster.restore.verify import verify
 from cluster.session.operations import Kind
 from tests.pump import planting
-from tests.pump.archiving.films import archived, hung, names
-from tests.pump.archiving.store import Store, add, leader_of, shard_of
+from tests.pump.archiving.films import CLUSTER, archived, hung, names
+from tests.pump.archiving.store import Store, add, leader_of, shard_of, started
 from tests.pump.archiving.test_identity import CHECK_MS, findings, until_complete, used
-from tests.pump.archiving.test_shelving import with_cold
+from tests.pump.archiving.test_shelving import COLD, with_cold
 from tests.pump.files.album import ALBUM
 from tests.pump.world import tallies
 from tests.restore.restored import record, restored
@@ -101,9 +104,12 @@ def test_a_copy_at_another_address_is_another_archive() -> None:
 @pytest.mark.slow
 def test_deleted_files_are_shipped_again() -> None:
     _, store, client = archived(base_every_ms=DAY_MS)
-    hash, _ = hung(client, size=SIZE)
     until_complete(store)
+    hash, _ = hung(client, size=SIZE)
+    store.run(300)
+    assert verify(Archive(store, CLUSTER.hex())).files_unarchived == 0
     delete(store, FILES)
+    assert verify(Archive(store, CLUSTER.hex())).files_unarchived == 1, "no base names it"
     store.run(CHECK_MS + 100)
     until_complete(store)
     assert names(store, hash)
@@ -145,6 +151,24 @@ def test_deleted_packs_are_reported(monkeypatch: pytest.MonkeyPatch, finder: str
 
 
 @pytest.mark.slow
+def test_a_document_that_is_shelved_into_a_lost_pack_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.shard.model.directory.Decisions.upgraded", True)
+    monkeypatch.setattr(audit, "SHARDS_PER_ROUND", 0)
+    world, store, _ = started(COLD)
+    while not store.names(PACKS):
+        store.run(10)
+    leader = leader_of(world, shard_of(world))
+    down, slow = (node for node in world.nodes.values() if node is not leader)
+    down.crash()
+    store.objects.clear()
+    leader.pump.archiver.identity.doubt(world.now_ms)
+    store.run(150, without=slow)  # the pack was read back, and SHELVE cannot commit
+    assert not store.bases(shard_of(world))
+    store.run(200)
+    assert any("lacks the packs" in each for each in findings(world))
+
+
+@pytest.mark.slow
 def test_a_restore_after_a_heal_has_the_state_of_the_majority() -> None:
     world, outvoted, _ = planting.with_one_that_differs(pump=PumpConfig(archive=ArchiveConfig(every_ms=100)))
     store = Store(world)
@@ -154,6 +178,8 @@ def test_a_restore_after_a_heal_has_the_state_of_the_majority() -> None:
     store.refuses = lambda name: name.startswith(BASES)
     store.run(300)
     assert "still to get a base" in findings(world)[-1]
+    assert plan_restore(Archive(store, "")).healed == [("board", "a")]
     store.refuses = lambda name: False
     until_complete(store)
+    assert plan_restore(Archive(store, "")).healed == []
     assert record(restored(store, loader=lambda node: world.loader(outvoted)), "a", "board") == record(world, "a", "board")
