@@ -16,7 +16,10 @@ from cluster.overview import recovery
 from cluster.placement import recovery_ranges
 from cluster.placement.recovery_sources import Sources
 from cluster.pump.archiving.archiver import Archiver
+from cluster.pump.archiving.audit import Auditor
+from cluster.pump.archiving.files import FileShipper
 from cluster.pump.archiving.identity import ArchiveIdentity
+from cluster.pump.archiving.logs import LogObject
 from cluster.pump.archiving.lost_code import LostCode
 from cluster.pump.replicas import halts
 from cluster.raft.lineage import Lineage
@@ -170,6 +173,7 @@ def new_archive_counts_as_complete(patch: Patch) -> None:
         archiver._note(replica, hold, replace(hold.archived, archive=archiver.identity.id), math.inf)
 
     patch.set(Archiver, "_start_over", start_over)
+    _audit_nothing(patch)
 
 
 @mutant("a running node never checks whether its archive was emptied", _in("archive-emptied"), checker="archives")
@@ -180,3 +184,32 @@ def emptied_archive_not_noticed(patch: Patch) -> None:
             identity.deadline_ms = math.inf
 
     before = patch.set(ArchiveIdentity, "_answered", answered)
+
+
+def _audit_nothing(patch: Patch) -> None:
+    patch.set(Auditor, "_ask", lambda *_: None)
+    patch.set(Auditor, "_log_answered", lambda *_: None)
+
+
+@mutant("a leader takes an equal id as proof that the store has its objects", _in("archive-copied"), checker="archives")
+def copied_archive_trusted(patch: Patch) -> None:
+    _audit_nothing(patch)
+
+
+@mutant("a running node never audits the store", _in("archive-emptied-slowly"), checker="archives")
+def slow_emptying_not_noticed(patch: Patch) -> None:
+    patch.set(Auditor, "begin_round", lambda auditor: None)
+
+
+@mutant("a file that is named again still counts as archived", _in("file-named-again"), checker="archives")
+def stale_file_note_trusted(patch: Patch) -> None:
+    patch.set(FileShipper, "_named", FileShipper._note)
+    _audit_nothing(patch)
+
+
+@mutant("a base from before a heal still counts", _in("restore-after-heal"), checker="archives")
+def heal_without_a_base(patch: Patch) -> None:
+    def arrived(archiver: Archiver, shipped: LogObject, now_ms: float) -> None:
+        before(archiver, shipped._replace(healed={}), now_ms)
+
+    before = patch.set(Archiver, "_arrived", arrived)

@@ -9,6 +9,7 @@ from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
+from chaos.sim.disasters import archive_episodes
 from chaos.sim.disasters.plan import BACKLOG_BYTES, BACKLOG_COMMANDS
 from cluster.archive.names import BASES
 from cluster.errors import QuorumStands
@@ -309,3 +310,9 @@ async def archive_emptied(stage: Stage) -> None:
     stage.world.stores.bucket.objects.clear()
     stage.world.archives.exchanged(emptied=True)
     await stage.complete_archive()
+
+
+_episode(archive=PROMPT)(archive_episodes.archive_copied)
+_episode(archive=PROMPT)(archive_episodes.archive_emptied_slowly)
+_episode(archive=PROMPT)(archive_episodes.file_named_again)
+_episode(archive=PROMPT)(archive_episodes.restore_after_heal)

@@ -105,6 +105,19 @@ class Traffic:
         payload = msgspec.json.encode({"space": SPACE, "bundle": base64.b64encode(bundle).decode()})
         return await self._call(Operation(0, Kind.SEND, SYSTEM_SPACE, SYSTEM_KEY, str(OPERATOR), "deploy", payload))
 
+    async def deploy_space(self, space: str, bundle: bytes) -> None:
+        """Deploy other code than the journal. Only the episode that uses it checks its documents."""
+        payload = msgspec.json.encode({"space": space, "bundle": base64.b64encode(bundle).decode()})
+        await self.insist(Operation(0, Kind.SEND, SYSTEM_SPACE, SYSTEM_KEY, str(OPERATOR), "deploy", payload))
+
+    async def insist(self, operation: Operation) -> Reply:
+        """Repeat an operation until it succeeds."""
+        if operation.kind in (Kind.SEND, Kind.CREATE):
+            operation.session = self._source.randbytes(16)
+        while (reply := await self._call(operation)).failure is not None:  # noqa: ASYNC110
+            await asyncio.sleep(WRITE_EVERY_S)
+        return reply
+
     async def move(self, place: Place, shard: ShardId, leaving: NodeId, joining: NodeId) -> None:
         """Move a replica, or give up after some steps. Raises ClusterError."""
         for _ in range(MOVE_STEPS_MAX):

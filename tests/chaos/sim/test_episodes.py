@@ -20,6 +20,10 @@ RARER = (
     "unnamed_range_stranded",
     "pending_cession_given_up",
     "emptied_archive_not_noticed",
+    "copied_archive_trusted",
+    "slow_emptying_not_noticed",
+    "stale_file_note_trusted",
+    "heal_without_a_base",
 )
 """Variants of the other planted bugs. A gating run has no time for them, nor for most episodes without a planted bug."""
 BUGS = {mutant.name: mutant for mutant in MUTANTS}

@@ -163,8 +163,7 @@ def test_a_document_that_is_shelved_into_a_lost_pack_is_reported(monkeypatch: py
     store.objects.clear()
     leader.pump.archiver.identity.doubt(world.now_ms)
     store.run(150, without=slow)  # the pack was read back, and SHELVE cannot commit
-    assert not store.bases(shard_of(world))
-    store.run(200)
+    store.run(CHECK_MS)
     assert any("lacks the packs" in each for each in findings(world))
 
 

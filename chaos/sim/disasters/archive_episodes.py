@@ -1,0 +1,125 @@
+"""Episodes in which an archive keeps its id, but lacks something that a restore needs. `episodes.py` registers them."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from chaos.checkers.violation import Violation
+from chaos.sim import divergence, uploading
+from chaos.sim.disasters.plan import BACKLOG_COMMANDS
+from chaos.sim.disasters.strikes import until
+from chaos.sim.disasters.traffic import CLIENT
+from chaos.sim.world import SPACES
+from cluster.archive.names import BASES, CODE, FILES, LOGS, NODES
+from cluster.ids import NodeId, ShardId
+from cluster.node.divergence_hook import LeakingLoader
+from cluster.restore.verify import verify
+from cluster.session.operations import Kind, Operation
+from cluster.shard.messages.divergence import Remedy
+from cluster.storage.files import PART_BYTES
+
+if TYPE_CHECKING:
+    from chaos.sim.disasters.stage import Stage
+    from chaos.sim.node import SimulatedNode
+
+N1, N2, N3 = (NodeId(f"n{number}") for number in range(1, 4))
+FIRST = ShardId(1)
+KEY = "a"
+PICTURE = bytes(PART_BYTES + 1)
+
+
+async def archive_copied(stage: Stage) -> None:
+    """The nodes are restarted with a copy of the archive that was taken while they ran. Then everything is lost."""
+    stores = stage.world.stores
+    await stage.write()
+    await stage.complete_archive()
+    copy = dict(stores.bucket.objects)
+    await stage.write()
+    await stage.ship()
+    stage.expect_no_loss()
+    stores.replace()
+    stores.bucket.objects |= copy
+    stage.restart(N1, N2, N3)
+    stage.world.archives.exchanged(emptied=False)
+    await stage.complete_archive()
+    stage.destroy_all()
+
+
+async def archive_emptied_slowly(stage: Stage) -> None:
+    """A deletion removes the id and the logs, and reaches the bases and the code after the nodes have refilled the archive."""
+    await stage.write([KEY], times=BACKLOG_COMMANDS)
+    await stage.housekeep()  # after the log is cut, a restore needs a base
+    await stage.complete_archive()
+    _delete(stage, NODES, LOGS)
+    await until(lambda: all(stage.archived_logs(node.name) for node in stage.world.running() if _leads(node)))
+    await stage.ship()
+    _delete(stage, BASES, CODE)
+    stage.world.archives.exchanged(emptied=True)
+    await stage.complete_archive()
+
+
+async def file_named_again(stage: Stage) -> None:
+    """The archive loses a large file while no document names it. Then a client uploads the same bytes again."""
+    world = stage.world
+    await stage.traffic.deploy_space(uploading.SPACE, SPACES[uploading.SPACE])
+    await _hang_picture(stage)
+    await stage.complete_archive()
+    await _send(stage, uploading.SPACE, "take_down", name="picture")
+    _delete(stage, FILES)
+    await _hang_picture(stage)
+    await stage.ship()
+    world.archives.exchanged(emptied=False)
+    await stage.complete_archive()
+    if not verify(world.stores.archive_of(world.machines.cluster)).files:
+        raise Violation("archives", "`moot status` calls the archive complete, but it lacks a file that a document names")
+
+
+async def restore_after_heal(stage: Stage) -> None:
+    """A replica is outvoted and healed. Then everything is lost, and the new machine behaves like that replica."""
+    world, traffic, space = stage.world, stage.traffic, divergence.SPACE
+    for name in (N3, *world.names[len(world.first_names) :]):
+        world.nodes[name]._loader = LeakingLoader(divergence.MARKER, lambda: "another host", world.settings)
+    stage.restart(N3)
+    await stage.elect(FIRST, N1)
+    await traffic.deploy_space(space, divergence.BUNDLE)
+    await traffic.insist(Operation(0, Kind.CREATE, space, KEY, CLIENT, "", b"{}"))
+    await stage.complete_archive()
+    await _send(stage, space, "note", number=traffic.next_number(), seen=divergence.MARKER)
+    await until(lambda: any(each.remedy is Remedy.HEALED for each in world.nodes[N3].pump.divergences.reports.all()))
+    await stage.ship()
+    world.archives.exchanged(emptied=False)
+    await stage.complete_archive()
+    stage.destroy_all()
+    read = asyncio.ensure_future(traffic.insist(Operation(0, Kind.READ, space, KEY, CLIENT)))
+    await stage.let_operator_work(read.done)
+    if "another host" in msgspec.json.decode(read.result().payload)["sights"]:
+        raise Violation("archives", f"{space}/{KEY} is restored with the state that its replicas outvoted")
+
+
+def _leads(node: SimulatedNode) -> bool:
+    return any(replica.serves for replica in node.pump.replicas.values())
+
+
+def _delete(stage: Stage, *folders: str) -> None:
+    objects = stage.world.stores.bucket.objects
+    for path in [path for path in objects if path.partition("/")[2].startswith(folders)]:
+        del objects[path]
+
+
+async def _send(stage: Stage, space: str, channel: str, **arguments: object) -> None:
+    await stage.traffic.insist(Operation(0, Kind.SEND, space, KEY, CLIENT, channel, msgspec.json.encode(arguments)))
+
+
+async def _hang_picture(stage: Stage) -> None:
+    upload = f"{stage.traffic.next_number():032x}"
+    for offset in (-1, 0, PART_BYTES, len(PICTURE)):
+        part = PICTURE[offset : offset + PART_BYTES] if offset >= 0 else b""
+        operation = Operation(0, Kind.UPLOAD, uploading.SPACE, KEY, CLIENT, upload, part)
+        operation.size, operation.offset = len(PICTURE), offset
+        await stage.traffic.insist(operation)
+    picture = {"hash": hashlib.sha256(PICTURE).hexdigest(), "size": len(PICTURE), "upload": upload, "media_type": "image/png"}
+    await _send(stage, uploading.SPACE, "hang", name="picture", picture=picture)
