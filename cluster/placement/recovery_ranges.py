@@ -43,11 +43,11 @@ def plan_ranges(sources: Sources, unused: ShardId, only: frozenset[ShardId]) -> 
     while True:
         walk = _Walk(sources, unused, only, kept)
         planned = walk.plan()
-        # The archive must not replace a survivor that has the last copy of another range.
+        # The archive must not replace a survivor that has the last copy of another range, or a newer one than it.
         last_copies = [(child, node, shard) for child, at in walk.sourceless for node, shard in sources.replicas_at[at]]
         stranding = {
             shard
-            for _, node, shard in last_copies
+            for _, node, shard in [*last_copies, *_newer_than_archive(sources, walk.owners)]
             if shard in planned and planned[shard].origin is Origin.ARCHIVE and not sources.replicas(shard)[node].unwell
         }
         if stranding <= kept:
@@ -66,6 +66,18 @@ def plan_ranges(sources: Sources, unused: ShardId, only: frozenset[ShardId]) -> 
             "range, restart all surviving nodes with release 0.4"
         )
     return list(planned.values())
+
+
+def _newer_than_archive(
+    sources: Sources, owners: Sequence[tuple[ShardId, int, int]]
+) -> Iterator[tuple[ShardId, NodeId, ShardId]]:
+    """The shards without a replica whose range is newer in a replica from before their split than in the archive."""
+    for child, at, _ in owners:
+        archived = max([(each.line, each.last_index) for each in sources.archived_at[at]], default=None)
+        for node, shard in sources.replicas_at[at] if not sources.replicas(child) else ():
+            replica = sources.replicas(shard)[node]
+            if archived is not None and (replica.line, replica.last_index) > archived:
+                yield child, node, shard
 
 
 def _unusable_copy(sources: Sources, child: ShardId, node: NodeId, shard: ShardId) -> NothingSurvives:
