@@ -32,7 +32,7 @@ from cluster.ids import LogIndex, ShardId
 from cluster.raft.lineage import Lineage
 from cluster.raft.messages import Run
 from cluster.restore.abandoned import abandoned_runs, is_same_entry
-from cluster.restore.past import Base, Division, Line, Past, Stretch, has_happened, past_of
+from cluster.restore.past import Base, Division, Lines, Past, Stretch, has_happened, past_of
 from cluster.restore.replayed import Heal, heals_in
 from cluster.shard.model.causes import causes_in, newest
 from cluster.shard.model.entries import SEMANTICS, SPLIT_MARK, decode_split, entry_time_ms
@@ -164,7 +164,7 @@ class Catalog:
     mapped: the shards of that moment, when a plan has found them.
     """
 
-    lines: dict[tuple[ShardId, int], Line] = field(default_factory=dict)
+    lines: Lines = field(default_factory=Lines)
     divisions: dict[ShardId, list[Division]] = field(default_factory=dict)
     problems: dict[str, str] = field(default_factory=dict)
     since: str = ""
@@ -248,7 +248,7 @@ class Catalog:
         """After the moment that is restored, a shard went on from a log that ended with `last`. If the line before has more
         than that log, or commands after the moment, the shard ends in that line.
         """
-        lines = {key: line for key, line in sorted(self.lines.items()) if key[0] == shard}
+        lines = {(shard, number): line for number, line in sorted(self.lines.of(shard).items())}
         later = {key: line for key, line in lines.items() if line.lineage.fork > last and not self._has_begun(line.lineage)}
         before = [line for key, line in lines.items() if key not in later]
         if before and any(each.last > last or each.time_ms > self.at_ms for each in before[-1].stretches):
@@ -265,10 +265,6 @@ class Catalog:
         """An object cannot be used. If it is gone since it was listed, it was outdated."""
         if not isinstance(error, ObjectGone):
             self.problems[name] = error.message
-
-    def line(self, shard: ShardId, lineage: Lineage) -> Line:
-        """The line in which this history of a shard ends."""
-        return self.lines.setdefault((shard, lineage.line), Line(lineage))
 
 
 def _reached_ms(bases: list[Base]) -> int:
@@ -375,7 +371,7 @@ def _read_bases(archive: Archive, catalog: Catalog) -> None:
         if isinstance(end, ArchiveDamaged):
             catalog.note_wrong(name, end)
         else:
-            line = catalog.line(ends[name].shard, end.lineage)
+            line = catalog.lines.add(ends[name].shard, end.lineage)
             line.bases.append(Base(ends[name], end))
             line.newest_ms = max(line.newest_ms, end.now_ms)
 
@@ -396,7 +392,7 @@ def _complete(body: bytes, cluster: str, base: BaseName, names: set[str]) -> Bas
 
 def _note_log(catalog: Catalog, name: str, pieces: list[Piece]) -> None:
     for part, runs in pieces:
-        line = catalog.line(part.shard, part.lineage)
+        line = catalog.lines.add(part.shard, part.lineage)
         time_ms = _time_ms(runs)
         causes = newest([cause for run in runs for payload in run.payloads for cause in causes_in(payload)])
         line.stretches.append(Stretch(part.first, part.last, name, part.shard, part.line, time_ms, tuple(causes)))

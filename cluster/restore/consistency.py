@@ -163,12 +163,12 @@ def _orphans(catalog: Catalog, layout: Layout) -> set[ShardId]:
 def _lower(catalog: Catalog, shard: ShardId, past: Past, end: LogIndex) -> None:
     """Make a shard end with an earlier entry of the same history."""
     first = past.lineage.until(end).line
-    for (owner, number), line in catalog.lines.items():
-        if owner == shard and number >= first:
+    for number, line in catalog.lines.of(shard).items():
+        if number >= first:
             abandoned = number not in (0, *past.lineage.numbers)
             archived = max([each.last for each in line.stretches], default=end)
             cut = LogIndex(0) if abandoned else min(end, archived)
-            catalog.cuts[owner, number] = min(cut, catalog.cuts.get((owner, number), cut))
+            catalog.cuts[shard, number] = min(cut, catalog.cuts.get((shard, number), cut))
 
 
 def _commands_of(archive: Archive, stretch: Stretch) -> Iterator[tuple[LogIndex, bytes]]:

@@ -159,8 +159,28 @@ class Line:
         ]
 
 
-Lines = Mapping[tuple[ShardId, int], Line]
-"""By shard and line."""
+class Lines(Mapping[tuple[ShardId, int], Line]):
+    """All lines of an archive, by shard and number."""
+
+    def __init__(self) -> None:
+        self._by_shard: dict[ShardId, dict[int, Line]] = {}
+
+    def __getitem__(self, key: tuple[ShardId, int]) -> Line:
+        return self._by_shard[key[0]][key[1]]
+
+    def __iter__(self) -> Iterator[tuple[ShardId, int]]:
+        return ((shard, number) for shard, lines in self._by_shard.items() for number in lines)
+
+    def __len__(self) -> int:
+        return sum(map(len, self._by_shard.values()))
+
+    def of(self, shard: ShardId) -> Mapping[int, Line]:
+        """The lines of one shard, by number."""
+        return self._by_shard.get(shard, {})
+
+    def add(self, shard: ShardId, lineage: Lineage) -> Line:
+        """The line in which this history of a shard ends. It is created if it is new."""
+        return self._by_shard.setdefault(shard, {}).setdefault(lineage.line, Line(lineage))
 
 
 class Past(NamedTuple):
@@ -205,7 +225,7 @@ def earlier_pasts(lines: Lines, divisions: Divisions, shard: ShardId) -> Iterato
     the split that created it.
     """
     ends = [(each.born, each.at) for each in divisions.get(shard, ()) if each.born is not None]
-    for line in [line for (owner, _), line in lines.items() if owner == shard]:
+    for line in lines.of(shard).values():
         chains = line.chains()
         ends += [(line.lineage, chain[-1].last) for chain in chains]
         for base in line.bases:
@@ -319,7 +339,7 @@ def is_inherited(lineage: Lineage, index: LogIndex) -> bool:
 
 def lineage_at(lines: Lines, divisions: Divisions, shard: ShardId, cuts: Cuts) -> Lineage | None:
     """The lineage of the newest line that a shard had begun at the cuts. None if there was no such shard yet."""
-    own = {number: line.lineage for (each, number), line in lines.items() if each == shard}
+    own = {number: line.lineage for number, line in lines.of(shard).items()}
     born = {each.born.line: each.born for each in divisions.get(shard, ()) if each.born is not None}
     for number, lineage in sorted((born | own).items(), reverse=True):
         cut = cuts.get((shard, number), INDEX_MAX)

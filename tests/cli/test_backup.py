@@ -74,7 +74,7 @@ def test_list_misses_no_shard_that_the_cluster_does_not_have(archive: Path, monk
 
     def guessed(archive: Archive, **options: Any) -> Catalog:
         catalog = read_catalog(archive, **options)
-        catalog.line(ShardId(3), Lineage())
+        catalog.lines.add(ShardId(3), Lineage())
         return catalog
 
     monkeypatch.setattr("cluster.restore.restore.read_catalog", guessed)

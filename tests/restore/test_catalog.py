@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import sys
 from collections import Counter
 from datetime import UTC, datetime
+from itertools import count
 
 import pytest
 
@@ -15,7 +17,7 @@ from cluster.ids import DocumentId, LogIndex, NodeId, ShardId, Term
 from cluster.raft.lineage import Lineage
 from cluster.raft.messages import Configuration, Run
 from cluster.restore.catalog import Archive, Catalog, read_catalog
-from cluster.restore.past import Past
+from cluster.restore.past import Past, earlier_pasts
 from cluster.restore.verify import verify
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import Entry, SplitEntry, encode_entry, encode_split
@@ -297,3 +299,26 @@ def test_the_archive_of_a_newer_release_is_not_misread(semantics: int) -> None:
     part = LogPart(ShardId(1), (), LogIndex(1), LogIndex(1))
     bucket.objects[name] = encode_log(CLUSTER, semantics, [(part, [Run(LogIndex(1), Term(1), [b""])])])
     assert "newer release" in bucket.catalog().problems[name]
+
+
+def test_the_pasts_of_all_shards_take_linear_time() -> None:
+    def steps(shards: int) -> int:
+        bucket, counted = Bucket(), count()
+        for shard in range(shards):
+            bucket.base(5, 5, shard=shard)
+        catalog = read_catalog(Archive(bucket, CLUSTER))
+
+        def trace(frame, event, argument):
+            next(counted)
+            return trace
+
+        before = sys.gettrace()
+        sys.settrace(trace)
+        try:
+            for shard in catalog.pasts()[0]:
+                list(earlier_pasts(catalog.lines, catalog.divisions, shard))
+        finally:
+            sys.settrace(before)
+        return next(counted)
+
+    assert steps(80) < 4.5 * steps(20)
