@@ -11,6 +11,11 @@ from cluster.overview.words import counted, moment
 if TYPE_CHECKING:
     from cluster.restore.restore import Plan
 
+_LEFT_OUT = {
+    True: "a consistent restore leaves out what `restore --latest` would include",
+    False: "no restore includes these commands, because the archive lacks the split that created their shard",
+}
+
 
 def shard_rows(plan: Plan) -> list[dict[str, Any]]:
     """One row for each restored shard. start, end: its key hashes. base: its folder in the archive; empty if the log is
@@ -30,13 +35,16 @@ def shard_rows(plan: Plan) -> list[dict[str, Any]]:
 
 
 def cut_fields(plan: Plan | None) -> dict[str, Any]:
-    """left_out, unverified, healed: see `Plan`. erased: how many documents are omitted because of a later erasure."""
+    """left_out, unverified, healed: see `Plan`. erased: how many documents are omitted because of a later erasure.
+    erased_histories: how many of those still existed.
+    """
     if plan is None:
-        return {"left_out": [], "unverified": [], "erased": 0, "healed": []}
+        return {"left_out": [], "unverified": [], "erased": 0, "erased_histories": 0, "healed": []}
     return {
         "left_out": [row._asdict() for row in plan.left_out],
         "unverified": plan.unverified,
         "erased": len(plan.erased),
+        "erased_histories": plan.erased.histories,
         "healed": [str(document) for document in plan.healed],
     }
 
@@ -54,15 +62,19 @@ def say_shards(rows: list[dict[str, Any]]) -> None:
 
 def say_cut(row: dict[str, Any], prefix: str = "") -> None:
     """Print `cut_fields`."""
-    if row["left_out"]:
-        say(f"{prefix}a consistent restore leaves out what `restore --latest` would include:")
-    for each in row["left_out"]:
-        entries = counted(each["entries"], "entry", "entries")
-        commands = f" with {counted(each['commands'], 'command')}" if each["commands"] else ""
-        since = f" since {moment(each['since_ms'], seconds=True)} UTC" if each["since_ms"] else ""
-        say(f"  shard {each['shard']}: {entries}{commands}{since}")
+    for in_latest, heading in _LEFT_OUT.items():
+        if shards := [each for each in row["left_out"] if each["in_latest"] == in_latest]:
+            say(f"{prefix}{heading}:")
+        for each in shards:
+            entries = counted(each["entries"], "entry", "entries")
+            commands = f" with {counted(each['commands'], 'command')}" if each["commands"] else ""
+            since = f" since {moment(each['since_ms'], seconds=True)} UTC" if each["since_ms"] else ""
+            say(f"  shard {each['shard']}: {entries}{commands}{since}")
     if row["erased"]:
         say(f"{prefix}left out because of a later erasure: {counted(row['erased'], 'document')}")
+    if row["erased_histories"]:
+        living = counted(row["erased_histories"], "document")
+        say(f"{prefix}that includes {living} whose history alone was erased: an earlier state may reveal it", "yellow")
     for reason in row["unverified"]:
         say(f"{prefix}messages between documents may be lost or repeated: {reason}", "yellow")
     for document in row["healed"]:

@@ -5,12 +5,14 @@ This module reads the options and prints the plan. `cluster.overview.recovery` h
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable
 from functools import partial
 from typing import Annotated, Any
 
 import typer
 
+from cluster.archive.erased import ErasedName
 from cluster.cli.archive_place import ArchivePlace, KeyFile, MachineCredentials
 from cluster.cli.output import CommandFailed, Refused, WrongUsage, changing, if_json, out, progress, say, styled, table
 from cluster.cli.reach import Cluster, run
@@ -20,7 +22,7 @@ from cluster.overview.calls import Place, ask_one
 from cluster.overview.gateways import gateways
 from cluster.overview.recovery import Recovery, RecoveryInterrupted
 from cluster.overview.rows import rows_of
-from cluster.overview.words import moment, numbers
+from cluster.overview.words import counted, moment, numbers
 from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
 from cluster.restore.catalog import Archive
 
@@ -85,13 +87,13 @@ def recover(
         plan = run(work.plan())
     if not (give_up or dry_run or plan.done):
         _check_none_dead(plan, offer=not archive and work.archives)
-    _show(plan, offer=not archive and work.archives)
+    _show(plan, work.lost_erasures, offer=not archive and work.archives)
     if not dry_run and not plan.done:
         out.print()
         plan = _carry_out(work, plan, reason)
     if not dry_run:
         cluster.forget(plan.lost)
-    if_json(_row(plan, done=not dry_run))
+    if_json({**_row(plan, done=not dry_run), "lost_erasures": [each._asdict() for each in work.lost_erasures]})
     if dry_run:
         say("\nnothing changed", hint="--unsafe --reason TEXT instead of --dry-run does it")
     else:
@@ -171,6 +173,7 @@ def _row(plan: RecoveryPlan, *, done: bool) -> dict[str, Any]:
                 "commit_index": each.commit_index,
                 "voters_before": list(each.voters),
                 "rebuilt": list(each.rebuilt),
+                "kept_index": each.kept[1],
                 "caution": each.caution or None,
                 "archive_index": None if each.archived is None else each.archived.last_index,
             }
@@ -180,7 +183,7 @@ def _row(plan: RecoveryPlan, *, done: bool) -> dict[str, Any]:
     }
 
 
-def _show(plan: RecoveryPlan, *, offer: bool) -> None:
+def _show(plan: RecoveryPlan, erasures: list[ErasedName], *, offer: bool) -> None:
     """offer: whether there is an archive, which was not read."""
     if not plan.shards:
         say("no shard is left to recover" + ("" if plan.done else "; the lost nodes are still to be removed"))
@@ -189,15 +192,17 @@ def _show(plan: RecoveryPlan, *, offer: bool) -> None:
     for each in plan.shards:
         hashes = f"{each.start:08x}-{each.end - 1:08x}" if each.end else ""
         voters = " ".join(f"{voter}(lost)" if voter in plan.lost else voter for voter in each.voters)
-        last = each.last_index if each.archived is None else each.archived.last_index
+        _, last = each.kept
         shown.add(each.shard, hashes, voters, styled(each.source, "bold"), _origin(each), last, " ".join(each.rebuilt))
     out.print(shown)
     for each in plan.shards:
         if each.caution:
             say(f"shard {each.shard}: {each.caution}", "yellow")
+    for shard, count in sorted(Counter(each.shard for each in erasures).items()):
+        say(f"shard {shard}: the plan loses {counted(count, 'erasure')}, so erased data comes back: erase it again", "yellow")
     if plan.dead:
         say(f"no copy of {numbers(plan.dead)} survives: all documents there are lost", "red")
-    say("\nlater entries are lost, even if their commands were acknowledged")
+    say("\nlater entries are lost, even if their commands were acknowledged; what they erased comes back")
     say("documents in these shards and in others may then disagree about the last messages that they exchanged")
     if offer:
         say("the cluster has an archive: it may still have them, and --archive STORE brings them back", "yellow")

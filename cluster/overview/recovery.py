@@ -12,6 +12,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
 
+from cluster.archive.erased import ErasedName
 from cluster.errors import ArchiveDamaged, ClusterError, StaleConfiguration
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.overview.calls import Place, ask_all, ask_one
@@ -48,6 +49,7 @@ class Recovery:
 
     only: the shards to recover; empty for all that need it. open_archive: returns the archive of a cluster, by its id; None if
     the archive is not to be used. archives: whether the cluster has an archive, once there is a plan.
+    lost_erasures: those that the archive has notes of and the plan does not keep.
     """
 
     def __init__(
@@ -66,6 +68,7 @@ class Recovery:
         self._source: ArchiveSource | None = None
         self._on_step: Callable[[str], None] = lambda step: None
         self.archives = False
+        self.lost_erasures: list[ErasedName] = []
 
     async def plan(self) -> RecoveryPlan:
         """Make the plan, and read everything that it needs from the archive. This changes nothing.
@@ -84,6 +87,7 @@ class Recovery:
         if self._source is not None:
             loaded = [each for each in plan.shards if each.archived and each.origin is not Origin.PARENT]
             check_sources(self._source.archive, [self._source.missing(each) for each in loaded])
+            self.lost_erasures = self._source.lost_erasures(plan)
         return plan
 
     async def _survey(self) -> list[Survey]:

@@ -8,7 +8,7 @@ from typing import Any
 
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.placement.recovery_plan import RecoveryPlan, ShardRecovery
-from cluster.placement.surveys import Ceilings, ShardStart, Survey, SurvivingReplica
+from cluster.placement.surveys import Ceilings, LoggedSplit, ShardStart, Survey, SurvivingReplica
 from cluster.raft.lineage import UNFORKED, Lineage
 from cluster.restore.catalog import Archive
 from cluster.restore.past import Past, Stretch
@@ -56,6 +56,7 @@ def _replica(each: Any) -> SurvivingReplica:
         each.silent,
         LogIndex(each.halted_at),
         each.electing,
+        tuple([LoggedSplit(split.at, LogIndex(split.index)) for split in each.splits]),
     )
 
 

@@ -8,7 +8,7 @@ from enum import StrEnum
 
 from cluster.errors import NothingSurvives, StaleConfiguration
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, Term
-from cluster.placement.surveys import NOWHERE, ArchivedHistory, Recency, ShardStart
+from cluster.placement.surveys import NOWHERE, ArchivedHistory, LoggedSplit, Recency, ShardStart
 from cluster.raft.configuration import MEMBERS_MAX
 from cluster.shardmap.map import MapState, Placement
 
@@ -53,6 +53,7 @@ class ShardRecovery:
     start, end: the range with which it continues. cessions: what the source has beyond that, the highest hashes first.
     archived: what the archive contributes; None if nothing. halted_at: see SurvivingReplica.
     log_start: the first hash of the shard whose log is kept. It is below `start` if that is an ancestor.
+    splits: those that the source has yet to apply.
     """
 
     shard: ShardId
@@ -76,17 +77,28 @@ class ShardRecovery:
     archived: ArchivedHistory | None = None
     halted_at: LogIndex = NOWHERE
     log_start: int = 0
+    splits: tuple[LoggedSplit, ...] = ()
 
     @property
     def kept(self) -> tuple[int, LogIndex]:
-        """The line and the index of the last entry that is sure to be kept."""
+        """The line and the index of the last entry that is sure to be kept. After a split, a parent's entries are not
+        those of its child, although they have the same indexes.
+        """
+        line, index = self._log_end
+        if self.origin is not Origin.PARENT:
+            return line, index
+        splits = self.splits if self.archived is None else self.splits + self.archived.splits
+        return line, min([index, *[each.index for each in splits if each.at <= self.start]])
+
+    @property
+    def _log_end(self) -> tuple[int, LogIndex]:
         if self.halted_at:
             return self.from_line, LogIndex(self.halted_at - 1)
         return (self.from_line, self.last_index) if self.archived is None else (self.archived.line, self.archived.last_index)
 
     @property
     def recency(self) -> Recency:
-        line, index = self.kept
+        line, index = self._log_end
         return line, self.log_start, index
 
     @property

@@ -213,6 +213,7 @@ class Sources:
             from_line=best.line,
             end=best.end,
             halted_at=best.halted_at,
+            splits=best.splits,
         )
 
     def _order(self, shard: ShardId, source: NodeId) -> ShardRecovery:

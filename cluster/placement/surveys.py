@@ -20,6 +20,14 @@ at a higher hash.
 
 
 @dataclass(frozen=True, slots=True)
+class LoggedSplit:
+    """After entry `index`, a log has no commands for the hashes from `at` on."""
+
+    at: int
+    index: LogIndex
+
+
+@dataclass(frozen=True, slots=True)
 class SurvivingReplica:
     """A replica on a node that answers.
 
@@ -32,6 +40,7 @@ class SurvivingReplica:
     silent: whether it has stopped voting until its node restarts.
     halted_at: the entry with the command that has halted it, if nothing else is wrong with it; otherwise 0.
     electing: whether it is the only voter, and is about to lead.
+    splits: those in its log that it has not applied. If it has not read the whole log, the last one is at hash 0.
     """
 
     shard: ShardId
@@ -49,6 +58,7 @@ class SurvivingReplica:
     silent: bool = False
     halted_at: LogIndex = NOWHERE
     electing: bool = False
+    splits: tuple[LoggedSplit, ...] = ()
 
     @property
     def newness(self) -> Newness:
@@ -106,7 +116,7 @@ class ArchivedHistory:
 
     start, end: the range of the shard after the last entry. first_index: the archive has every entry from here to `last_index`.
     time_ms: of the last entry, in Unix milliseconds. complete: whether the archive alone can rebuild the shard. Otherwise the
-    entries can only continue a survivor's log.
+    entries can only continue a survivor's log. splits: those among these entries.
     """
 
     shard: ShardId
@@ -118,6 +128,7 @@ class ArchivedHistory:
     last_index: LogIndex
     time_ms: int
     complete: bool
+    splits: tuple[LoggedSplit, ...] = ()
 
     @property
     def newness(self) -> Newness:

@@ -5,6 +5,7 @@ past        what one shard is restored from: a base, and the entries behind it
 sources     which hashes each past has documents for
 layout      the shards of a restored cluster, by the planner of a recovery
 cut         the newest consistent cut through the logs of all shards
+orphans     shards whose split the archive lacks
 consistency ends a restore at that cut, and reports what it omits
 decisions   the system document: replayed, and changed for a cluster of one node
 abandoned   which objects an unsafe isolation has outdated

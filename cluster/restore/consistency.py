@@ -1,8 +1,8 @@
 """Ends a restore at the newest consistent cut (`cluster.restore.cut`), and reports what that omits and what it cannot verify.
 
 Two kinds of archived state have no log to show their causes, and are omitted if the shard can do without them: a base that
-arrived before its entries, and a shard whose split did not arrive. The cut never omits an erasure of a document's history,
-because that would cost the whole document (`cluster.restore.erased`).
+arrived before its entries, and a shard whose split did not arrive (`cluster.restore.orphans`). The cut never omits an erasure
+of a document's history, because that would cost the whole document (`cluster.restore.erased`).
 
 The causes of other entries may be unknown too: those in a gap or before the oldest archived one, and those of release 0.3 or
 earlier. A cause is older than its effect. So such entries are harmless if all other shards are restored to a clearly later
@@ -14,21 +14,23 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Container, Iterable, Iterator
 from datetime import UTC, datetime
 from functools import partial
-from itertools import pairwise
 from typing import Final, NamedTuple
 
 from cluster.archive.names import DAY_MS, parse_log_name
 from cluster.errors import ArchiveDamaged
-from cluster.ids import LogIndex, ShardId
+from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId
 from cluster.restore.catalog import Archive, Catalog
 from cluster.restore.cut import Cut, Log, newest_cut
 from cluster.restore.erased import last_history_erasure
 from cluster.restore.layout import Layout
+from cluster.restore.orphans import Forks, orphans_of, recorded_forks
 from cluster.restore.past import Past, Stretch, Trail, trail_of
 from cluster.session.operations import Cause
 from cluster.shard.model.causes import UNKNOWN, causes_in
+from cluster.shard.model.directory import Decisions
 from cluster.shard.model.entries import SPLIT_MARK, decode_entry, entry_time_ms
 from cluster.shardmap.map import Shard
+from cluster.storage.keys import INDEX_MAX
 
 CLOCK_SKEW_MS: Final = 60_000
 """The clocks of two shards are assumed to differ by less."""
@@ -42,12 +44,14 @@ class LeftOut(NamedTuple):
     """What the archive has of a shard after the cut.
 
     commands: does not count those that only a base contains. since_ms: the time of the first entry, or else of that base.
+    in_latest: whether a restore of the latest state includes it.
     """
 
     shard: ShardId
     entries: int
     commands: int
     since_ms: int
+    in_latest: bool = True
 
 
 class Ending(NamedTuple):
@@ -58,29 +62,26 @@ class Ending(NamedTuple):
     unverified: list[str]
 
 
-def end_at_latest(arrange: Arrange) -> Ending:
+def end_at_latest(archive: Archive, catalog: Catalog, arrange: Arrange, decisions: Decisions) -> Ending:
     """End every shard with the newest state in the archive. Raises ArchiveDamaged."""
     layout = arrange(())
-    return Ending(layout, [], ["each shard ends with its own newest state"] if len(layout.shards) > 1 else [])
+    reasons = ["each shard ends with its own newest state"] if len(layout.shards) > 1 else []
+    return Ending(layout, list(_unusable(archive, catalog, layout, decisions)), reasons)
 
 
-def end_at_cut(archive: Archive, catalog: Catalog, arrange: Arrange) -> Ending:
+def end_at_cut(archive: Archive, catalog: Catalog, arrange: Arrange, decisions: Decisions) -> Ending:
     """Lower the cuts of the catalog until they are consistent. Raises ArchiveDamaged."""
     latest, cuts = arrange(()), dict(catalog.cuts)
-    trails = _trails(catalog, latest)
+    trails, unusable = _trails(catalog, latest), list(_unusable(archive, catalog, latest, decisions))
     try:
-        layout, forced = _narrowed(archive, catalog, arrange, latest)
+        layout, reasons = _narrowed(archive, catalog, arrange, latest, recorded_forks(decisions.recoveries))
     except ArchiveDamaged as error:
         catalog.cuts = cuts
-        return Ending(arrange(()), [], [f"the newest consistent cut cannot be restored: {error.message}"])
+        return Ending(arrange(()), unusable, [f"the newest consistent cut cannot be restored: {error.message}"])
     ends = {each.shard: layout.pasts[each.shard].last for each in layout.shards}
     rows = [_left_out(archive, shard, latest.pasts[shard], trail, ends.get(shard)) for shard, trail in sorted(trails.items())]
     left_out = [row for row in rows if row.entries]
-    reasons = [
-        f"entry {index} of shard {shard} depends on a missing entry of another shard, but a base or an erasure needs it"
-        for shard, index in sorted(forced.items())
-    ]
-    return Ending(layout, left_out, [*reasons, *_unknown_causes(catalog, layout, left_out)])
+    return Ending(layout, left_out + unusable, [*reasons, *_unknown_causes(catalog, layout, left_out)])
 
 
 def newest_restored_ms(archive: Archive, past: Past) -> int:
@@ -94,11 +95,14 @@ def newest_restored_ms(archive: Archive, past: Past) -> int:
 # -- the cut -----------------------------------------------------------------------------------------------------------------
 
 
-def _narrowed(archive: Archive, catalog: Catalog, arrange: Arrange, layout: Layout) -> tuple[Layout, dict[ShardId, LogIndex]]:
-    """The layout at the cut, and `Cut.forced`. A cut can undo a split or a recovery, so each new layout is checked again."""
+def _narrowed(archive: Archive, catalog: Catalog, arrange: Arrange, layout: Layout, forks: Forks) -> tuple[Layout, list[str]]:
+    """The layout at the cut, and why it may be inconsistent. A cut can undo a split or a recovery, so each new layout is
+    checked again.
+    """
     undone: set[ShardId] = set()
     while True:
-        if orphans := _orphans(catalog, layout):
+        orphans, needed = orphans_of(archive, catalog, layout, forks)
+        if orphans:
             undone |= orphans
             catalog.cuts |= {key: LogIndex(0) for key in catalog.lines if key[0] in orphans}  # undoes their own splits too
         else:
@@ -107,13 +111,21 @@ def _narrowed(archive: Archive, catalog: Catalog, arrange: Arrange, layout: Layo
             cut = _cut_after_erasures(archive, logs)
             lowered = {shard: end for shard, end in cut.ends.items() if end < layout.pasts[shard].last}
             if not lowered:
-                return layout, cut.forced
+                return layout, list(_forced(cut, needed))
             before = dict(catalog.cuts)
             for shard, end in lowered.items():
                 _lower(catalog, layout.sources[shard].shard, layout.pasts[shard], end)
             if catalog.cuts == before:
                 raise ArchiveDamaged(f"shard {min(lowered)} cannot end earlier", object=f"shard {min(lowered)}")
         layout = arrange(undone)
+
+
+def _forced(cut: Cut, orphans: Iterable[ShardId]) -> Iterator[str]:
+    """Names what a restore includes although it lacks a cause."""
+    for shard in sorted(orphans):
+        yield f"the archive lacks the split that created shard {shard}, but an erasure needs that shard"
+    for shard, index in sorted(cut.forced.items()):
+        yield f"entry {index} of shard {shard} depends on a missing entry of another shard, but a base or an erasure needs it"
 
 
 def _cut_after_erasures(archive: Archive, logs: list[Log]) -> Cut:
@@ -150,16 +162,6 @@ def _log_of(shard: Shard, past: Past, trail: Trail) -> Log:
     return Log(shard.shard, shard.start, past.lineage, trail.entries, trail.floor, trail.last)
 
 
-def _orphans(catalog: Catalog, layout: Layout) -> set[ShardId]:
-    """The shards whose parents end before the split. They contain entries that the parent lacks."""
-    found = set()
-    for parent, child in pairwise(layout.shards):
-        owned = layout.sources[parent.shard].end >= child.end
-        if owned and child.shard not in catalog.divisions and parent.shard not in found:
-            found.add(child.shard)
-    return found
-
-
 def _lower(catalog: Catalog, shard: ShardId, past: Past, end: LogIndex) -> None:
     """Make a shard end with an earlier entry of the same history."""
     first = past.lineage.until(end).line
@@ -193,14 +195,40 @@ def _left_out(archive: Archive, shard: ShardId, latest: Past, trail: Trail, last
         end = max(inherited, last)
     else:
         end = inherited or (trail.entries[0].first - 1 if trail.entries else latest.point - 1)
-    commands, since_ms = 0, 0
-    for stretch in _after(trail.entries, end):
-        for _, payload in _commands_of(archive, stretch):
-            entry = decode_entry(payload)
-            commands, since_ms = commands + len(entry.commands), since_ms or entry.now_ms
+    commands, since_ms = _count_commands(archive, _after(trail.entries, end))
     if not since_ms and latest.base is not None and latest.base.end.through > end:
         since_ms = latest.base.end.now_ms
     return LeftOut(shard, max(latest.last - end, 0), commands, since_ms)
+
+
+def _unusable(archive: Archive, catalog: Catalog, latest: Layout, decisions: Decisions) -> Iterator[LeftOut]:
+    """The commands of shards that no restore includes, because the archive lacks their split.
+
+    A shard that the map lacks after a later recovery does not count: that recovery has abandoned it.
+    """
+    mapped = set() if decisions.shard_map is None else {each.shard for each in decisions.shard_map.shards}
+    recovered_ms = max([each.at_ms for each in decisions.recoveries], default=0)
+    splits = catalog.splits
+    for shard in sorted({shard for shard, _ in catalog.lines} - {SYSTEM_SHARD, *latest.sources}):
+        number, line = max(catalog.lines.of(shard).items())
+        is_split_off = shard in splits or shard not in catalog.divisions
+        if is_split_off and (shard in mapped or line.newest_ms > recovered_ms):
+            cut = catalog.cuts.get((shard, number), LogIndex(INDEX_MAX))
+            own = _after([each for chain in line.chains() for each in chain], line.lineage.fork)
+            entries = [each._replace(last=min(each.last, cut)) for each in own if each.first <= min(each.last, cut)]
+            commands, since_ms = _count_commands(archive, entries)
+            if commands:
+                yield LeftOut(shard, sum([each.last - each.first + 1 for each in entries]), commands, since_ms, in_latest=False)
+
+
+def _count_commands(archive: Archive, entries: Iterable[Stretch]) -> tuple[int, int]:
+    """How many commands these entries have, and the time of the first; 0 if there is none."""
+    commands, since_ms = 0, 0
+    for stretch in entries:
+        for _, payload in _commands_of(archive, stretch):
+            entry = decode_entry(payload)
+            commands, since_ms = commands + len(entry.commands), since_ms or entry.now_ms
+    return commands, since_ms
 
 
 def _unknown_causes(catalog: Catalog, layout: Layout, left_out: Collection[LeftOut]) -> Iterator[str]:

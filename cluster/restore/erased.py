@@ -2,41 +2,62 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from bisect import bisect_right
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from operator import itemgetter
+from types import MappingProxyType
 
 from msgspec.structs import replace
 
 from cluster.archive.erased import ErasedName, decode_erased, hash_of, parse_erased_name
 from cluster.archive.names import ERASED
-from cluster.ids import DocumentId, LogIndex, ShardId
+from cluster.errors import ArchiveDamaged
+from cluster.ids import DocumentId, LogIndex
 from cluster.raft.messages import Run
 from cluster.restore.catalog import Archive, sound
-from cluster.restore.past import Past, Stretch
+from cluster.restore.past import Lines, Past, Stretch
 from cluster.shard.apply.erasures import order_of
 from cluster.shard.apply.shelving import SHELVES
 from cluster.shard.model.entries import SPLIT_MARK, TIME_PRINCIPAL, Command, CommandKind, decode_entry, encode_entry
+from cluster.shardmap.hashing import key_hash
+from cluster.shardmap.map import Shard
 
+_NONE: Mapping[bytes, int] = MappingProxyType({})
 _NOTHING = Command(CommandKind.SEND, "", "", "", b"{}", TIME_PRINCIPAL, b"", 0, 0, b"")
 """Stands for a command that is left out, because the places of the others decide on their random numbers. No document has an
 empty name, so nothing comes of it."""
 
 
 class Erased:
-    """Documents that are left out. hashes: see `cluster.archive.erased`."""
+    """Documents that are left out.
 
-    def __init__(self, cluster: str, hashes: frozenset[bytes]) -> None:
+    lines: by the hash of each erased document (`cluster.archive.erased`), the newest line with an erasure that is not restored.
+    owners: the first key hash of each restored shard, in order, and the line in which it ends. A shard in a later line keeps
+    the document: a recovery has lost that erasure, and the cluster has gone on with the document.
+    histories: how many of the documents still existed, because only their history was erased.
+    """
+
+    def __init__(
+        self, cluster: str, lines: Mapping[bytes, int] = _NONE, owners: Sequence[tuple[int, int]] = (), histories: int = 0
+    ) -> None:
         self._cluster = cluster
-        self._hashes = hashes
+        self._lines = lines
+        self._owners = owners
+        self.histories = histories
 
     def __contains__(self, document: DocumentId) -> bool:
-        return bool(self._hashes) and hash_of(self._cluster, document) in self._hashes
+        line = self._lines.get(hash_of(self._cluster, document)) if self._lines else None
+        if line is None:
+            return False
+        return line >= self._owners[bisect_right(self._owners, key_hash(*document), key=itemgetter(0)) - 1][1]
 
     def __len__(self) -> int:
-        return len(self._hashes)
+        """An upper bound, because a note does not show which shard owns its document now."""
+        return len(self._lines)
 
     def without(self, run: Run) -> Run:
         """These entries without the commands of the documents."""
-        return replace(run, payloads=[self._without(payload) for payload in run.payloads]) if self._hashes else run
+        return replace(run, payloads=[self._without(payload) for payload in run.payloads]) if self._lines else run
 
     def _without(self, payload: bytes) -> bytes:
         if not payload or payload[0] == SPLIT_MARK:
@@ -50,36 +71,65 @@ class Erased:
         return encode_entry(replace(entry, commands=kept))
 
 
-def erased_later(archive: Archive, pasts: Mapping[ShardId, Past]) -> Erased:
+def erased_later(archive: Archive, lines: Lines, restored: Sequence[tuple[Shard, Past]]) -> Erased:
     """What was erased by commands that are not restored. The others erase it again when they are replayed.
 
-    Raises ArchiveDamaged if a note cannot be read: nobody knows then what must not come back.
+    restored: the shards in the order of their hashes. Raises ArchiveDamaged if a note cannot be read: it is unknown then what
+    must not come back.
     """
-    found = {name: parse_erased_name(name) for name in archive.names(ERASED)}
-    restored = {name for name, erased in found.items() if erased is not None and _is_restored(erased, pasts.get(erased.shard))}
-    # A survivor ships entries again, in its new line. So one erasure can have several notes, and only the first is restored.
-    places = {name: None if erased is None else erased._replace(line=0) for name, erased in found.items()}
-    later = {place for name, place in places.items() if name not in restored}
-    wanted = [name for name, place in places.items() if place in later]
-    notes = dict(sound(archive.each(wanted, lambda name, body: decode_erased(name, body, archive.cluster))))
-    replayed = {(places[name], hashed) for name, hashed in notes.items() if name in restored}
-    left_out = [hashed for name, hashed in notes.items() if (places[name], hashed) not in replayed]
-    return Erased(archive.cluster, frozenset(left_out))
+    pasts = {shard.shard: past for shard, past in restored}
+    oldest = min([past.lineage.line for past in pasts.values()], default=0)
+    later = lost_erasures(archive, lambda note: note.line < oldest or _is_restored(note, pasts.get(note.shard)))
+    newest = {hashed: note.line for note, hashed in sorted(later.items(), key=lambda each: each[0].line)}
+    whole = {hashed for note, hashed in later.items() if not _is_of_history(archive, _entries_with(lines, note), note)}
+    owners = [(shard.start, past.lineage.line) for shard, past in restored]
+    return Erased(archive.cluster, newest, owners, len(newest.keys() - whole))
 
 
 def last_history_erasure(archive: Archive, entries: Iterable[Stretch]) -> LogIndex | None:
     """The last of these entries that erased only the history of a document. A restore that ends before it must omit the whole
     document, although the document still exists. Raises ArchiveDamaged.
     """
+    stretches = list(entries)
     notes = [note for name in archive.names(ERASED) if (note := parse_erased_name(name)) is not None]
-    found = []
+    return max([note.entry for note in notes if _is_of_history(archive, stretches, note)], default=None)
+
+
+def lost_erasures(archive: Archive, is_kept: Callable[[ErasedName], bool]) -> dict[ErasedName, bytes]:
+    """The erasures of which no note is kept, each with the hash of its document. Raises ArchiveDamaged.
+
+    After a recovery a shard ships entries again, in its new line. They may be those of its parent. So one erasure can have
+    several notes, which share the entry, the offset and the hash.
+    """
+    named = {name: _note_of(name) for name in archive.names(ERASED)}
+    lost = {note for note in named.values() if not is_kept(note)}
+    places = {(note.entry, note.offset) for note in lost}
+    wanted = [name for name, note in named.items() if (note.entry, note.offset) in places]
+    read = sound(archive.each(wanted, lambda name, body: decode_erased(name, body, archive.cluster)))
+    hashes = {named[name]: hashed for name, hashed in read}
+    kept = {(note.entry, note.offset, hashed) for note, hashed in hashes.items() if note not in lost}
+    return {note: hashed for note, hashed in hashes.items() if (note.entry, note.offset, hashed) not in kept}
+
+
+def _note_of(name: str) -> ErasedName:
+    note = parse_erased_name(name)
+    if note is None:
+        raise ArchiveDamaged(f"{name} is no name that a node gives", object=name)
+    return note
+
+
+def _entries_with(lines: Lines, note: ErasedName) -> Sequence[Stretch]:
+    line = lines.get((note.shard, note.line))
+    return () if line is None else line.stretches
+
+
+def _is_of_history(archive: Archive, entries: Iterable[Stretch], note: ErasedName) -> bool:
+    """Whether an erasure is among these entries, and erased only a history. Raises ArchiveDamaged."""
     for stretch in entries:
-        for shard, line, index, offset in notes:
-            if (shard, line) == (stretch.shard, stretch.line) and stretch.first <= index <= stretch.last:
-                (run,) = archive.entries(stretch._replace(first=index, last=index))
-                if order_of(decode_entry(run.payloads[0]).commands[offset].payload).history:
-                    found.append(index)
-    return max(found, default=None)
+        if (stretch.shard, stretch.line) == (note.shard, note.line) and stretch.first <= note.entry <= stretch.last:
+            (run,) = archive.entries(stretch._replace(first=note.entry, last=note.entry))
+            return order_of(decode_entry(run.payloads[0]).commands[note.offset].payload).history
+    return False
 
 
 def _is_restored(erased: ErasedName, past: Past | None) -> bool:

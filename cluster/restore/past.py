@@ -323,7 +323,8 @@ def _walk_back(
         if begins is None:
             raise ArchiveDamaged(f"nothing of shard {shard} can be used", object=f"shard {shard}")
         until = LogIndex(begins - 1)
-        division = next((each for each in origins(divisions, owner, lineage) if each.at == until), None)
+        # A child that a recovery has loaded from its parent's past ships entries from before the split again.
+        division = next((each for each in origins(divisions, owner, lineage) if each.at >= until), None)
         if division is not None:
             owner, lineage, interval = division.shard, division.lineage, interval or division.interval
         elif is_inherited(lineage, until):

@@ -66,7 +66,7 @@ class Plan:
     """What is restored. decisions: of the lost cluster, with its own map. pasts: by shard, also of those that `shard_map`
     leaves out. erased: documents that are left out. files: whether the archive has large files.
 
-    newest_ms: the time of the newest restored command. left_out: what is omitted to end at a consistent cut. unverified: the
+    newest_ms: the time of the newest restored command. left_out: the archived commands that are omitted. unverified: the
     reasons why the cut may be inconsistent; empty if it is not.
     """
 
@@ -146,14 +146,15 @@ def planned(archive: Archive, catalog: Catalog, *, latest: bool = False) -> Plan
         raise ArchiveDamaged(missing.get(SYSTEM_SHARD, "the archive is empty"), object=f"shard {SYSTEM_SHARD}")
     system = replay_decisions(archive, pasts[SYSTEM_SHARD])
     arranged = partial(arrange, catalog, system)
-    ending = end_at_latest(arranged) if latest else end_at_cut(archive, catalog, arranged)
+    ending = (end_at_latest if latest else end_at_cut)(archive, catalog, arranged, system.decisions)
     shard_map, pasts = ending.layout.shard_map, ending.layout.pasts
     codes = system.bundles.keys() | archive.codes
     for code_hash in {deployed.code_hash for space in system.decisions.spaces for deployed in space.walked} - codes:
         raise ArchiveDamaged(f"{code_name(code_hash)} is missing", object=code_name(code_hash))
     decisions = replace(system.decisions, isolated=(newest or system.decisions).isolated)
+    restored = [(each, pasts[each.shard]) for each in ending.layout.shards]
     catalog.mapped = sorted([each.shard for each in shard_map.shards])
-    erased, files = erased_later(archive, pasts), any(True for _ in archive.names(FILES))
+    erased, files = erased_later(archive, catalog.lines, restored), any(True for _ in archive.names(FILES))
     newest_ms = catalog.newest_ms
     if ending.left_out:
         newest_ms = max([newest_restored_ms(archive, pasts[shard]) for shard in catalog.mapped])

@@ -6,12 +6,12 @@ entries, and not from the shard map.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId, Term
-from cluster.placement.surveys import ArchivedHistory
+from cluster.placement.surveys import ArchivedHistory, LoggedSplit
 from cluster.restore.catalog import Catalog
-from cluster.restore.past import Division, Past, earlier_pasts
+from cluster.restore.past import Division, Past, Stretch, earlier_pasts
 from cluster.shardmap.hashing import HASH_SPACE, Interval
 
 NEVER = LogIndex(1 << 62)
@@ -54,11 +54,14 @@ class ArchivedRanges:
             end = past.base.end.end if past.base.end.start <= start else start
         else:
             end = self._widest.get(past.entries[0].shard, start) if past.entries else start
-        for stretch in past.entries:
+        return min([end, *[each.at for each in self.splits_in(past.entries) if each.at > start]])
+
+    def splits_in(self, entries: Iterable[Stretch]) -> Iterator[LoggedSplit]:
+        """The splits among these entries."""
+        for stretch in entries:
             for each in self._splits.get((stretch.shard, stretch.line), ()):
-                if stretch.first <= each.at <= stretch.last and each.split.at > start:
-                    end = min(end, each.split.at)
-        return end
+                if stretch.first <= each.at <= stretch.last:
+                    yield LoggedSplit(each.split.at, each.at)
 
     def histories(self, shard: ShardId, newest: Past | None, *, earlier: bool) -> Iterator[tuple[ArchivedHistory, Past]]:
         """The complete histories of a shard, the newest first. earlier: include those that end before the newest one."""

@@ -2,26 +2,33 @@
 
 from __future__ import annotations
 
+import math
+from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from itertools import chain, pairwise
 
 from cluster.archive.bases import Records
+from cluster.archive.erased import ErasedName, parse_erased_name
+from cluster.archive.names import ERASED
 from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId, Term
-from cluster.placement.recovery_plan import Origin, ShardRecovery
+from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
 from cluster.placement.surveys import ArchivedHistory
 from cluster.raft.messages import Run
-from cluster.restore.catalog import Archive, read_catalog, sound
+from cluster.restore.catalog import Archive, Catalog, read_catalog, sound
+from cluster.restore.erased import lost_erasures
 from cluster.restore.past import Base, Past, Stretch, past_of
 from cluster.restore.sources import ArchivedRanges
-from cluster.shardmap.hashing import HASH_SPACE, key_hash
+from cluster.shard.model.entries import SPLIT_MARK, CommandKind, decode_entry
+from cluster.shardmap.hashing import HASH_SPACE, Interval, key_hash
 from cluster.storage.keys import document_of
 
 PORTION_BYTES = 1024 * 1024
 """Entries or records that are sent to a node at a time, unless a single one is larger."""
 _UNKNOWN_TERM = Term(1 << 62)
+_CREATIONS = (CommandKind.CREATE, CommandKind.FORK)
 
 
 class ArchiveSource:
@@ -35,22 +42,41 @@ class ArchiveSource:
         # A survivor that has been away, or a shard that has been idle, needs objects of older days.
         self._catalog = catalog = read_catalog(archive, whole=True)
         self.problems = catalog.problems
+        self._known = frozenset(starts)
         ends = dict(pairwise([*sorted(set(starts.values())), HASH_SPACE]))
-        ranges = ArchivedRanges(catalog, {shard: (start, ends[start]) for shard, start in starts.items()})
+        newest, _ = catalog.pasts()
+        known = {shard: (start, ends[start]) for shard, start in starts.items()}
+        ranges = ArchivedRanges(catalog, _widened(archive, catalog, known))
         self.histories: list[ArchivedHistory] = []
         for (shard, number), line in catalog.lines.items():
             there = line.chain(None)
             if shard in ranges.newest and there:
                 term, time_ms = _last_term(archive, line.bases, there[-1]), max(each.time_ms for each in there)
                 owned, first, last = ranges.newest[shard], there[0].first, there[-1].last
-                self.histories.append(ArchivedHistory(shard, *owned, number, first, term, last, time_ms, complete=False))
-        newest, _ = catalog.pasts()
+                history = ArchivedHistory(shard, *owned, number, first, term, last, time_ms, complete=False)
+                self.histories.append(replace(history, splits=tuple(ranges.splits_in(there))))
         self._pasts = {
             replace(history, last_term=_term_of(archive, past)): past
             for shard in ranges.newest
             for history, past in ranges.histories(shard, newest.get(shard), earlier=True)
         }
         self.histories += self._pasts
+
+    def lost_erasures(self, plan: RecoveryPlan) -> list[ErasedName]:
+        """The archived erasures that a plan does not keep, so that what they erased comes back. Raises Unavailable."""
+        orders = {each.shard: each for each in plan.shards if each.shard != SYSTEM_SHARD}
+        oldest = min([each.kept[0] for each in orders.values()], default=math.inf)
+
+        def is_kept(note: ErasedName) -> bool:
+            order = orders.get(note.shard)
+            if order is None:  # the shard has its quorum, or this recovery or an earlier one has lost its split
+                return note.shard in self._known or note.line < oldest
+            return order.origin is Origin.NOTHING or (note.line, order.start, note.entry) <= order.recency
+
+        try:
+            return list(lost_erasures(self.archive, is_kept))
+        except ArchiveDamaged:  # a damaged note must not prevent a recovery, and its name is enough for a warning
+            return [note for note in map(parse_erased_name, self.archive.names(ERASED)) if note and not is_kept(note)]
 
     def missing(self, order: ShardRecovery) -> Past | list[Stretch]:
         """What the source of a shard must be sent: the entries that continue its log, or else a whole past.
@@ -72,6 +98,27 @@ class ArchiveSource:
         sure = f"{order.source} is only sure of those up to {order.commit_index}"
         begins = f"the archive has the entries of shard {order.shard} from {there[0].first} on"
         raise ArchiveDamaged(f"{begins}, and {sure}", object=there[0].name)
+
+
+def _widened(archive: Archive, catalog: Catalog, known: Mapping[ShardId, Interval]) -> dict[ShardId, Interval]:
+    """The ranges that the shards have owned at some time. If the archive has neither a base nor the split of a shard, only the
+    documents that its log has created show that it was larger.
+    """
+    widened, ends = dict(known), sorted({end for _, end in known.values()})
+    for shard, (start, end) in known.items():
+        lines = catalog.lines.of(shard).values()
+        if shard != SYSTEM_SHARD and not any(line.bases for line in lines):
+            entries = [each for line in lines for part in line.chains()[:1] if part[0].first == 1 for each in part]
+            highest = max(_created_hashes(archive, entries), default=start)
+            widened[shard] = start, max(end, ends[bisect_right(ends, highest)])
+    return widened
+
+
+def _created_hashes(archive: Archive, entries: Iterable[Stretch]) -> Iterator[int]:
+    for run in chain.from_iterable(map(archive.entries, entries)):
+        for payload in run.payloads:
+            commands = decode_entry(payload).commands if payload and payload[0] != SPLIT_MARK else ()
+            yield from [key_hash(each.space, each.key) for each in commands if each.kind in _CREATIONS]
 
 
 def _term_of(archive: Archive, past: Past) -> Term:

@@ -5293,6 +5293,7 @@ class SurvivingReplica(_message.Message):
     SILENT_FIELD_NUMBER: _builtins.int
     HALTED_AT_FIELD_NUMBER: _builtins.int
     ELECTING_FIELD_NUMBER: _builtins.int
+    SPLITS_FIELD_NUMBER: _builtins.int
     shard_id: _builtins.int
     """The shard."""
     term: _builtins.int
@@ -5327,6 +5328,10 @@ class SurvivingReplica(_message.Message):
     def outgoing(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Those that voted before, while voters are being exchanged."""
 
+    @_builtins.property
+    def splits(self) -> _containers.RepeatedCompositeFieldContainer[Global___LoggedSplit]:
+        """The splits in its log that it has not applied. If the node has not read the whole log, the last one is at hash 0."""
+
     def __init__(
         self,
         *,
@@ -5345,14 +5350,41 @@ class SurvivingReplica(_message.Message):
         silent: _builtins.bool = ...,
         halted_at: _builtins.int = ...,
         electing: _builtins.bool = ...,
+        splits: _abc.Iterable[Global___LoggedSplit] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["commit_index", b"commit_index", "electing", b"electing", "end", b"end", "halted_at", b"halted_at", "highest_replica_id", b"highest_replica_id", "last_index", b"last_index", "last_term", b"last_term", "line", b"line", "outgoing", b"outgoing", "recovered", b"recovered", "shard_id", b"shard_id", "silent", b"silent", "term", b"term", "unwell", b"unwell", "voters", b"voters"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["commit_index", b"commit_index", "electing", b"electing", "end", b"end", "halted_at", b"halted_at", "highest_replica_id", b"highest_replica_id", "last_index", b"last_index", "last_term", b"last_term", "line", b"line", "outgoing", b"outgoing", "recovered", b"recovered", "shard_id", b"shard_id", "silent", b"silent", "splits", b"splits", "term", b"term", "unwell", b"unwell", "voters", b"voters"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___SurvivingReplica: _TypeAlias = SurvivingReplica  # noqa: Y015
+
+@_typing.final
+class LoggedSplit(_message.Message):
+    """A split in the log of a shard."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    AT_FIELD_NUMBER: _builtins.int
+    INDEX_FIELD_NUMBER: _builtins.int
+    at: _builtins.int
+    """The first key hash that leaves the shard."""
+    index: _builtins.int
+    """No later entry has commands for these hashes."""
+    def __init__(
+        self,
+        *,
+        at: _builtins.int = ...,
+        index: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["at", b"at", "index", b"index"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___LoggedSplit: _TypeAlias = LoggedSplit  # noqa: Y015
 
 @_typing.final
 class ShardHolders(_message.Message):

@@ -11,9 +11,11 @@ from cluster.pump.archiving.config import ArchiveConfig
 from cluster.raft.lineage import Lineage
 from cluster.restore.catalog import Archive
 from cluster.restore.erased import erased_later
-from cluster.restore.past import Past, Stretch
+from cluster.restore.past import Lines, Past, Stretch
 from cluster.restore.verify import verify
 from cluster.session.operations import Kind
+from cluster.shardmap.hashing import HASH_SPACE
+from cluster.shardmap.map import Shard
 from tests.pump.archiving.store import Store, started
 from tests.pump.tally import session_id
 from tests.pump.world import Client, World
@@ -22,6 +24,7 @@ from tests.restore.test_catalog import CLUSTER, Bucket
 from tests.restore.test_restore import recover_from_the_first
 
 ORDER = {"reason": "she asked for it", "history": False}
+WHOLE = Shard(ShardId(1), 0, HASH_SPACE, 1, ())
 
 
 def told(config: ArchiveConfig) -> tuple[World, Store, Client]:
@@ -87,7 +90,7 @@ def test_what_was_erased_before_a_recovery_can_be_used_again(ends: tuple[int, in
     bucket.objects[str(ErasedName(ShardId(1), 0, LogIndex(5), 0))] = encode_erased(CLUSTER, a)
     entries = [Stretch(LogIndex(1), LogIndex(3), "", ShardId(1), 0), Stretch(LogIndex(4), LogIndex(last), "", ShardId(1), line)]
     past = Past(None, entries, Lineage((LogIndex(6),) * line), LogIndex(last))
-    assert (a in erased_later(Archive(bucket, CLUSTER), {ShardId(1): past})) == is_left_out
+    assert (a in erased_later(Archive(bucket, CLUSTER), Lines(), [(WHOLE, past)])) == is_left_out
 
 
 def test_an_erasure_that_a_survivor_ships_again_is_no_later_one() -> None:
@@ -109,7 +112,7 @@ def test_another_erasure_at_the_same_place_of_a_later_line_counts() -> None:
     for line, document in enumerate(documents):
         bucket.objects[str(ErasedName(ShardId(1), line, LogIndex(5), 0))] = encode_erased(CLUSTER, document)
     past = Past(None, [Stretch(LogIndex(1), LogIndex(9), "", ShardId(1), 0)], Lineage(), LogIndex(9))
-    erased = erased_later(Archive(bucket, CLUSTER), {ShardId(1): past})
+    erased = erased_later(Archive(bucket, CLUSTER), Lines(), [(WHOLE, past)])
     assert [document in erased for document in documents] == [False, True]
 
 

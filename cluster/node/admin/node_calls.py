@@ -70,6 +70,7 @@ ADDED: Final = {
         "replicas.silent": 3,
         "replicas.halted_at": 3,
         "replicas.electing": 3,
+        "replicas.splits": 3,
     },
 }
 """Methods with fields of their answers that older releases do not know, and since when there are these. A dot stands before a

@@ -190,6 +190,7 @@ def _replica_row(replica: SurvivingReplica) -> Row:
         "silent": replica.silent,
         "halted_at": replica.halted_at,
         "electing": replica.electing,
+        "splits": [{"at": each.at, "index": each.index} for each in replica.splits],
     }
 
 

@@ -16,15 +16,25 @@ Invariant: no earlier replica has the new id, and this node takes no message to 
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Callable, Collection, Iterator
+from contextlib import suppress
 
 import msgspec
 
-from cluster.errors import InvalidRequest, NodeAlive, NoReplica, NothingSurvives, QuorumStands, StaleConfiguration
+from cluster.errors import (
+    InvalidRequest,
+    NodeAlive,
+    NoReplica,
+    NothingSurvives,
+    QuorumStands,
+    StaleConfiguration,
+    StorageDamaged,
+)
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.placement.recovery_plan import ShardRecovery
 from cluster.placement.recovery_sources import has_quorum
-from cluster.placement.surveys import Ceilings, ShardStart, Survey, SurvivingReplica
+from cluster.placement.surveys import Ceilings, LoggedSplit, ShardStart, Survey, SurvivingReplica
 from cluster.pump import node_metadata
 from cluster.pump.context import PumpContext
 from cluster.pump.outbox import Outbox
@@ -33,11 +43,13 @@ from cluster.pump.replicas.lost_logs import LostLogs
 from cluster.raft.configuration import encode, highest_of, single_survivor
 from cluster.raft.effects import Persist
 from cluster.raft.messages import Configuration, HardState, Run
-from cluster.shard.model.entries import SEMANTICS_MIN, SplitEntry, encode_split
+from cluster.shard.model.entries import SEMANTICS_MIN, SPLIT_MARK, SplitEntry, decode_split, encode_split
 from cluster.shard.replica import ShardReplica
 from cluster.shardmap.map import Split
 
 NOBODY = ReplicaId(0)
+UNAPPLIED_BYTES_MAX = 1024 * 1024
+"""A survey reads about this much of each log at most, because it blocks the event loop."""
 
 
 class QuorumRecovery:
@@ -77,12 +89,13 @@ class QuorumRecovery:
         decided = self._directory.decisions
         registered = {each.node: each for each in decided.nodes}
         removed = {node for node, known in registered.items() if not known.belongs}
+        members = [replica for _, replica in sorted(self._replicas.items()) if replica.raft.configuration.voters]
         return Survey(
             self._node,
             frozenset(node for node in lost if node in self._connected and node not in silent),
             frozenset(self._barred),
             lost & (registered.keys() | placed | self._barred | {self._node, *self._peers}),
-            tuple([surviving(replica) for _, replica in sorted(self._replicas.items()) if replica.raft.configuration.voters]),
+            tuple([dataclasses.replace(surviving(replica), splits=tuple(_unapplied_splits(replica))) for replica in members]),
             shard_map.version,
             {shard.shard: tuple([place.node for place in shard.replicas]) for shard in shard_map.shards},
             frozenset(removed.union(*[each.lost for each in decided.recoveries])),
@@ -219,6 +232,21 @@ def _cessions(order: ShardRecovery, configuration: Configuration, end: int) -> I
         first = configuration if each.creates else Configuration(())
         yield encode_split(SplitEntry(SEMANTICS_MIN, Split(order.shard, each.at, each.child), end, first))
         end = each.at
+
+
+def _unapplied_splits(replica: ShardReplica) -> Iterator[LoggedSplit]:
+    """See `SurvivingReplica.splits`."""
+    raft, (start, _) = replica.raft, replica.cache.interval
+    read, size = max(replica.applied, raft.snapshot.index), 0
+    with suppress(StorageDamaged):
+        while read < raft.last_index and size < UNAPPLIED_BYTES_MAX:
+            for run in raft.entries(LogIndex(read + 1), raft.last_index, UNAPPLIED_BYTES_MAX - size):
+                for index, payload in enumerate(run.payloads, run.first_index):
+                    if payload and payload[0] == SPLIT_MARK and (at := decode_split(payload).split.at) > start:
+                        yield LoggedSplit(at, LogIndex(index))
+                read, size = run.last_index, size + sum(map(len, run.payloads))
+    if read < raft.last_index:
+        yield LoggedSplit(0, read)
 
 
 def surviving(replica: ShardReplica) -> SurvivingReplica:

@@ -1,0 +1,62 @@
+"""Shards whose split the archive lacks. Their parents end earlier, so they contain entries that no archived log shows.
+
+A consistent restore undoes such a split, with two exceptions:
+
+- A recovery has continued both parent and child. The running cluster has then lost the same entries, and gone on without them.
+- The child has erased the history of a document. The parent's copy has that history, so the whole document would be omitted.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable, Iterator
+from itertools import pairwise
+
+from cluster.ids import LogIndex, ShardId
+from cluster.raft.lineage import Lineage
+from cluster.restore.catalog import Archive, Catalog
+from cluster.restore.erased import last_history_erasure
+from cluster.restore.layout import Layout
+from cluster.restore.past import Stretch
+from cluster.shardmap.recoveries import Recovery
+
+Forks = Container[tuple[ShardId, LogIndex]]
+"""The shards that were recovered, each with the entry at which its new line began."""
+
+
+def recorded_forks(recoveries: Iterable[Recovery]) -> Forks:
+    """The forks of these recoveries."""
+    return {(row.shard, LogIndex(row.last_index + 1)) for recovery in recoveries for row in recovery.shards}
+
+
+def orphans_of(archive: Archive, catalog: Catalog, layout: Layout, forks: Forks) -> tuple[set[ShardId], set[ShardId]]:
+    """The shards whose splits are to be undone, and those that an erasure needs. Raises ArchiveDamaged."""
+    undone: set[ShardId] = set()
+    needed: set[ShardId] = set()
+    for parent, child in pairwise(layout.shards):
+        if layout.sources[parent.shard].end < child.end or child.shard in catalog.divisions or parent.shard in undone:
+            continue
+        lineages = layout.pasts[parent.shard].lineage, layout.pasts[child.shard].lineage
+        if (parent.shard, lineages[0].fork) in forks and _existed_at_recovery(child.shard, *lineages, forks):
+            continue
+        has_erased = last_history_erasure(archive, _entries_since_split(catalog, layout, child.shard)) is not None
+        (needed if has_erased else undone).add(child.shard)
+    return undone, needed
+
+
+def _existed_at_recovery(child: ShardId, parent: Lineage, own: Lineage, forks: Forks) -> bool:
+    """Whether a child is older than the present line of its parent. A younger one has inherited that line."""
+    fork = dict(zip(own.numbers, own.forks, strict=True)).get(parent.line)
+    return fork is None or (child, fork) in forks
+
+
+def _entries_since_split(catalog: Catalog, layout: Layout, orphan: ShardId) -> Iterator[Stretch]:
+    """The restored entries of a shard and its descendants, including those that a base contains."""
+    family = {orphan}
+    for each in layout.shards:  # a parent has lower hashes than its children
+        if each.shard == orphan or any(division.shard in family for division in catalog.divisions.get(each.shard, ())):
+            family.add(each.shard)
+            past = layout.pasts[each.shard]
+            for number, line in catalog.lines.of(each.shard).items():
+                for stretch in line.stretches:
+                    if stretch.first <= past.last and past.lineage.includes(number, stretch.first):
+                        yield stretch._replace(last=min(stretch.last, past.last))
