@@ -9,7 +9,7 @@ from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from chaos.sim.disasters import archive_episodes
+from chaos.sim.disasters import archive_episodes, split_episodes
 from chaos.sim.disasters.plan import BACKLOG_BYTES, BACKLOG_COMMANDS
 from cluster.archive.names import BASES
 from cluster.errors import QuorumStands
@@ -286,6 +286,17 @@ async def payment_in_flight(stage: Stage) -> None:
     await stage.traffic.send(payer, "pay", stage.traffic.next_number(), payee=payee)
     await stage.ship()
     stage.destroy_all()
+
+
+# -- splits that the archive has in part -------------------------------------------------------------------------------------
+
+_episode(archive=PROMPT)(split_episodes.erasure_after_unarchived_split)
+_episode(archive=PROMPT)(split_episodes.unannounced_shard)
+_episode(nodes=4, archive=PROMPT)(split_episodes.parent_recovered_narrower)
+_episode(archive=PROMPT, uses_archive=False)(split_episodes.erasure_in_abandoned_child)
+_episode(nodes=5, archive=PROMPT)(split_episodes.erasure_shipped_by_child)
+_episode(nodes=5, archive=PROMPT)(split_episodes.parent_without_base)
+_episode(archive=PROMPT)(split_episodes.split_in_continued_log)
 
 
 # -- the archive -------------------------------------------------------------------------------------------------------------

@@ -58,6 +58,11 @@ class Stage:
 
         await asyncio.gather(*map(write_to, keys))
 
+    async def erase_history(self, key: str) -> None:
+        """Erase the history of a document. The document stays."""
+        while (await self.traffic.erase_history(key)).failure is not None:  # noqa: ASYNC110
+            await asyncio.sleep(LOOK_S)
+
     def expect_no_loss(self) -> None:
         """A copy will survive of every command that has been acknowledged, so even an announced loss of one is a violation."""
         self.world.journals.preserved_ms = self.world.now_ms

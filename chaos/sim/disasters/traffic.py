@@ -97,6 +97,11 @@ class Traffic:
             self._world.journals.read(key, reply, began_ms)
         return reply
 
+    async def erase_history(self, key: str) -> Reply:
+        """Erase the history of a document."""
+        payload = msgspec.json.encode({"reason": "a simulated request", "history": True})
+        return await self._call(Operation(0, Kind.ERASE, SPACE, key, str(OPERATOR), "", payload))
+
     async def deploy(self) -> Reply:
         """Deploy the journal with a changed file, so that it is another bundle."""
         self._deployments += 1

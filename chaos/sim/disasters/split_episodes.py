@@ -1,0 +1,182 @@
+"""Episodes in which the archive lacks one side of a split. `chaos.sim.disasters.episodes` gives each its cluster.
+
+The checkers accept every loss that a restore announces. So some of these scripts also check the plan of a restore themselves.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import TYPE_CHECKING
+
+from chaos.checkers.violation import Violation
+from chaos.sim.disasters.strikes import until
+from cluster.archive.names import BASES, LOGS, parse_base_name
+from cluster.errors import ArchiveDamaged, InvalidRequest
+from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
+from cluster.restore.restore import Plan, plan_restore
+from cluster.shardmap.hashing import HASH_SPACE
+
+if TYPE_CHECKING:
+    from chaos.sim.disasters.stage import Stage
+
+N1, N2, N3, N4, N5 = (NodeId(f"n{number}") for number in range(1, 6))
+PARENT = ShardId(1)
+MIDDLE = HASH_SPACE // 2
+
+
+async def erasure_after_unarchived_split(stage: Stage) -> None:
+    """All is destroyed when the archive has the erasure of a history in a child, but not the split."""
+    child = await _split_unarchived(stage, system=N3)
+    await _base_of(stage, child)
+    await stage.erase_history(stage.key_in(child))
+    await stage.ship()
+    stage.destroy_all()
+
+
+async def unannounced_shard(stage: Stage) -> None:
+    """All is destroyed when the archive has commands of a child, but neither the split nor the system shard's news of it."""
+    child = await _split_unarchived(stage, system=N2)
+    await stage.write([stage.key_in(child)])
+    await stage.ship()
+    plan = _restore_plan(stage)
+    if child not in [each.shard for each in plan.others] + [each.shard for each in plan.left_out]:
+        raise Violation("losses", f"a restore omits the archived commands of shard {child}, and does not say so")
+    stage.destroy_all()
+
+
+async def parent_recovered_narrower(stage: Stage) -> None:
+    """A recovery loads a parent from before a split, and its child. All is destroyed before the parent has a new base."""
+    await stage.move(PARENT, N1, N4)
+    child = await _split_unarchived(stage, system=N3)
+    await _base_of(stage, child)
+    await stage.ship()
+    stage.destroy(N2, N3, N4)
+    stage.stall_uploads(N1, *stage.world.names[4:], prefix=BASES)
+    await stage.recover()
+    await stage.write()
+    await stage.ship()
+    if child not in [each.shard for each in _restore_plan(stage).others]:
+        raise Violation("losses", f"a restore undoes shard {child}, with which a recovery has continued")
+    stage.destroy_all()
+
+
+async def erasure_in_abandoned_child(stage: Stage) -> None:
+    """A recovery abandons a child that has erased a history and has no base. Then the parent's old line expires."""
+    await _elect(stage, system=N2)
+    stage.partition(N1)
+    stage.stall_uploads(N2, N3, prefix=BASES)
+    child = await stage.split(PARENT, MIDDLE)
+    await stage.elect(child, N3)
+    await stage.erase_history(stage.key_in(child))
+    await stage.ship()
+    stage.destroy(N2, N3)
+    await stage.recover()
+    stage.world.archives.exchanged(emptied=False)  # it must be reported complete again
+    await stage.complete_archive()
+    for path in stage.archived_logs(N2):
+        del stage.world.stores.bucket.objects[path]
+    stage.destroy_all()
+
+
+async def erasure_shipped_by_child(stage: Stage) -> None:
+    """A child that a recovery has loaded from its parent's past ships the parent's erasure again."""
+    await _elect(stage, system=N2)
+    await stage.erase_history(stage.key_in(PARENT))
+    await stage.write()
+    await stage.ship()
+    at_ms = stage.world.true_wall_ms
+    await stage.ship()
+    await _lose_child(stage)
+    await stage.recover()
+    await stage.write()
+    await stage.ship()
+    if len(_restore_plan(stage, at_ms).erased):
+        raise Violation("losses", "a restore to a moment after an erasure of a history omits the document")
+
+
+async def parent_without_base(stage: Stage) -> None:
+    """The only copy of a lost child is in the archived log of its parent, which has no base and ends before the split."""
+    await _elect(stage, system=N2)
+    stage.expect_no_loss()
+    await stage.ship()
+    stage.stall_uploads(*stage.world.names)
+    await _lose_child(stage)
+    _delete_bases(stage)
+    await stage.recover()
+    stage.resume_uploads(*stage.world.names)
+
+
+async def split_in_continued_log(stage: Stage) -> None:
+    """The archive continues a survivor's log beyond a split, and lacks the child's commands at the same indexes."""
+    await _elect(stage, system=N2)
+    outdated = [path for name in (N1, N2, N3) for path in stage.archived_logs(name)]
+    await stage.write()
+    await stage.ship()
+    stage.partition(N1)
+    stage.stall_uploads(N2, prefix=BASES)
+    stage.stall_uploads(N3, prefix=LOGS)
+    child = await stage.split(PARENT, MIDDLE)
+    await stage.elect(child, N3)
+    await stage.write([stage.key_in(child)])
+    await stage.write([stage.key_in(PARENT)], times=8)
+    await stage.ship()
+    stage.destroy(N2, N3)
+    _delete_bases(stage)
+    for path in outdated:
+        del stage.world.stores.bucket.objects[path]
+    await stage.recover()
+
+
+async def _elect(stage: Stage, system: NodeId) -> None:
+    """N2 leads the parent, and the archive has all documents."""
+    await stage.elect(PARENT, N2)
+    await stage.elect(SYSTEM_SHARD, system)
+    await stage.write()
+    await stage.complete_archive()
+    await stage.ship()
+
+
+async def _split_unarchived(stage: Stage, system: NodeId) -> ShardId:
+    """Split the parent while the uploads of its leader hang. N3 leads the child, and ships its entries."""
+    await _elect(stage, system)
+    stage.stall_uploads(N2)
+    child = await stage.split(PARENT, MIDDLE)
+    await stage.elect(child, N3)
+    return child
+
+
+async def _lose_child(stage: Stage) -> None:
+    """Split the parent, and destroy all replicas of the child before it has archived anything. The parent keeps its quorum."""
+    await stage.elect(PARENT, N3)
+    stage.stall_uploads(N3)
+    child = await stage.split(PARENT, MIDDLE)
+    await stage.move(child, N1, N4)
+    await stage.move(child, N2, N5)
+    stage.destroy(N3, N4, N5)
+
+
+async def _base_of(stage: Stage, shard: ShardId) -> None:
+    """Wait until the archive has a complete base of a shard."""
+    objects = stage.world.stores.bucket.objects
+
+    def is_end(name: str) -> bool:
+        base = parse_base_name(name)
+        return base is not None and (base.shard, base.end) == (shard, name)
+
+    await until(lambda: any(is_end(path.partition("/")[2]) for path in objects))
+
+
+def _delete_bases(stage: Stage) -> None:
+    """Leave the archive as if only the system shard had stored a base so far."""
+    objects = stage.world.stores.bucket.objects
+    for path in list(objects):
+        if (base := parse_base_name(path.partition("/")[2])) is not None and base.shard != SYSTEM_SHARD:
+            del objects[path]
+
+
+def _restore_plan(stage: Stage, at_ms: float = math.inf) -> Plan:
+    world = stage.world
+    try:
+        return plan_restore(world.stores.archive_of(world.machines.cluster), at_ms)
+    except (ArchiveDamaged, InvalidRequest) as error:
+        raise Violation("archives", f"the archive was complete, and cannot be restored: {error.message}") from error
