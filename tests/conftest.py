@@ -31,13 +31,14 @@ _WAIT = (
     "manual",
     "cli",
     "web",
+    "harness",
+    "node",
     "transport",
     "simulate",
     "storage",
     "upgrade",
     "foreign",
     "stubs",
-    "node",
 )
 WAIT = tuple(f"tests/{name}" for name in _WAIT)
 """Suites that mostly wait for processes, sockets and disks, the longest first. Some of their files take half a minute."""
