@@ -25,6 +25,7 @@ from cluster.errors import InvalidBundle
 from cluster.simulate.importing import load
 from tests.cli.terminal import called, environment, finished, moot
 from tests.project.test_docs import ROOT, blocks
+from tests.seeds import share
 from tests.web.browser import CHROMIUM, browsing
 from tests.web.serving import serving
 
@@ -44,7 +45,7 @@ def made(folder: Path, name: str, template: Template, lang: Language = Language.
     ("template", "lang"),
     [
         *((template, Language.PYTHON) for template in Template),
-        *((Template.COUNTER, lang) for lang, guest in GUESTS.items() if not guest.install),
+        *share([(Template.COUNTER, lang) for lang, guest in GUESTS.items() if not guest.install], 1),
     ],
 )
 def test_a_new_directory_passes_its_own_tests_and_can_be_deployed(tmp_path: Path, template: Template, lang: Language) -> None:

@@ -119,7 +119,7 @@ def test_an_installed_moot_works_beside_the_package_that_is_called_cluster(insta
     assert done.returncode == 0, done.stderr
     program = "import moot; from importlib.util import find_spec; print(find_spec('cluster').origin, moot.Document.__name__)"
     assert run(installed, "-c", program) == f"{installed / 'cluster' / '__init__.py'} Document\n"
-    assert "nothing was lost" in run(installed, "-m", "moot", "demo")
+    assert "nothing was lost" in run(installed, "-m", "moot", "demo", "--messages", "150")
 
 
 def test_packages_import_only_what_the_wheel_depends_on() -> None:

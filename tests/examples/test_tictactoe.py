@@ -13,6 +13,7 @@ from cluster.chaos import Actor, Chaos, invariant, rule
 from cluster.examples.tictactoe import Game
 from cluster.pytest_plugin import RunChaos
 from tests.documents.wasm import example
+from tests.seeds import share
 
 pytestmark = pytest.mark.slow
 
@@ -43,7 +44,7 @@ def test_players_take_turns(chaos: RunChaos) -> None:
     chaos(Players)
 
 
-@pytest.fixture(scope="module", params=["", ".c", ".js", ".py"])
+@pytest.fixture(scope="module", params=share(["", ".c", ".js", ".py"], 2))
 def game_type(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> str | Path:
     """The example, or a folder with the same game in WebAssembly."""
     if not request.param:

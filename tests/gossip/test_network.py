@@ -15,6 +15,7 @@ from cluster.gossip.effects import Datagram, Leave, Removed
 from cluster.gossip.messages import Ping, State
 from tests.gossip.cores import dead, node
 from tests.gossip.cores import packet as packet_of
+from tests.seeds import share
 
 pytestmark = pytest.mark.slow
 
@@ -53,7 +54,7 @@ def test_several_crashes_at_once_are_all_detected_under_loss(count: int) -> None
     assert {subject for _, _, subject in network.deaths()} == set(map(node, crashed))
 
 
-@pytest.mark.parametrize("count", [3, 5, 10, 30])
+@pytest.mark.parametrize("count", share([3, 10, 5, 30], 2))
 @pytest.mark.parametrize("streams", [True, False], ids=["with streams", "datagrams only"])
 def test_nobody_dies_falsely_at_ten_percent_loss(count: int, streams: bool) -> None:
     """Trap 24: probes without dissemination give false deaths although unit fixtures pass. Test on a lossy cluster."""

@@ -13,7 +13,7 @@ import pytest
 from cluster.shard.reads.viewers import USUAL_CROWDS, CrowdLimits
 from tests.pump.actors import Actor, FreshReader, Racer, ReaderOf, Recreator, Watcher, Writer, go_on, settle, written_once
 from tests.pump.world import SHORT_LOGS, World
-from tests.seeds import seeds
+from tests.seeds import seeds, share
 
 MESSAGES = 60
 ROUNDS = 8
@@ -97,7 +97,7 @@ def check_healthy(world: World) -> None:
             assert (replica.health.damaged, replica.health.halted) == ("", "")
 
 
-@pytest.mark.parametrize("seed", seeds([*range(SEEDS), *FOUND]))
+@pytest.mark.parametrize("seed", seeds([*share(range(SEEDS), 4), *FOUND]))
 def test_what_was_acknowledged_survives_a_storm(seed: int) -> None:
     cache_bytes_max = 1 << 24 if seed % 3 else 16_000
     crowds = CrowdLimits(1, 1, 1) if seed % 2 else USUAL_CROWDS

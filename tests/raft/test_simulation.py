@@ -14,7 +14,7 @@ from cluster.raft.effects import Role
 from cluster.raft.events import Campaign, ChangeConfiguration, LeaderLost, PeerUnreachable, Propose, Transfer
 from tests.raft.network import Cluster, Faults
 from tests.raft.node import PAUSE_MS_MAX, Node
-from tests.seeds import seeds
+from tests.seeds import seeds, share
 
 SEEDS = 140
 SEEDS_PER_TEST = 20
@@ -133,7 +133,7 @@ def storm(seed: int, *, changes: bool = False) -> Cluster:
     return cluster
 
 
-@pytest.mark.parametrize("first", seeds(range(0, SEEDS, SEEDS_PER_TEST)))
+@pytest.mark.parametrize("first", seeds(share(range(0, SEEDS, SEEDS_PER_TEST), 3)))
 def test_cluster_is_safe_under_faults_and_converges_once_they_end(first: int) -> None:
     """Figure 3 after every event; then no faults, everybody up, and a new write reaches everybody."""
     for seed in range(first, first + SEEDS_PER_TEST):

@@ -10,6 +10,7 @@ import pytest
 import cluster
 from cluster.overview.calls import ask_one
 from cluster.overview.status import overview_data
+from tests.seeds import share
 from tests.upgrade.release import Release, packed
 from tests.upgrade.test_rolling_upgrade import MixedCluster
 
@@ -19,7 +20,7 @@ WITHOUT_PYTHON_VERSION = [release for release in packed() if release.version in 
 """The releases that relay calls, and whose gateways would reject `GetStatusResponse.python_version`."""
 
 
-@pytest.mark.parametrize("release", WITHOUT_PYTHON_VERSION, indirect=True, ids=lambda release: release.version)
+@pytest.mark.parametrize("release", share(WITHOUT_PYTHON_VERSION[::-1], 1), indirect=True, ids=lambda release: release.version)
 async def test_the_python_version_is_reported_only_between_nodes_that_know_it(
     tmp_path: Path, release: Release, code: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

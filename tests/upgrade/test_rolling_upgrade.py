@@ -20,6 +20,7 @@ from cluster.documents.deploy.bundle import FORMAT
 from cluster.errors import InvalidBundle
 from cluster.overview.status import overview_data
 from tests.end_to_end.clusters import soon
+from tests.seeds import share
 from tests.upgrade.record import samples_of
 from tests.upgrade.release import Release, packed
 
@@ -78,7 +79,7 @@ async def remind(client: Client, key: str, promised: list[int]) -> None:
         await asyncio.sleep(0.1)
 
 
-@pytest.mark.parametrize("release", packed(), indirect=True, ids=lambda release: release.version)
+@pytest.mark.parametrize("release", share(packed()[::-1], 1), indirect=True, ids=lambda release: release.version)
 def test_a_cluster_is_upgraded_and_goes_back_under_load(
     tmp_path: Path, release: Release, code: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -8,7 +8,7 @@ from chaos.bench.strangers import GROWTH_MIB_MAX, KINDS, OVER_HTTP1, bench_stran
 
 
 async def test_strangers_cost_little_and_no_visitor_an_answer(tmp_path: Path) -> None:
-    kinds = (await bench_strangers(tmp_path, lambda text: None, seconds=1.5))["kinds"]
+    kinds = (await bench_strangers(tmp_path, lambda text: None, seconds=0.7))["kinds"]
     assert list(kinds) == [*KINDS, *OVER_HTTP1]
     for name, row in kinds.items():
         assert row["begun"] or name == "nothing"

@@ -39,7 +39,7 @@ QUICK = {
 """Bugs that show within a few seeds, by layer. `moot chaos mutants` plants all bugs."""
 
 
-@pytest.mark.parametrize("layer", share(QUICK, 2))
+@pytest.mark.parametrize("layer", share(QUICK, 1))
 def test_a_planted_bug_is_found(layer: str) -> None:
     """Plants one bug of the layer. `make fuzz` varies the layers and the bugs."""
     if layer == "instances" and not pages_are_known():

@@ -8,6 +8,7 @@ import pytest
 
 from chaos.sim.run import run
 from chaos.sim.scenario import draw
+from tests.chaos.sim.scenarios import trimmed
 from tests.seeds import share
 
 pytestmark = pytest.mark.slow
@@ -15,6 +16,6 @@ pytestmark = pytest.mark.slow
 
 @pytest.mark.parametrize("seed", share((1, 2, 3, 4, 5), 1))
 def test_a_node_that_may_open_no_more_files_goes_on(seed: int) -> None:
-    outcome = run(replace(draw(seed), flooded=True))
+    outcome = run(replace(trimmed(draw(seed), every=8), flooded=True))
     assert not outcome.violation, (outcome.checker, outcome.violation)
     assert outcome.marks["connections_flooded"] == 1

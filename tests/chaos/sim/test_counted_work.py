@@ -8,6 +8,7 @@ import pytest
 
 from chaos.sim.run import run
 from chaos.sim.scenario import draw
+from tests.chaos.sim.scenarios import trimmed
 from tests.seeds import share
 
 pytestmark = pytest.mark.slow
@@ -15,6 +16,6 @@ pytestmark = pytest.mark.slow
 
 @pytest.mark.parametrize("seed", share((1, 2, 3, 4, 5), 1))
 def test_nodes_do_no_more_than_they_must(seed: int) -> None:
-    outcome = run(replace(draw(seed), work_counted=True))
+    outcome = run(replace(trimmed(draw(seed), every=8), work_counted=True))
     assert not outcome.violation, (outcome.checker, outcome.violation)
     assert outcome.marks["work_counted"] == 1

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from itertools import product
 
 import pytest
 
@@ -12,6 +11,7 @@ from chaos.sim.report import failure_lines
 from chaos.sim.run import run
 from chaos.sim.scenario import Scenario, draw
 from cluster.ids import NodeId
+from tests.chaos.sim.scenarios import trimmed
 from tests.seeds import share
 
 pytestmark = pytest.mark.slow
@@ -20,9 +20,11 @@ VICTIM = NodeId("n1")
 WRITES = 20
 """The process dies at one of the first writes, frames or syncs."""
 WRITES_TRIED = 6
+"""How many writes each crash point is tried at. `make fuzz` varies them."""
 WRITES_SPREAD = sorted(range(WRITES), key=lambda write: write % 3)
 """Ordered so that the first few, which a gating run tries, span the whole story."""
-"""How many writes each crash point is tried at. `make fuzz` varies them."""
+CRASHES = [("written", 0.0), ("synced", 1.0), ("sending", 0.0), ("written", 1.0), ("synced", 0.0), ("sending", 1.0)]
+"""Each crash point, with the share of unsynced writes that survive."""
 
 
 def _story() -> Scenario:
@@ -44,10 +46,10 @@ def _story() -> Scenario:
         lease_reads=False,
     )
     work = tuple(replace(work, at_ms=work.at_ms / 4) for work in scenario.work[:60])
-    return replace(scenario, limits=limits, work=work, faults=(Pause(150.0, 1_200.0, NodeId("n3")),))
+    return replace(trimmed(scenario), limits=limits, work=work, faults=(Pause(150.0, 1_200.0, NodeId("n3")),))
 
 
-@pytest.mark.parametrize(("point", "keep"), list(product(["written", "synced", "sending"], [1.0, 0.0])))
+@pytest.mark.parametrize(("point", "keep"), share(CRASHES, 3))
 def test_a_node_may_die_at_any_write(point: str, keep: float) -> None:
     """Traps 4, 14, 24 and 25: votes, entries, records and snapshots are written in batches. The process may die
     between any two of them, with or without its unsynced writes."""

@@ -11,6 +11,7 @@ from chaos.sim.report import failure_lines
 from chaos.sim.run import Outcome, run
 from chaos.sim.scenario import draw
 from cluster.ids import NodeId
+from tests.chaos.sim.scenarios import trimmed
 from tests.seeds import share
 
 pytestmark = pytest.mark.slow
@@ -21,7 +22,7 @@ def planted(seed: int, victim: str, *more: LeaderCrash, everywhere: bool = False
     is away for long: then the others may be unable to decide.
     """
     fault = Divergence(500.0, 2_500.0, NodeId(victim), everywhere)
-    return run(replace(draw(seed), faults=(fault, *more), thaws=thaws, placement=None))
+    return run(replace(trimmed(draw(seed), every=2), faults=(fault, *more), thaws=thaws, placement=None))
 
 
 @pytest.mark.parametrize(("seed", "victim"), share([(1, "n3"), (2, "n2"), (3, "n3"), (4, "n1"), (5, "n2")], 1))

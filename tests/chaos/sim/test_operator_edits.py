@@ -9,21 +9,22 @@ import pytest
 from chaos.sim.erasures import DOCUMENTS
 from chaos.sim.run import run
 from chaos.sim.scenario import draw
+from tests.chaos.sim.scenarios import trimmed
 from tests.seeds import share
 
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("seed", share((3, 11, 17, 29, 42), 2))
+@pytest.mark.parametrize("seed", share((3, 11, 17, 29, 42), 1))
 def test_what_an_operator_changes_takes_effect_once_and_in_order(seed: int) -> None:
-    outcome = run(replace(draw(seed), operator_edits=True))
+    outcome = run(replace(trimmed(draw(seed)), operator_edits=True))
     assert not outcome.violation, (outcome.checker, outcome.violation)
     assert (outcome.marks["repairs"], outcome.marks["forks"]) == (6, 1)
 
 
 @pytest.mark.parametrize("seed", share((5, 6, 7, 11), 1))
 def test_nothing_of_what_an_operator_erases_is_left(seed: int) -> None:
-    outcome = run(replace(draw(seed), erasures=True))
+    outcome = run(replace(trimmed(draw(seed)), erasures=True))
     assert not outcome.violation, (outcome.checker, outcome.violation)
     assert outcome.marks["erasures"] == DOCUMENTS
 

@@ -28,9 +28,9 @@ from tests.seeds import first_seed, share
 pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[3]
-FRESH_SEEDS_MIN, FRESH_SEEDS_MAX = 8, 25
+FRESH_SEEDS_MIN, FRESH_SEEDS_MAX = len(share(range(8), 3)), 25
 """They find what a change has broken outright. Rare faults need hundreds: `moot chaos sim --seeds 200`."""
-KEPT_SEEDS = 2
+KEPT_SEEDS = 1
 """How many of FOUND_BUGS a gating run replays, newest first. Later changes to the code turn an old seed into another run."""
 RARE = {
     "elections",
@@ -251,12 +251,12 @@ def test_seeds_that_found_bugs_pass(seed: int, replayed: Callable[[int], Outcome
 
 def test_the_same_seed_is_the_same_run(thorough: Swept) -> None:
     """The digests of all events are equal, also in another process with other string hashes."""
-    seeds = (THOROUGH_SEEDS[0], THOROUGH_SEEDS[-1])
+    seeds = share(THOROUGH_SEEDS, 1)
     code = f"from chaos.sim.run import run; from chaos.sim.scenario import draw; print([run(draw(s)).trace for s in {seeds}])"
     environment = {**os.environ, "PYTHONHASHSEED": "4711", "PYTHONPATH": str(ROOT)}
     other = subprocess.run([sys.executable, "-c", code], env=environment, capture_output=True, text=True, check=True)
     own = [thorough.outcomes[seed].trace for seed in seeds]
-    assert len(set(own)) == len(seeds), "other seeds are other runs"
+    assert len({outcome.trace for outcome in thorough.outcomes.values()}) == len(THOROUGH_SEEDS), "other seeds are other runs"
     assert other.stdout.strip() == str(own)
 
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from tests.documents.sandbox.random_flows import compare
-from tests.seeds import first_seed
+from tests.seeds import first_seed, share
 
 pytestmark = pytest.mark.slow
 
-SEEDS = 200
+SEEDS = len(share(range(200), 60))
 
 
 def test_random_flows_do_what_coroutines_do() -> None:

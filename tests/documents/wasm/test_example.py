@@ -42,7 +42,7 @@ def in_python(tmp_path_factory: pytest.TempPathFactory) -> bytes:
 
 @pytest.fixture(scope="module")
 def in_javascript(tmp_path_factory: pytest.TempPathFactory) -> bytes:
-    return example.built(tmp_path_factory.mktemp("library"), example.HERE / "library.js")
+    return example.built(tmp_path_factory.mktemp("library"), example.HERE / "library.js", joined=False)
 
 
 @pytest.fixture(scope="module", params=["library.c", "library.ts", "library.rs", "in_javascript", "in_python"])

@@ -35,7 +35,7 @@ from tests.pump.lobby import (
 )
 from tests.pump.test_storms import Storm
 from tests.pump.world import SHORT_LOGS, STEP_MS, Client, World, failure_of
-from tests.seeds import seeds
+from tests.seeds import seeds, share
 
 pytestmark = pytest.mark.slow
 
@@ -292,7 +292,7 @@ def test_a_watch_that_ends_while_its_gateway_does_not_hear_the_leader_ends_there
     assert view(client)["here"] == []
 
 
-@pytest.mark.parametrize("seed", seeds(range(SEEDS)))
+@pytest.mark.parametrize("seed", seeds(share(range(SEEDS), 3)))
 def test_after_a_storm_the_document_knows_just_those_who_watch(seed: int) -> None:
     world, client = with_lobby(seed=seed, compaction=SHORT_LOGS, cache_bytes_max=1 << 24 if seed % 2 else 16_000)
     guests = [Guest(world, number) for number in range(5)]

@@ -20,7 +20,7 @@ from cluster.session.operations import Kind, Operation, Reply
 from cluster.shard.reads import fanout, reader
 from cluster.shard.reads.viewers import USUAL_CROWDS, CrowdLimits
 from tests.pump.world import Client, SimulatedNode, World, tallies
-from tests.seeds import tiered
+from tests.seeds import share
 
 pytestmark = pytest.mark.slow
 
@@ -51,7 +51,7 @@ def check_order(client: Client, *, moved: bool) -> None:
 
 @pytest.mark.parametrize("moved", [False, True])
 @pytest.mark.parametrize("crowds", [USUAL_CROWDS, CrowdLimits(2, 1, 1), CrowdLimits(1, 1, 500)])
-@pytest.mark.parametrize("seed", tiered(range(3)))
+@pytest.mark.parametrize("seed", share(range(3), 1))
 def test_each_client_sees_what_it_is_answered(
     seed: int, crowds: CrowdLimits, moved: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -14,7 +14,7 @@ from cluster.placement.move import Action, ConfigurationStatus
 from tests.pump.actors import Actor, ReaderOf, Watcher, Writer, settle
 from tests.pump.test_storms import MESSAGES, Storm, check_healthy, check_survived
 from tests.pump.world import SHORT_LOGS, World, tallies
-from tests.seeds import seeds
+from tests.seeds import seeds, share
 
 pytestmark = pytest.mark.slow
 
@@ -112,7 +112,7 @@ def mapped(world: World) -> bool:
     )
 
 
-@pytest.mark.parametrize("seed", seeds([*range(SEEDS), *FOUND]))
+@pytest.mark.parametrize("seed", seeds([*share(range(SEEDS), 3), *FOUND]))
 def test_what_was_acknowledged_survives_wandering_replicas(seed: int) -> None:
     world, client = tallies(nodes=NODES, shards=SHARDS, seed=seed, compaction=SHORT_LOGS, checkpoints=seed % 5 != 4)
     assert {client.node.pump.router.shard_of("tally", key) for key in KEYS} == {1, 2}

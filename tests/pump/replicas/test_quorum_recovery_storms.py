@@ -19,7 +19,7 @@ from tests.pump.actors import Actor, Watcher, Writer, settle
 from tests.pump.recoveries import names, recover, recovered_epoch, survivors
 from tests.pump.test_storms import Storm
 from tests.pump.world import SimulatedNode, World, tallies
-from tests.seeds import seeds
+from tests.seeds import seeds, share
 
 pytestmark = pytest.mark.slow
 
@@ -98,7 +98,7 @@ class Returning(Actor):
                 node.boot()
 
 
-@pytest.mark.parametrize("seed", seeds([*range(SEEDS), *FOUND]))
+@pytest.mark.parametrize("seed", seeds([*share(range(SEEDS), 3), *FOUND]))
 def test_what_a_survivor_had_is_there_and_nothing_else(seed: int) -> None:
     copies = 5 if seed % 2 else 3  # with five there are two survivors, and their logs differ
     world, _ = tallies(

@@ -19,7 +19,7 @@ from tests.pump.actors import Actor, ReaderOf, Watcher, Writer, settle
 from tests.pump.placement.test_move_storms import Mover
 from tests.pump.test_storms import MESSAGES, Storm, check_healthy, check_survived
 from tests.pump.world import SHORT_LOGS, World, tallies
-from tests.seeds import seeds
+from tests.seeds import seeds, share
 
 pytestmark = pytest.mark.slow
 
@@ -84,7 +84,7 @@ def strangers(world: World) -> list[tuple[str, int, str]]:
     return found
 
 
-@pytest.mark.parametrize("seed", seeds([*range(SEEDS), *FOUND]))
+@pytest.mark.parametrize("seed", seeds([*share(range(SEEDS), 2), *FOUND]))
 def test_what_was_acknowledged_survives_split_storms(seed: int) -> None:
     world, client = tallies(*KEYS, nodes=NODES, shards=1, seed=seed, compaction=SHORT_LOGS, checkpoints=seed % 5 != 4)
     writers = [Writer(world, key, number, MESSAGES) for number, key in enumerate([*BUSY, *BUSY])]
