@@ -14,7 +14,7 @@ from chaos.sim.disasters.plan import BACKLOG_COMMANDS
 from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import CLIENT
 from chaos.sim.world import SPACES
-from cluster.archive.names import BASES, CODE, FILES, LOGS, NODES
+from cluster.archive.names import BASES, CODE, FILES, LOGS, NODES, node_name
 from cluster.ids import NodeId, ShardId
 from cluster.node.divergence_hook import LeakingLoader
 from cluster.restore.verify import verify
@@ -24,7 +24,6 @@ from cluster.storage.files import PART_BYTES
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage
-    from chaos.sim.node import SimulatedNode
 
 N1, N2, N3 = (NodeId(f"n{number}") for number in range(1, 4))
 FIRST = ShardId(1)
@@ -55,8 +54,9 @@ async def archive_emptied_slowly(stage: Stage) -> None:
     await stage.housekeep()  # after the log is cut, a restore needs a base
     await stage.complete_archive()
     _delete(stage, NODES, LOGS)
-    await until(lambda: all(stage.archived_logs(node.name) for node in stage.world.running() if _leads(node)))
-    await stage.ship()
+    await until(lambda: all(_has_introduced(stage, name) for name in (N1, N2, N3)))
+    stage.world.archives.exchanged(emptied=False)
+    await stage.complete_archive()
     _delete(stage, BASES, CODE)
     stage.world.archives.exchanged(emptied=True)
     await stage.complete_archive()
@@ -100,8 +100,8 @@ async def restore_after_heal(stage: Stage) -> None:
         raise Violation("archives", f"{space}/{KEY} is restored with the state that its replicas outvoted")
 
 
-def _leads(node: SimulatedNode) -> bool:
-    return any(replica.serves for replica in node.pump.replicas.values())
+def _has_introduced(stage: Stage, name: NodeId) -> bool:
+    return any(path.endswith(node_name(name)) for path in stage.world.stores.bucket.objects)
 
 
 def _delete(stage: Stage, *folders: str) -> None:
