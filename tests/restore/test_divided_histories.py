@@ -138,18 +138,22 @@ def child_on_lost_nodes(cluster: Cluster) -> None:
 
 
 @pytest.mark.slow
-def test_an_erasure_that_a_recovered_child_ships_again_is_no_later_one() -> None:
+@pytest.mark.parametrize("later", [[], [8]])
+def test_an_erasure_that_a_recovered_child_ships_again_is_no_later_one(later: list[int]) -> None:
+    """A split has no time. Without a later command it belongs to the moment, and the child has no base of that moment."""
     cluster = Cluster(nodes=5)
     for key in (LOW, HIGH):
         cluster.erase(key)
     at_ms, before = cluster.world.wall_ms, cluster.last()
     cluster.store.run(100)
+    for amount in later:
+        cluster.add(amount, LOW)
     child_on_lost_nodes(cluster)
     forget_bases(cluster.store, PARENT, before)
     recover(cluster.world, "n3", "n4", "n5", store=cluster.store)
     cluster.store.run(2_000)
     assert len(cluster.store.names(ERASED)) == 4
-    assert (cluster.restored(at_ms=at_ms), cluster.restored()) == ([[7], [7]], [[7], [7]])
+    assert (cluster.restored(at_ms=at_ms), cluster.restored()) == ([[7], [7]], [[7, *later], [7]])
 
 
 @pytest.mark.parametrize("latest", [False, True])

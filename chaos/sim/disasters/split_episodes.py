@@ -86,6 +86,8 @@ async def erasure_shipped_by_child(stage: Stage) -> None:
     await stage.ship()
     at_ms = stage.world.true_wall_ms
     await stage.ship()
+    await stage.write()  # a split has no time, so only a later command puts it after that moment
+    await stage.ship()
     await _lose_child(stage)
     await stage.recover()
     await stage.write()
