@@ -160,6 +160,7 @@ def test_a_document_that_is_shelved_into_a_lost_pack_is_reported(monkeypatch: py
     leader = leader_of(world, shard_of(world))
     down, slow = (node for node in world.nodes.values() if node is not leader)
     down.crash()
+    leader.pump.archiver._bases._queue._every_ms = DAY_MS  # a later base would find it too
     store.objects.clear()
     leader.pump.archiver.identity.doubt(world.now_ms)
     store.run(150, without=slow)  # the pack was read back, and SHELVE cannot commit
