@@ -9,6 +9,7 @@ from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
+from chaos.sim.disasters import archive_episodes, split_episodes
 from chaos.sim.disasters.plan import BACKLOG_BYTES, BACKLOG_COMMANDS
 from cluster.archive.names import BASES
 from cluster.errors import QuorumStands
@@ -287,6 +288,17 @@ async def payment_in_flight(stage: Stage) -> None:
     stage.destroy_all()
 
 
+# -- splits that the archive has in part -------------------------------------------------------------------------------------
+
+_episode(archive=PROMPT)(split_episodes.erasure_after_unarchived_split)
+_episode(archive=PROMPT)(split_episodes.unannounced_shard)
+_episode(nodes=4, archive=PROMPT)(split_episodes.parent_recovered_narrower)
+_episode(archive=PROMPT, uses_archive=False)(split_episodes.erasure_in_abandoned_child)
+_episode(nodes=5, archive=PROMPT)(split_episodes.erasure_shipped_by_child)
+_episode(nodes=5, archive=PROMPT)(split_episodes.parent_without_base)
+_episode(archive=PROMPT)(split_episodes.split_in_continued_log)
+
+
 # -- the archive -------------------------------------------------------------------------------------------------------------
 
 
@@ -309,3 +321,9 @@ async def archive_emptied(stage: Stage) -> None:
     stage.world.stores.bucket.objects.clear()
     stage.world.archives.exchanged(emptied=True)
     await stage.complete_archive()
+
+
+_episode(archive=PROMPT)(archive_episodes.archive_copied)
+_episode(archive=PROMPT)(archive_episodes.archive_emptied_slowly)
+_episode(archive=PROMPT)(archive_episodes.file_named_again)
+_episode(archive=PROMPT)(archive_episodes.restore_after_heal)

@@ -97,6 +97,11 @@ class Traffic:
             self._world.journals.read(key, reply, began_ms)
         return reply
 
+    async def erase_history(self, key: str) -> Reply:
+        """Erase the history of a document."""
+        payload = msgspec.json.encode({"reason": "a simulated request", "history": True})
+        return await self._call(Operation(0, Kind.ERASE, SPACE, key, str(OPERATOR), "", payload))
+
     async def deploy(self) -> Reply:
         """Deploy the journal with a changed file, so that it is another bundle."""
         self._deployments += 1
@@ -104,6 +109,19 @@ class Traffic:
         bundle = replace(BUNDLE, files=files).encode()
         payload = msgspec.json.encode({"space": SPACE, "bundle": base64.b64encode(bundle).decode()})
         return await self._call(Operation(0, Kind.SEND, SYSTEM_SPACE, SYSTEM_KEY, str(OPERATOR), "deploy", payload))
+
+    async def deploy_space(self, space: str, bundle: bytes) -> None:
+        """Deploy other code than the journal. Only the episode that uses it checks its documents."""
+        payload = msgspec.json.encode({"space": space, "bundle": base64.b64encode(bundle).decode()})
+        await self.insist(Operation(0, Kind.SEND, SYSTEM_SPACE, SYSTEM_KEY, str(OPERATOR), "deploy", payload))
+
+    async def insist(self, operation: Operation) -> Reply:
+        """Repeat an operation until it succeeds."""
+        if operation.kind in (Kind.SEND, Kind.CREATE):
+            operation.session = self._source.randbytes(16)
+        while (reply := await self._call(operation)).failure is not None:  # noqa: ASYNC110
+            await asyncio.sleep(WRITE_EVERY_S)
+        return reply
 
     async def move(self, place: Place, shard: ShardId, leaving: NodeId, joining: NodeId) -> None:
         """Move a replica, or give up after some steps. Raises ClusterError."""
