@@ -21,7 +21,7 @@ from cluster.pump.archiving.files import FileShipper
 from cluster.pump.archiving.identity import ArchiveIdentity
 from cluster.pump.archiving.logs import LogObject
 from cluster.pump.archiving.lost_code import LostCode
-from cluster.pump.replicas import halts
+from cluster.pump.replicas import aborts, halts
 from cluster.raft.lineage import Lineage
 from cluster.restore import consistency, past
 from cluster.restore.cut import Cut
@@ -29,6 +29,8 @@ from cluster.shard.apply.applier import Applier
 from cluster.shard.archived import LogHold
 from cluster.shard.messages.halts import Progress
 from cluster.shard.messages.turn import Turn
+from cluster.shard.model.parked import Parked
+from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.replica import ShardReplica
 from cluster.shard.system import recoveries
 
@@ -73,6 +75,40 @@ def half_an_entry_saved(patch: Patch) -> None:
             raise
 
     before = patch.set(Applier, "apply", apply)
+
+
+# -- runaways ----------------------------------------------------------------------------------------------------------------
+
+
+@mutant("a leader aborts a command without the promise of its predecessor", _in("finished-on-lost-leader"), checker="losses")
+def acknowledged_command_aborted(patch: Patch) -> None:
+    patch.set(aborts, "_leaders_since", lambda replica, query: set())
+
+
+@mutant("an abort keeps the epoch although a replica has not promised", _in("finished-on-silent-follower"), checker="meanings")
+def abort_keeps_the_epoch(patch: Patch) -> None:
+    def isolating_entry(*arguments: Any, unsafe: bool, **options: Any) -> bytes:
+        return bytes(before(*arguments, unsafe=False, **options))
+
+    before = patch.set(aborts, "isolating_entry", isolating_entry)
+
+
+@mutant("a parked document forgets the commands that its record lacks", _in("runaway"), checker="losses")
+def unsaved_commands_parked_away(patch: Patch) -> None:
+    def park(cache: DocumentCache, parked: Parked) -> None:
+        before(cache, parked)
+        parked.next_index = parked.command.entry
+
+    before = patch.set(DocumentCache, "park", park)
+
+
+@mutant("a parked document holds up its whole shard", _in("runaway-without-leader"), checker="repairs")
+def parked_document_blocks_its_shard(patch: Patch) -> None:
+    def apply_some(replica: ShardReplica, *arguments: Any) -> bool:
+        return not replica.cache.parked and bool(before(replica, *arguments))
+
+    before = patch.set(ShardReplica, "_apply_some", apply_some)
+    waits = patch.set(ShardReplica, "apply_waits", property(lambda replica: not replica.cache.parked and waits.fget(replica)))
 
 
 # -- recoveries --------------------------------------------------------------------------------------------------------------

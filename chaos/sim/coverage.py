@@ -172,6 +172,8 @@ DISASTER_MARKS = (
     "recoveries",
     "ranges_ceded",
     "commands_halting",
+    "commands_interrupted",
+    "commands_aborted",
     "isolations",
     "isolations_unsafe",
     "archives_exchanged",

@@ -66,6 +66,7 @@ class Journals(Checker):
         self._began_ms: dict[int, float] = {}
         """When each command first ran, by its number."""
         self._acknowledged: dict[str, list[Acknowledged]] = {}
+        self._aborted: set[str] = set()
         self._consents: list[Consent] = []
         self._excused_ms = -math.inf
         self.preserved_ms = -math.inf
@@ -95,11 +96,14 @@ class Journals(Checker):
             return
         self._checked.add((key, live.epoch, live.index, live.chain))
         lines = msgspec.json.decode(live.instance.view(_VIEWER))["lines"]
-        for before, line in zip(("nothing", *lines), lines, strict=False):
+        # An abort removes a runaway command from the middle of a history, and the later ones run all the same.
+        runaways = {f"halt {number}" for number in self.world.runaways}
+        lasting = [line for line in lines if line.rpartition(" ")[0] not in runaways] if runaways else lines
+        for before, line in zip(("nothing", *lasting), lasting, strict=False):
             known = self._predecessors.setdefault(line, before)
             if known != before:
                 raise Violation("states", f"{key} on {node.name} has '{line}' after '{before}', but it ran after '{known}'")
-        last = lines[-1] if lines else "nothing"
+        last = f"{lines[-1]} in line {len(lines)}" if lines else "nothing"
         meaning = self._meanings.setdefault((key, live.epoch, live.index), last)
         if meaning != last:
             position = f"{live.epoch}.{live.index}"
@@ -113,6 +117,10 @@ class Journals(Checker):
         command = Acknowledged(msgspec.json.decode(reply.payload), reply.epoch, logged, self.world.now_ms)
         self._acknowledged.setdefault(key, []).append(command)
 
+    def aborted(self, number: int) -> None:
+        """A client was told that a command was aborted."""
+        self._aborted.add(f"halt {number}")
+
     def agreed(self, interval: Interval, kept: LogPlace) -> None:
         """The operator was told that a range loses its entries after `kept`, and has agreed."""
         self._consents.append(Consent(interval, kept, self.world.now_ms))
@@ -125,6 +133,8 @@ class Journals(Checker):
         """A linearizable read must have every command that was acknowledged before it began."""
         lines = self._last_read[key] = msgspec.json.decode(reply.payload)["lines"]
         present = set(lines)
+        if self._aborted and not self._consents and (ran := self._aborted & {line.rpartition(" ")[0] for line in lines}):
+            raise Violation("states", f"{key} has '{min(ran)}', but its client was told that it was aborted")
         for command in self._acknowledged.get(key, ()):
             if command.line in present or command.at_ms >= began_ms:
                 continue
@@ -145,7 +155,7 @@ class Journals(Checker):
         """A payment that did not arrive exactly once, by the last read of each journal. It may be in flight still."""
         lines = [line.split() for each in self._last_read.values() for line in each]
         counts = Counter((kind, int(number)) for kind, number, _ in lines)
-        frozen = bool(self.world.halts)
+        frozen = self.world.freezes_documents
         for number in sorted({number for kind, number in counts if kind in ("paid", "received")}):
             paid, received, settled, refunded = (counts[kind, number] for kind in ("paid", "received", "settled", "refunded"))
             concluded = paid == 1 and received == settled and settled + refunded == 1

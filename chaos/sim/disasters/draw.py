@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import random
 from dataclasses import replace
 
@@ -9,8 +10,10 @@ from chaos.sim import faults
 from chaos.sim.disasters.episodes import EPISODES
 from chaos.sim.disasters.plan import (
     ArchiveExchanged,
+    Blow,
     Change,
     CommandHalts,
+    CommandRunsAway,
     Disaster,
     DisasterPlan,
     EverythingLost,
@@ -31,6 +34,8 @@ ARCHIVED = 0.8
 """Share of the seeds with an archive."""
 SCRIPTED = 0.2
 """Share of the seeds that begin with an episode."""
+RUNAWAYS = 0.3
+"""Share of the other seeds with a runaway command."""
 FAULTY = 0.4
 """Share of the other seeds that also have ordinary faults."""
 ORDINARY = (faults.Crash, faults.LeaderCrash, faults.PowerLoss, faults.Pause, faults.Partition, faults.Slow, faults.Break)
@@ -49,6 +54,9 @@ def draw_disasters(seed: int) -> Scenario:
     archive = _draw_archive(source) if source.random() < ARCHIVED else None
     disasters = [_draw_disaster(source, archived=archive is not None) for _ in range(source.choice((1, 2, 2, 3)))]
     disasters[0] = replace(disasters[0], interrupts=False, after_ms=round(source.uniform(300, 2_000)))
+    if (chance := streams.named("runaways")).random() < RUNAWAYS:
+        disasters.insert(chance.randrange(len(disasters) + 1), _draw_runaway(chance))
+        disasters[0] = replace(disasters[0], interrupts=False)
     plan = DisasterPlan(tuple(disasters), RULES, source.random() < 0.7, source.choice((0.0, 0.0, 0.15)))
     drawn = draw_faults(streams, node_names(limits.nodes), 1, Theme.MIXED, steady=False) if source.random() < FAULTY else ()
     ordinary = tuple(fault for fault in drawn if isinstance(fault, ORDINARY))
@@ -122,6 +130,20 @@ def _draw_archive(source: random.Random) -> ArchivePlan:
         base_commands=source.choice((30, 1_000_000)),
     )
     return ArchivePlan(config, source.choice((1.0, 20.0, 200.0)), 0.0, (), restored=False, outlived=False)
+
+
+def _draw_runaway(source: random.Random) -> CommandRunsAway:
+    finishes = source.choice((0.0, 0.0, 0.4))
+    blows = [
+        (source.choice((2, 20, 60, 600)) * source.random(), source.choice(tuple(Blow)), source.random() < 0.6) for _ in range(3)
+    ]
+    return CommandRunsAway(
+        after_ms=round(source.uniform(300, 1_500)),
+        interrupts=source.random() < 0.3,
+        needs=tuple(source.choice((0.1, 0.8, 3.0)) if source.random() < finishes else math.inf for _ in range(3)),
+        times=source.choice((1, 1, 2, 4)),
+        blows=tuple(blows[: source.randrange(4)]),
+    )
 
 
 def _draw_disaster(source: random.Random, *, archived: bool) -> Disaster:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from chaos.sim.disasters import archive_episodes, split_episodes
 from chaos.sim.disasters.plan import BACKLOG_BYTES, BACKLOG_COMMANDS
+from chaos.sim.disasters.traffic import KEYS
 from cluster.archive.names import BASES
 from cluster.errors import QuorumStands
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
@@ -85,6 +86,51 @@ async def halt_within_entry(stage: Stage) -> None:
     await stage.write(times=2)  # the second command is not saved yet
     stage.remove_cause(await stage.halt(FIRST))
     stage.restart(N1, N2, N3)
+
+
+# -- runaways ----------------------------------------------------------------------------------------------------------------
+
+
+@_episode()
+async def runaway(stage: Stage) -> None:
+    """No replica finishes a command. The leader aborts it, without an operator."""
+    await stage.write(times=2)
+    stage.expect_no_loss()
+    await stage.run_away(FIRST, until_on=N1)
+    await stage.write()
+
+
+@_episode()
+async def runaway_without_leader(stage: Stage) -> None:
+    """The leader crashes before it can abort a command. The other documents go on, and the log grows, until it is back."""
+    await stage.elect(FIRST, N1)
+    await stage.write(times=2)
+    await stage.run_away(FIRST, until_on=N1)
+    stage.world.nodes[N1].kill(1.0)
+    await stage.write(KEYS[1:], times=30)
+    await stage.housekeep()
+    stage.restart(N2)
+    stage.world.nodes[N1].restart()
+    await stage.write()
+
+
+@_episode()
+async def finished_on_lost_leader(stage: Stage) -> None:
+    """Only the leader finishes a command. It acknowledges it, and is destroyed."""
+    await stage.elect(FIRST, N1)
+    stage.ignore_inquiries(N1)
+    await stage.run_away(FIRST, [N1], until_on=N2)
+    await stage.housekeep()
+    stage.destroy(N1)
+
+
+@_episode()
+async def finished_on_silent_follower(stage: Stage) -> None:
+    """Only a follower finishes a command, and the leader aborts it without an answer from there."""
+    await stage.elect(FIRST, N1)
+    stage.ignore_inquiries(N3)
+    await stage.run_away(FIRST, [N3], until_on=N3)
+    await stage.write()
 
 
 # -- recoveries --------------------------------------------------------------------------------------------------------------

@@ -71,6 +71,28 @@ class CommandHalts(Disaster):
     passes: bool
 
 
+class Blow(Enum):
+    """What can happen to a replica while its shard decides about a runaway command."""
+
+    CRASH = "its process is killed, and restarts"
+    POWER_LOSS = "its machine loses power, and restarts"
+    PARTITION = "it is cut off for a while"
+    DESTROYED = "its machine is destroyed"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CommandRunsAway(Disaster):
+    """The guard interrupts a command, or several of the same document.
+
+    needs: the patience that a command needs on each replica, the leader's first. times: how many such commands are sent.
+    blows: the delay before each in milliseconds, what happens, and whether it hits the leader or any replica.
+    """
+
+    needs: tuple[float, ...]
+    times: int
+    blows: tuple[tuple[float, Blow, bool], ...]
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ArchiveExchanged(Disaster):
     """The nodes are restarted with another archive, or the archive is emptied while they run."""

@@ -86,9 +86,9 @@ class _Phases:
                 return
 
     async def _probe(self, key: str) -> str:
-        """Why a document takes no command; empty if it does, or if it is frozen because a command of it was isolated."""
+        """Why a document takes no command; empty if it does, or if it is frozen after an isolation or aborts."""
         failure = (await self._traffic.send(key, "note", self._traffic.next_number())).failure
-        if failure is None or (failure.reason == DocumentFrozen.reason and self._world.halts):
+        if failure is None or (failure.reason == DocumentFrozen.reason and self._world.freezes_documents):
             return ""
         return f"{key} takes no command: {failure.message}"
 

@@ -19,6 +19,7 @@ from cluster.ids import NodeId, ShardId
 from cluster.overview.calls import Place
 from cluster.overview.recovery import RecoveryInterrupted
 from cluster.pump.pump import Pump
+from cluster.shard.messages.halts import AbortQuery
 from cluster.shard.replica import ShardReplica
 from cluster.shardmap.hashing import key_hash
 
@@ -69,19 +70,35 @@ class Stage:
 
     async def halt(self, shard: ShardId, nodes: Iterable[NodeId] | None = None) -> int:
         """Send a command that halts these replicas, or all. It is in the middle of an entry. Returns its number."""
+        number = self.traffic.next_number()
+        self.world.halts[number] = Halt(None if nodes is None else frozenset(nodes), crashes=False)
+        await self._send_within_entry(shard, number)
+        await until(lambda: any(replica.health.halted for replica in self._replicas(shard)))
+        await asyncio.sleep(GATHER_S)
+        self.world.marks["commands_halting"] += 1
+        return number
+
+    async def run_away(self, shard: ShardId, finishes: Iterable[NodeId] = (), *, until_on: NodeId) -> None:
+        """Send a command that only these nodes finish, in the middle of an entry. Returns at once when a node has run it."""
+        number, ran = self.traffic.next_number(), self.world.runaways_run
+        self.world.runaways[number] = dict.fromkeys(finishes, 0.1)
+        await self._send_within_entry(shard, number)
+        await until(lambda: (until_on, number) in ran, every_s=0.001)
+
+    async def _send_within_entry(self, shard: ShardId, number: int) -> None:
         world, traffic, key = self.world, self.traffic, self.key_in(shard)
         leader = await self.leader(shard)
         leader.freeze()
-        life, number = leader.lives, traffic.next_number()
-        world.halts[number] = Halt(None if nodes is None else frozenset(nodes), crashes=False)
+        life = leader.lives
         for channel, each in (("note", traffic.next_number()), ("halt", number), ("note", traffic.next_number())):
             world.loop.begin(traffic.send(key, channel, each, keyed=each == number))  # a key would hide a second run
             await asyncio.sleep(GATHER_S)
         leader.thaw(life)
-        await until(lambda: any(replica.health.halted for replica in self._replicas(shard)))
-        await asyncio.sleep(GATHER_S)
-        world.marks["commands_halting"] += 1
-        return number
+
+    def ignore_inquiries(self, name: NodeId) -> None:
+        """Until it restarts, a node does not answer questions about interrupted commands, as if they were lost."""
+        inbox = self.world.nodes[name].pump._inbox
+        inbox.rows = {**inbox.rows, AbortQuery: inbox.rows[AbortQuery]._replace(handle=lambda *_: None)}
 
     def remove_cause(self, number: int) -> None:
         """The command with this number halts no replica any more."""

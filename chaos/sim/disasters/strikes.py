@@ -6,7 +6,16 @@ import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from chaos.sim.disasters.plan import ArchiveExchanged, Change, CommandHalts, Disaster, EverythingLost, MajorityLost
+from chaos.sim.disasters.plan import (
+    ArchiveExchanged,
+    Blow,
+    Change,
+    CommandHalts,
+    CommandRunsAway,
+    Disaster,
+    EverythingLost,
+    MajorityLost,
+)
 from chaos.sim.disasters.traffic import KEYS, SPACE, Traffic
 from chaos.sim.disasters.world import Halt
 from chaos.sim.faults import Link
@@ -23,6 +32,7 @@ if TYPE_CHECKING:
 
 LOOK_S = 0.05
 HALT_S = 0.6
+AWAY_S = 1.5
 ELECTION_S = 0.8
 CHANGES_S = 6.0
 STORE_FAILS_EARLIER_MS = 400.0
@@ -46,6 +56,8 @@ class Strikes:
             self._traffic.changes = True
         elif isinstance(disaster, CommandHalts):
             await self._halt(disaster)
+        elif isinstance(disaster, CommandRunsAway):
+            await self._run_away(disaster)
         elif isinstance(disaster, ArchiveExchanged):
             await self._exchange_archive(disaster)
         else:
@@ -145,6 +157,40 @@ class Strikes:
             world.halts[number] = Halt(frozenset(), crashes=False)
             self._restart_halted(holders)
 
+    async def _run_away(self, disaster: CommandRunsAway) -> None:
+        world, traffic, key = self._world, self._traffic, self._source.choice(KEYS)
+
+        def holders() -> list[NodeId]:
+            replicas = [each for each in self._replicas() if each.id != SYSTEM_SHARD and each.cache.owns(SPACE, key)]
+            return [each.node for each in sorted(replicas, key=lambda each: not each.leads)]
+
+        for _ in range(disaster.times):
+            number = traffic.next_number()
+            world.runaways[number] = dict(zip(holders(), disaster.needs, strict=False))
+            world.loop.begin(traffic.send(key, "note", traffic.next_number()))
+            world.loop.begin(traffic.send(key, "halt", number))
+        for delay_ms, blow, hits_leader in disaster.blows:
+            await asyncio.sleep(delay_ms / 1000)
+            if names := holders():
+                world.loop.begin(self._hit(world.nodes[names[0] if hits_leader else self._source.choice(names)], blow))
+        await asyncio.sleep(HALT_S + AWAY_S)
+
+    async def _hit(self, node: SimulatedNode, blow: Blow) -> None:
+        world, existing = self._world, self._machines.existing
+        world.note("hit", node.name, blow.value)
+        if blow is Blow.PARTITION:
+            links = links_of(node.name, world.names)
+            for link in links:
+                world.network.cut(link, SILENCE_MS)
+            await asyncio.sleep(AWAY_S * self._source.random())
+            for link in links:
+                world.network.mend(link)
+        elif blow is Blow.DESTROYED and self._is_repairable([each for each in existing if each is not node]):
+            self._machines.destroy([node])
+        else:
+            node.kill(0.0 if blow is Blow.POWER_LOSS else 1.0)
+            world.after(1000 * AWAY_S * self._source.random(), "restart", node)
+
     def _restart_halted(self, names: list[NodeId]) -> None:
         for name in names:
             node = self._world.nodes[name]
@@ -200,7 +246,7 @@ def silence(pump: Pump, shard: ShardId, now_ms: float) -> None:
         pump.replica_changed(replica, now_ms)
 
 
-async def until(holds: Callable[[], bool]) -> None:
+async def until(holds: Callable[[], bool], every_s: float = LOOK_S) -> None:
     """Wait until a condition holds."""
     while not holds():  # noqa: ASYNC110 - there is no event to wait for
-        await asyncio.sleep(LOOK_S)
+        await asyncio.sleep(every_s)

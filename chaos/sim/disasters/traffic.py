@@ -15,7 +15,7 @@ import msgspec
 from chaos.sim.clients import UnaryCall
 from chaos.sim.documents import journal
 from cluster.documents.deploy.bundle import from_path
-from cluster.errors import ClusterError
+from cluster.errors import BudgetExceeded, ClusterError
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.overview.calls import Place, ask_one
 from cluster.session.operations import Consistency, Kind, Operation, Reply
@@ -87,6 +87,8 @@ class Traffic:
         reply = await self._call(Operation(0, Kind.SEND, SPACE, key, CLIENT, channel, payload, idempotency_key), once=not keyed)
         if reply.failure is None:
             self._world.journals.acknowledged(key, number, reply)
+        elif reply.failure.reason == BudgetExceeded.reason:
+            self._world.journals.aborted(number)
         return reply
 
     async def read(self, key: str, consistency: Consistency = Consistency.LINEARIZABLE) -> Reply:

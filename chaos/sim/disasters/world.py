@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from dataclasses import replace
 
@@ -17,6 +18,8 @@ from chaos.sim.node import Killed, SimulatedNode
 from chaos.sim.observer import Observer
 from chaos.sim.scenario import Scenario
 from chaos.sim.world import World
+from cluster.documents.meter import METER
+from cluster.documents.runaways import Runaway
 from cluster.errors import ApplyHalted, ClusterError
 from cluster.ids import NodeId
 from cluster.node.poison import ENDINGS_TO_SUSPECT
@@ -24,13 +27,16 @@ from cluster.pump.assembly import PumpSurroundings
 from cluster.pump.lanes import Lane
 from cluster.shard.apply.applier import HandlerFailure
 from cluster.shard.model.entries import Command
+from cluster.shard.parking import RETRY_PATIENCE
 
 RESTART_MS = 100.0
 """How long a service manager takes to restart a process that a command ended."""
+GUARD_MS = 40.0
+"""The guard's limit of time. It is short, like the election timeout of these runs."""
 
 
 class HaltingNode(SimulatedNode):
-    """A node on which certain commands crash the process or halt the replica."""
+    """A node on which certain commands crash the process, halt the replica, or run until the guard interrupts them."""
 
     world: DisasterWorld
 
@@ -40,6 +46,9 @@ class HaltingNode(SimulatedNode):
     def note(self, shard: int, index: int, offset: int, command: Command) -> None:
         world = self.world
         world.ran(self, shard, index, offset, command)
+        if (needs := world.runaways.get(halting_number(command))) is not None:
+            world.runaways_run.add((self.name, halting_number(command)))
+            self._run_away(needs.get(self.name, math.inf))
         halt = world.halts.get(halting_number(command))
         if halt is None or (halt.nodes is not None and self.name not in halt.nodes):
             return
@@ -50,8 +59,19 @@ class HaltingNode(SimulatedNode):
         world.after(RESTART_MS, "restart", self)
         raise Killed
 
+    def _run_away(self, needs: float) -> None:
+        """Play the guard for a command that needs so much patience on this node."""
+        took_ms = GUARD_MS * min(needs, METER.patience or RETRY_PATIENCE)
+        self._applying_ms += took_ms
+        self._working_ms += took_ms
+        if 0 < METER.patience < needs:
+            self.world.marks["commands_interrupted"] += 1
+            raise Runaway("time", "journal.py:1")
+
     def _handler_failed(self, failure: HandlerFailure) -> None:
-        if not failure.traceback.startswith("NotDelivered: "):  # after a loss, the fate of a message may be unknown
+        if failure.channel == "halt":
+            self.world.marks["commands_aborted"] += 1
+        elif not failure.traceback.startswith("NotDelivered: "):  # after a loss, the fate of a message may be unknown
             super()._handler_failed(failure)
 
     def suspected(self, shard: int, index: int) -> int | None:
@@ -71,7 +91,8 @@ class DisasterWorld(World):
     """A world without the checkers that assume that a majority always survives.
 
     halts: by the number of the command. endings: how often each command has ended the process of each node.
-    loop: runs the clients, the operator and the disasters.
+    runaways: by the number of the command, the patience that it needs on each node; it never ends on other nodes.
+    runaways_run: which node has begun to run which of them. loop: runs the clients, the operator and the disasters.
     """
 
     node_type = HaltingNode
@@ -80,11 +101,18 @@ class DisasterWorld(World):
         assert scenario.disasters is not None, "the scenario has disasters"
         self.plan = scenario.disasters
         self.halts: dict[int, Halt] = {}
+        self.runaways: dict[int, dict[NodeId, float]] = {}
+        self.runaways_run: set[tuple[NodeId, int]] = set()
         self.loop = SimulatedLoop(self)
         self.loop.handled = (ClusterError, Interrupted)
         super().__init__(scenario)
         self.endings: dict[NodeId, Counter[tuple[int, int, int]]] = {name: Counter() for name in self.names}
         self.archiving = self.stores = Stores(self)
+
+    @property
+    def freezes_documents(self) -> bool:
+        """Whether a document may be frozen, because commands were isolated or aborted."""
+        return bool(self.halts or self.runaways)
 
     def _observers(self) -> tuple[Observer, ...]:
         self.machines = Machines(self)
