@@ -164,9 +164,9 @@ def test_alarms_go_on_when_a_leader_has_halted_and_goes_on_in_its_term() -> None
     send(client, "a", "repeat", name="x", every_ms=1_000)
     node = leader_of(world, "a")
     replica = node.pump.replicas[SHARD]
-    node.marker.suspects[(SHARD, replica.raft.last_index + 1)] = 0
+    node.marker.halts = True
     world.run_until(lambda: bool(replica.health.halted))
-    node.marker.suspects.clear()
+    node.marker.halts = False
     client.deploy("other", BUNDLE)  # any decision ends a halt
     world.run(3_500)
     assert view(client, "a")["rung"] == ["x"] * 4

@@ -15,7 +15,8 @@ from typing import Any
 import msgspec
 
 from cluster.documents.runtime import Loader
-from cluster.ids import NodeId, ShardId
+from cluster.errors import ApplyHalted
+from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.pump import frames, node_metadata
 from cluster.pump.assembly import PumpSurroundings, open_pump
 from cluster.pump.lanes import Lane
@@ -52,8 +53,12 @@ class Marker:
         self.suspects: dict[tuple[int, int], int] = {}
         self.ran: list[tuple[int, int, int]] = []
         self.active = False
+        self.halts = False
+        """Whether every command of a document halts its replica."""
 
     def note(self, shard: int, index: int, offset: int, command: Command) -> None:
+        if self.halts and shard != SYSTEM_SHARD:
+            raise ApplyHalted("a fault that is not an answer")
         self.ran.append((shard, index, offset))
         self.active = True
 

@@ -204,10 +204,10 @@ def test_links_go_on_when_a_leader_has_halted_and_goes_on_in_its_term() -> None:
     node = world.leader("a", "echo")
     replica = node.pump.replicas[world.shard_of("a", "echo")]
     assert world.shard_of("w") == replica.id != world.shard_of("n", SPACE)
-    node.marker.suspects[(replica.id, replica.raft.last_index + 1)] = 0
+    node.marker.halts = True
     client.submit(Kind.CREATE, "w")
     world.run_until(lambda: bool(replica.health.halted))
-    node.marker.suspects.clear()
+    node.marker.halts = False
     client.deploy("other", BUNDLE)  # any decision ends a halt
     ask(client, Kind.SEND, "n", "put", number=7)
     world.run(1_000)
