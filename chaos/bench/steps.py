@@ -3,7 +3,7 @@
 Each handler repeats one operation in `while True` until its budget is used up. The time is the CPU time of the whole command,
 with its rollback, in one process. The garbage collector is off, as it is while a node runs a command.
 
-The operations are the most common ones, and the slowest that `python -m tests.documents.prices.survey time` finds among
+The operations are the most common ones, and some of the slowest that `python -m tests.documents.prices.survey time` finds among
 everything that authors can call. Containers have `ITEMS` items.
 """
 
@@ -75,9 +75,13 @@ OPERATIONS: Final = (
     "collections.Counter(few)",
     "statistics.stdev(few)",
     "textwrap.wrap(name)",
+    "math.prod(few)",
+    "dataclasses.replace(row)",
+    "unique - {0}",
+    "str.maketrans(table)",
 )
 SOURCE: Final = """
-import collections, copy, statistics, textwrap
+import collections, copy, dataclasses, math, statistics, textwrap
 from decimal import Decimal
 from moot import Command, Document, OrderedSet, Record, Table, Tally, Text, anyone, field, on
 
@@ -113,6 +117,7 @@ HANDLER: Final = """
     def spend{place}(self, ctx: Command) -> None:
         name, number, few, local = "ann", 17, [3, 1, 2], list(self.numbers)
         row, huge = self.rows["1"], Decimal("1e600")
+        unique, table = set(local), dict.fromkeys(local)
         while True:
             {operation}
 """

@@ -13,6 +13,7 @@ import functools
 import typing
 import unicodedata
 from abc import ABCMeta
+from collections import OrderedDict
 from collections.abc import Callable, Iterable, Mapping, Set
 from contextlib import suppress
 from datetime import date, datetime, time
@@ -95,6 +96,8 @@ def _guarded_since_4(value: Any, name: str) -> Any:
         return MethodType(_searched_range, getattr(value, name))
     if name in ("index", "count") and value is range:
         return lambda numbers, item, /: _searched_range(getattr(range, name).__get__(numbers), item)
+    if name == "move_to_end" and isinstance(value, OrderedDict):
+        return lambda key, last=True: value.move_to_end(charge_hash(key), last)
     if name == "_make" and issubclass(value if isinstance(value, type) else value.__class__, tuple):
         make = value._make
         return lambda iterable: make(list_of(iterable))
@@ -205,9 +208,12 @@ def _replace_in_date(value: date, /, *parts: Any, **named: Any) -> date:
 
 def _linear(name: str, kinds: tuple[type, ...] = (str, bytes), share: int = ITEMS_PER_STEP) -> _Guard:
     """A method that looks at its receiver once and returns at most as much."""
+    strips = name.endswith("strip")
 
     def guarded(value: Any, /, *arguments: Any) -> Any:
         charge(1 + len(value) // share)
+        if strips and arguments and isinstance(arguments[0], kinds) and METER.semantics >= 4:  # each character is looked up
+            charge(len(arguments[0]) // COMPARED_PER_STEP * (1 + len(value) // COMPARED_PER_STEP))  # type: ignore[arg-type]
         return getattr(kinds[0] if isinstance(value, kinds[0]) else kinds[1], name)(value, *arguments)
 
     return guarded
@@ -254,7 +260,9 @@ def _entries(table: Any, letters: Iterable[str]) -> dict[int, Any]:
 def _maketrans(native: Callable[..., Any]) -> _Guard:
     def guarded(*given: Any) -> Any:
         charge(1 + sum(len(each) for each in given) // COMPARED_PER_STEP)
-        return native(*(dict(each.items()) if isinstance(each, dict | Dict) else each for each in given))
+        given = tuple(each._items if isinstance(each, Dict) and each._type.flat else each for each in given)
+        plain = (each if each.__class__ is dict or not isinstance(each, dict | Dict) else dict(each.items()) for each in given)
+        return native(*plain)
 
     return guarded
 

@@ -16,6 +16,7 @@ from cluster.documents.sandbox.builtin_methods import guarded_method
 from cluster.documents.sandbox.costs import COMPARED_PER_STEP, charge_hash, charge_traversal
 from cluster.documents.sandbox.instrument import KEYED_METHODS
 from cluster.documents.sandbox.iteration import Lazy, list_of
+from cluster.documents.state import Dict
 
 NAMED_TUPLE_STEPS: Final = 1_000
 
@@ -41,8 +42,11 @@ class Counter(collections.Counter[Any]):
                 self[key] = self.get(key, 0) + sign * count
         elif items is not None:
             for item in list_of(items):
-                # The item is hashed twice, and each time is charged.
-                self[charge_hash(item)] = dict.get(self, charge_hash(item), 0) + sign
+                before = METER.steps_left
+                charge_hash(item)
+                if before != METER.steps_left:  # it is hashed twice
+                    charge(before - METER.steps_left)
+                self[item] = dict.get(self, item, 0) + sign
 
     def most_common(self, n: int | None = None) -> list[tuple[Any, int]]:
         """The most common items first."""
@@ -75,6 +79,7 @@ def _counted(name: str) -> Callable[..., Any]:
 
     def operate(self: Counter, *other: Any) -> Any:
         charge(len(self) + sum(len(one) for one in other if isinstance(one, dict)))
+        charge_visited(sum(len(one) for one in other if isinstance(one, Dict)))
         found = native(self, *other)
         if found is self or not isinstance(found, dict):
             return found
@@ -137,10 +142,6 @@ class OrderedDict(_FromKeys, collections.OrderedDict[Any, Any]):
         super().__init__()
         guarded_method(self, "update")(*items, **named)
 
-    def move_to_end(self, key: Any, last: bool = True) -> None:
-        """Move an entry to one end."""
-        super().move_to_end(charge_hash(key) if METER.semantics >= 4 else key, last)
-
     def copy(self) -> Any:
         """Another one with the same items."""
         charge_items(4 * len(self))
@@ -185,6 +186,11 @@ class Deque(collections.deque[Any]):
     def __mul__(self, count: int) -> Any:
         charge_items(len(self) * max(count, 0))
         return super().__mul__(count)
+
+    def __rmul__(self, count: int) -> Any:
+        if METER.semantics >= 4 and isinstance(count, int):
+            charge_items(len(self) * max(count, 0))
+        return super().__rmul__(count)
 
     def __imul__(self, count: int) -> Any:
         charge_items(len(self) * max(count, 0))

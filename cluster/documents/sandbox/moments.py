@@ -11,7 +11,7 @@ from collections.abc import Callable
 from datetime import date, datetime, time, tzinfo
 from typing import Any, Final
 
-from cluster.documents.meter import charge_items
+from cluster.documents.meter import METER, charge_items
 
 DAYS: Final = ("Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday")
 MONTHS: Final = (
@@ -103,7 +103,11 @@ def _written(moment: date, template: str) -> str:
 
 def ctime(moment: date, /) -> str:
     """moment.ctime()."""
-    return _written(moment, _TOGETHER["c"]) if isinstance(moment, datetime) else ctime(datetime.combine(moment, time()))
+    if not isinstance(moment, datetime):
+        moment = datetime.combine(moment, time())
+    if METER.semantics >= 4:
+        charge_items(16 * len(_TOGETHER["c"]))
+    return _written(moment, _TOGETHER["c"])
 
 
 def timestamp(moment: datetime, /) -> float:

@@ -67,12 +67,18 @@ class _InsertionOrdered(Set[T]):
         """A set of what is in this one and in all others."""
         charge_items(len(self) * (1 + len(others)))
         kept = [_collect(other) for other in others]
+        if len(kept) == 1:
+            (only,) = kept
+            return self._of({item: None for item in self._items if item in only})
         return self._of({item: None for item in self._items if all(item in other for other in kept)})
 
     def difference(self, *others: Iterable[Any]) -> Any:
         """A set of what is in this one and in no other."""
         charge_items(len(self) * (1 + len(others)))
         gone = [_collect(other) for other in others]
+        if len(gone) == 1:
+            (only,) = gone
+            return self._of({item: None for item in self._items if item not in only})
         return self._of({item: None for item in self._items if not any(item in other for other in gone)})
 
     def symmetric_difference(self, other: Iterable[T]) -> Any:

@@ -25,7 +25,7 @@ from decimal import Decimal
 from types import FunctionType
 from typing import Any, Final, NoReturn
 
-from cluster.documents.meter import METER, charge, check_loading, enter_call, leave_call
+from cluster.documents.meter import METER, charge, charge_visited, check_loading, enter_call, leave_call
 from cluster.documents.portable.sorting import is_totally_ordered, sort
 from cluster.documents.portable.truth import testable
 from cluster.documents.sandbox import nearest_floats
@@ -399,6 +399,7 @@ def attrgetter(name: str, /, *more: str) -> Callable[[Any], Any]:
 
 
 def _check_public(*names: str) -> None:
+    charge_visited(sum(len(name) // COMPARED_PER_STEP for name in names if isinstance(name, str)))
     if any(part.startswith("_") for name in names for part in name.split(".")):
         raise ValueError("attributes with an underscore are named in the source")
 

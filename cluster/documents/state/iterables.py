@@ -38,5 +38,6 @@ def affordable_list(items: Iterable[T]) -> list[T]:
     taken = []
     for item in items:
         taken.append(item)
-        check_affordable(len(taken))
+        if len(taken) > METER.steps_left:
+            check_affordable(len(taken))
     return taken

@@ -224,6 +224,7 @@ ONCE_UNCHARGED = [
     *[(f"return {each}(a)", "range(n)") for each in ("typing.Deque", "list[int]", "typing.Dict.fromkeys", "{}.fromkeys")],
     *[(f"return {each}(a)", "range(n)") for each in ("Level.from_bytes", "Pair._make", "typing.NewType", "ctx.random.choices")],
     ("return collections.abc.MutableSequence.extend([], a)", "range(n)"),
+    *[("return a * b", "n", "collections.deque([1, 2])"), ("a += b", "collections.Counter()", "self.scores")],
     ("return a.count(b)", "range(n)", "spies(1)[0]"),
     *[("return a & b", "range(n)", "{1}"), ("return a | b", "range(n)", "self.tags"), ("a ^= b", "{1}", "self.tags")],
     *[("a += b", "collections.deque()", "range(n)"), ("a |= b", "{}", "self.scores")],
@@ -239,6 +240,8 @@ UNPRICED = {
     r"^return InvalidName\(": "it makes a text of its argument, and only Moot has a reason to call it",
     r"\.write(row|rows|header)\(.* with csv\..*: 13\d{4} bytes": "the first row of a writer allocates a buffer of 128 KiB",
     r"abc\.Mutable\w+\.clear\(": "it removes items one by one, and each was paid for when it was added",
-    r"(self\.rows\.\w+\(\w+=a\)|^return (Table|OrderedSet)\.).*(set\(|spies\()": "it hashes a key of the wrong type",
+    r"(rows\.\w+\(\w+=a|return (Table|OrderedSet|collections\.abc\.\w*Mapping)\.|bytes\(|code\().*(frozenset|tuple\(spies)": (
+        "it hashes a large key: in a query, as the name of an encoding, or in a method that is called through its class"
+    ),
 }
 """Patterns of the calls that do more work than they are charged for, and why. The node's guard bounds them."""

@@ -70,6 +70,7 @@ BYTES_FREE, BYTES_PER_STEP = 24_000, 8_192
 A large value has more items than what is free, so looking at each without a charge fails."""
 LINES_MAX, BYTES_MAX = 25 * LARGE, 1_000 * LARGE
 """The work of looking at large operands once."""
+ROUNDS = 16
 VARIANTS, SYNTAX_VARIANTS = 1, 10
 MEMORY_MAX, CALL_CPU_S_MAX = 1 << 29, 20
 """End a call that would not return. A correct one needs a thousandth of that."""
@@ -393,17 +394,23 @@ def count(lab, pattern):
 
 
 def seconds(make):
-    """The CPU time of a default budget of such calls. Zero for a call that fails."""
-    began = time.process_time()
-    error = make()
-    return 0 if error else (time.process_time() - began) * Settings().steps_max / METER.steps_charged
+    """The CPU time of a default budget of such calls, in a loop that costs one more step. Zero if a call fails."""
+    steps, began = 0, 0.0
+    for repeated in range(ROUNDS):
+        if make():
+            return 0
+        if repeated:
+            steps += METER.steps_charged + 1
+        else:  # the first call may empty its receiver, or fill a cache
+            began = time.process_time()
+    return (time.process_time() - began) * Settings().steps_max / steps
 
 
 def timed(lab, pattern):
     """Print the slowest call of each name, slowest first."""
     slowest = []
     for _, _, found in operations(lab, pattern):
-        times = [(min(lab.run(call, seconds) for _ in range(3)), str(call)) for call in dict.fromkeys(found)]
+        times = [(lab.run(call, seconds), str(call)) for call in dict.fromkeys(found)]
         slowest += [max(times)] if times else []
     for took, call in sorted(slowest, reverse=True):
         print(f"{took:6.1f} s  {call}")
