@@ -21,6 +21,7 @@ from decimal import Decimal
 from types import FunctionType, GenericAlias, MethodType, ModuleType
 from typing import Any, Final
 
+from cluster.documents.declaration.document import Document
 from cluster.documents.meter import ITEMS_PER_STEP, METER, charge, charge_items, check_loading, enter_call, leave_call
 from cluster.documents.portable import PORTABLE_SINCE
 from cluster.documents.portable.attributes import CHECKED_NAMES, owner_of
@@ -35,7 +36,7 @@ from cluster.documents.sandbox.instrument import AMBIENT_METHODS, IMPORTING_METH
 from cluster.documents.sandbox.iteration import charge_copy, list_of
 from cluster.documents.sandbox.messages import arguments_of
 from cluster.documents.sandbox.operators import bounded, contains
-from cluster.documents.state import Dict, Text
+from cluster.documents.state import Dict, Record, Text
 from cluster.documents.state.iterables import metered
 from cluster.documents.state.node import Node
 
@@ -50,6 +51,11 @@ def guarded_method(value: Any, name: str) -> Any:
     guards = _GUARDS.get(kind)
     if guards is not None and (guard := guards.get(name)) is not None:
         return MethodType(guard, value)
+    if isinstance(value, _DECLARED) and name != "__name__" and not callable(value):  # such as a field that is named `count`
+        found = getattr(value, name)
+        return (
+            _hashing(found) if found.__class__ is MethodType and name in _HASHING_METHODS and isinstance(value, Node) else found
+        )
     if (name in _NAMES_SINCE_4 or type(value) in _TYPES_SINCE_4) and METER.semantics >= 4:
         found = _guarded_since_4(value, name)
         if found is not None:
@@ -69,12 +75,10 @@ def guarded_method(value: Any, name: str) -> Any:
         return GUARDS_BY_TYPE.get(found, found) if isinstance(found, type) else found
     if isinstance(value, Node) and name in _HASHING_METHODS:
         found = getattr(value, name)
-        if not isinstance(found, MethodType):
-            return found  # a field of a record may have such a name
-        return lambda *items, **named: found(*map(charge_hash, items[:1]), *items[1:], **named)
+        return _hashing(found) if isinstance(found, MethodType) else found
     if isinstance(value, BaseException):
         return arguments_of(value) if name == "args" else getattr(value, name)
-    if isinstance(value, str | bytes | list | dict | int):
+    if isinstance(value, _WITH_GUARDS):
         for base in kind.__mro__:
             guard = _GUARDS.get(base, {}).get(name)
             if guard is not None and name not in kind.__dict__:
@@ -84,6 +88,11 @@ def guarded_method(value: Any, name: str) -> Any:
     elif callable(value) and value in TYPES_BY_GUARD:
         return _of_type(TYPES_BY_GUARD[value], name)
     return getattr(value, name)
+
+
+def _hashing(method: _Guard) -> _Guard:
+    """A method of the state that charges for the hash of its first argument."""
+    return lambda *items, **named: method(*map(charge_hash, items[:1]), *items[1:], **named)
 
 
 def _guarded_since_4(value: Any, name: str) -> Any:
@@ -166,6 +175,8 @@ _CLASS_METHOD_NAMES: Final = frozenset({"fromkeys", "from_bytes", "fromhex", "ma
 _NAMES_SINCE_4: Final = METHODS_SINCE_4 | _CLASS_METHOD_NAMES | {"index", "count", "_replace"}
 _ALIAS_TYPES: Final = frozenset({GenericAlias, ChargingAlias, type(typing.List), type(typing.List[int]), type(typing.Tuple)})  # noqa: UP006
 _TYPES_SINCE_4: Final = _ALIAS_TYPES | {ABCMeta}
+_DECLARED: Final = (Record, Document)
+_WITH_GUARDS: Final = (str, bytes, list, dict, int)
 _DATES: Final = (datetime, date, time)
 _OF_MOMENTS: Final[dict[str, _Guard]] = {
     "astimezone": moments.astimezone,

@@ -185,8 +185,8 @@ def log(journal: Journal, node: Node, added: int, removed: int, *writes: tuple[i
     added, removed: sizes of the values that come and go. What comes is copied into the log, and paid for.
     """
     grown = added - removed
-    if added >= _WRITTEN_PER_STEP:
-        charge_written(added)
+    if added >= _WRITTEN_PER_STEP and METER.semantics >= 2:  # `charge_written`, without its call
+        charge(added >> WRITTEN_SHIFT)
     if journal.shared:
         paths = _paths(node, journal)
         charge(len(paths) * (len(writes) + (added >> WRITTEN_SHIFT)))
