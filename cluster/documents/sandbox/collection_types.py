@@ -44,9 +44,11 @@ class Counter(collections.Counter[Any]):
             for item in list_of(items):
                 before = METER.steps_left
                 charge_hash(item)
-                if before != METER.steps_left:  # it is hashed twice
-                    charge(before - METER.steps_left)
-                self[item] = dict.get(self, item, 0) + sign
+                steps = before - METER.steps_left
+                count = dict.get(self, item, 0) + sign
+                if steps:  # it is hashed again
+                    charge(steps)
+                self[item] = count
 
     def most_common(self, n: int | None = None) -> list[tuple[Any, int]]:
         """The most common items first."""
