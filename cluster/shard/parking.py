@@ -60,7 +60,7 @@ def is_decided(replica: ShardReplica, parked: Parked) -> bool:
 
 def can_catch_up(replica: ShardReplica, parked: Parked) -> bool:
     """Whether `catch_up` has work for a document."""
-    return parked.live is None or parked.next_index < parked.command.entry or not parked.waits or is_decided(replica, parked)
+    return parked.live is None or parked.repeats or not parked.waits or is_decided(replica, parked)
 
 
 def catch_up(
@@ -70,7 +70,7 @@ def catch_up(
     cache, raft = replica.cache, replica.raft
     if parked.live is None:
         parked.live = cache.load_parked(parked, raft.configuration_at(LogIndex(parked.next_index - 1)).lineage)
-        parked.applier = applier.only_for(parked.live)
+        parked.applier = applier.only_for(parked.live, lambda: parked.repeats)
     parked.waits = parked.waits and not is_decided(replica, parked)
     last = LogIndex(parked.command.entry - 1) if parked.waits else replica.applied
     while parked.next_index <= last:
@@ -100,7 +100,7 @@ def _apply(replica: ShardReplica, parked: Parked, term: Term, payload: bytes, no
         return True
     commit = replica.raft.commit_index
     isolated = replica.isolations.of_entry(index, term, payload, commit)
-    if index < parked.command.entry:
+    if parked.repeats:
         applier.patience = 0.0  # these commands have finished here before
     else:
         is_retry = index == parked.command.entry and parked.retried and not isolated

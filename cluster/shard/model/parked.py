@@ -46,6 +46,11 @@ class Parked:
     applier: Applier | None = None
 
     @property
+    def repeats(self) -> bool:
+        """Whether the next entry is one that the document had applied before it was parked."""
+        return self.next_index < self.command.entry
+
+    @property
     def refusal(self) -> DocumentParked:
         """The error for an operation on the document."""
         return DocumentParked(f"{self.id} waits for the decision about an interrupted command", retry_after_ms=50)

@@ -101,6 +101,12 @@ def test_a_runaway_is_aborted_with_the_authors_line_and_the_rest_of_its_entry_ru
     assert not any(node.marker.active for node in cluster.world.others())
 
 
+def test_an_abort_is_reported_once_although_the_next_one_replays_it():
+    cluster = Cluster(nodes=1)
+    indexes = [cluster.run_away().index for _ in range(2)]
+    assert [failure.index for failure in cluster.leader.failures] == indexes
+
+
 def test_a_watch_goes_on_after_an_abort():
     cluster = Cluster()
     viewer = cluster.world.client(cluster.followers[0].name)
