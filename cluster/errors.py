@@ -493,6 +493,8 @@ class BudgetExceeded(AnsweredError):
     kept: as in HandlerFailed.
     """
 
+    ABORTS: ClassVar[frozenset[str]] = frozenset(("time", "memory", "recursion", "crash"))
+    """The limits that only an abort reports. An aborted command has not run, so an ask that it answers stays open."""
     WAYS_OUT: ClassVar[dict[str, str]] = {
         "steps": "leave some of the work to an alarm",
         "state": "keep a part of it in documents of their own",

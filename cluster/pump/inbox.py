@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple, get_args
 from msgspec.structs import astuple
 
 from cluster.documents.state.blob import BLOB_BYTES_MAX, FILE_BYTES_MAX, is_blob_hash
-from cluster.errors import ClusterError, InvalidRequest, RejectedError, StaleRoute
+from cluster.errors import BudgetExceeded, ClusterError, InvalidRequest, RejectedError, StaleRoute
 from cluster.ids import SHARD_ID_MAX, SYSTEM_SHARD, NodeId, ShardId, check_key, check_space
 from cluster.pump import frames
 from cluster.pump.archiving.archiver import Archiver
@@ -40,7 +40,7 @@ from cluster.raft.messages import AppendEntries, AppendEntriesReply, SnapshotOff
 from cluster.router import Router
 from cluster.session.failures import failure_of
 from cluster.session.operations import Kind, Operation, Reply
-from cluster.shard.apply.aborts import LIMITS, TEXT_CHARACTERS_MAX
+from cluster.shard.apply.aborts import TEXT_CHARACTERS_MAX
 from cluster.shard.divergence import DOCUMENTS_COMPARED_MAX
 from cluster.shard.messages.divergence import (
     AppliedItem,
@@ -377,7 +377,8 @@ def check_halt(item: HaltQuery) -> None:
 def check_abort(item: AbortQuery) -> None:
     """Check which command is meant, and the cause that a promise stores."""
     check_halt(item.command)
-    if item.cause.limit not in LIMITS or max(len(item.cause.where), len(item.cause.source)) > TEXT_CHARACTERS_MAX:
+    cause = item.cause
+    if cause.limit not in BudgetExceeded.ABORTS or max(len(cause.where), len(cause.source)) > TEXT_CHARACTERS_MAX:
         raise InvalidRequest("that is no cause of an abort")
 
 

@@ -47,8 +47,6 @@ CLOSED: Final = (AskClosed, DocumentDeleted, UnknownDocument, UnknownSpace)
 HOLD: Final = timedelta(minutes=5)
 """For this time, no other worker gets an ask whose result is held here. It bounds the delay if this process dies."""
 REDELIVERY: Final = Backoff(first=1, most=30)
-_ABORTS: Final = frozenset({"time", "memory", "recursion", "crash"})
-"""The limits of a node's guard. A command that exceeds one changes nothing, so it does not close its ask."""
 
 
 class Verdict(enum.Enum):
@@ -72,7 +70,7 @@ def verdict_of(error: ClusterError | None) -> Verdict:
         return Verdict.FORGOTTEN
     if isinstance(error, InvalidPayload | TooLarge | HandlerRefused | Poisoned):
         return Verdict.REJECTED
-    if isinstance(error, BudgetExceeded) and error.details.get("limit") in _ABORTS:
+    if isinstance(error, BudgetExceeded) and error.details.get("limit") in BudgetExceeded.ABORTS:
         return Verdict.REJECTED
     return Verdict.FAILED if isinstance(error, AnsweredError) else Verdict.UNDECIDED
 

@@ -13,6 +13,7 @@ import msgspec
 from cluster.documents import canonical_json
 from cluster.documents.runaways import Runaway
 from cluster.documents.runtime import Code, Outcome
+from cluster.errors import BudgetExceeded
 from cluster.shard.model.document import FREEZE_AFTER_POISON, LiveDocument
 from cluster.shard.model.entries import Abort
 from cluster.shard.model.epochs import as_cut
@@ -20,8 +21,6 @@ from cluster.shard.model.epochs import as_cut
 ABORTS_TO_FREEZE: Final = 3
 ABORTS_KEPT_MS: Final = 10 * 60_000
 """Only aborts within this time count towards freezing."""
-LIMITS: Final = frozenset(("time", "memory", "recursion", "crash"))
-"""The limits that only an abort reports."""
 TEXT_CHARACTERS_MAX: Final = 200
 
 
@@ -33,7 +32,7 @@ def abort_of(runaway: Runaway) -> Abort:
 def abort_in(code: int, answer: bytes) -> Abort | None:
     """The abort that a stored outcome reports; None for a command that has run."""
     body = msgspec.json.decode(answer) if code == Code.BUDGET else {}
-    return Abort(body["limit"], body.get("where", "")) if body.get("limit") in LIMITS else None
+    return Abort(body["limit"], body.get("where", "")) if body.get("limit") in BudgetExceeded.ABORTS else None
 
 
 def abort(live: LiveDocument, cause: Abort, epoch: int, now_ms: int) -> Outcome:
