@@ -253,15 +253,17 @@ class Client(BlockingClient[asynchronous.Client]):
         """
         return self._wait(self._inner.refuse(space, key, ask, reason, idempotency_key=idempotency_key))
 
-    def asks(self, space: str, *, take: int = 1, lease: timedelta = timedelta(minutes=1)) -> Iterator[Ask]:
+    def asks(
+        self, space: str, *, take: int = 1, lease: timedelta = timedelta(minutes=1), undoes: bool = False
+    ) -> Iterator[Ask]:
         """Get the asks of a space that are addressed to this client's principal: `for ask in client.asks("shop")`.
 
         take: how many asks this client has at a time. lease: an ask without an answer after this time is given to another
-        client.
+        client. undoes: also get undo asks, with which documents send back answers that they have dropped.
         """
         return (
             Ask(each, self._opened)
-            for each in self._iterate(aiter(self._call(self._inner.asks, space, take=take, lease=lease)))
+            for each in self._iterate(aiter(self._call(self._inner.asks, space, take=take, lease=lease, undoes=undoes)))
         )
 
     def watch(self, space: str, key: str, *, resume_after: Position | None = None, arguments: Arguments | None = None) -> Watch:

@@ -155,7 +155,7 @@ class _Played:
     def begin(self, ask: OpenAsk, source: random.Random) -> None:
         """Answer a question, sometimes twice."""
         workers = self._workers
-        answer = answer_of(workers.test, self._worker, decoded(ask.request), ask.id)
+        answer = None if ask.is_undo else answer_of(workers.test, self._worker, decoded(ask.request), ask.id)
         if answer is None:
             return
         payload = encoded(answer.payload(ask.id))
@@ -193,7 +193,7 @@ class _Served(AnsweringDesk):
         """Try to answer a question, unless it is closed. number: of the attempt."""
         if self._workers.is_open(ask.id):
             request = decoded(ask.request)
-            if chosen(self._functions, request) is None:
+            if not ask.is_undo and chosen(self._functions, request) is None:
                 raise Violation(f"worker {self.principal}", f"no function of the test takes what the document asks: {request}")
             work = self._work.setdefault(ask.id, _Work(ask, source, self.now()))
             tried = Ask(ask.id, self._workers.document, EPOCH + timedelta(milliseconds=ask.due_ms), number)

@@ -1,7 +1,8 @@
 """Questions that functions answer: each ends once, and whoever has a ticket has paid for it, and got no money back.
 
 The worker's rule is checked too: a receipt that a function has returned is either consumed by the document or handed to `undo`
-itself, and a process does not run the function again while it has an undelivered receipt.
+itself, and a process does not run the function again while it has an undelivered receipt. That includes receipts that a
+`ctx.all` has collected before it is cancelled.
 
 Many questions are open at a time. Those with a long time are answered only if every one is handed out again after each failure,
 so one that a leader forgets keeps the run from its end.

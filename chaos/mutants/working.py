@@ -9,6 +9,7 @@ from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import KIOSKS
 from cluster.client import working
 from cluster.documents.handlers import flows
+from cluster.documents.handlers.held_answers import HeldAnswers
 from cluster.documents.handlers.open_asks import OpenAsks
 from cluster.shard.proposals.ask_leases import AskLeases
 from cluster.workers import delivery
@@ -78,3 +79,8 @@ def undone_without_value(patch: Patch) -> None:
 @mutant("a time limit cancels a flow that has kept an answer", KIOSKS)
 def kept_answer_cancelled(patch: Patch) -> None:
     patch.set(flows.DocumentFlows, "_catch_up", lambda flows, ctx, ids: None)
+
+
+@mutant("a cancelled ctx.all drops the answers that it has collected", KIOSKS)
+def collected_answer_dropped(patch: Patch) -> None:
+    patch.set(HeldAnswers, "send_back", lambda answers, ids, now_ms: answers.consume(ids))

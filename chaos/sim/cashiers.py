@@ -23,6 +23,7 @@ from chaos.sim.gateway import LIMITS, Stream, _Backend, _NodeStream
 from chaos.sim.observer import Observer
 from cluster.client.asks import Ask as LeasedAsk
 from cluster.client.working import Working
+from cluster.documents.runtime import UNDO_PREFIX
 from cluster.errors import BudgetExceeded, ClusterError, DocumentFrozen, HandlerRefused, InvalidPayload, RetryableError
 from cluster.gateway import codec
 from cluster.gateway.backend import Deliver
@@ -57,7 +58,8 @@ class Provider:
     """Takes money once for each question, and gives it back. lost: where nobody may know that it was taken, because a process
     was killed, the time was up before the next attempt, or the document has forgotten how an answer ended.
 
-    repeated: the questions for which a process ran the function again while it had an undelivered receipt.
+    repeated: the questions for which a process ran the function again while it had an undelivered receipt, and undo asks
+    for which it ran the function.
     """
 
     def __init__(self) -> None:
@@ -177,7 +179,7 @@ class _Process:
         @worker(PRINCIPAL, retry=Backoff(first=0.05, most=1.0), timeout=timedelta(seconds=2))
         async def charge(number: int, ask: Ask) -> object:
             waits = self._world.true_wall_ms < ask.deadline.timestamp() * 1000
-            if waits and ask.id in self._receipts and ask.id not in self._client.closed:
+            if ask.id.startswith(UNDO_PREFIX) or (waits and ask.id in self._receipts and ask.id not in self._client.closed):
                 provider.repeated.add(ask.id)
             await fail(0.3)
             if number % 11 == 10:
@@ -195,8 +197,9 @@ class _Process:
         async def refund(receipt: object, number: int, ask: Ask) -> None:
             await fail(0.3)
             provider.refunded.add(ask.id)
-            if self._receipts.get(ask.id) == receipt:
-                self._receipts.pop(ask.id, None)
+            for receipts in provider.receipts:  # any process may get an undo ask
+                if receipts.get(ask.id) == receipt:
+                    receipts.pop(ask.id, None)
             self._world.marks["charges_undone"] += 1
 
         return charge
@@ -218,13 +221,15 @@ class _Client:
         self._source = cashiers.source
         self.closed: set[str] = set()
 
-    def asks(self, space: str, *, take: int, lease: timedelta) -> _Asks:
+    def asks(self, space: str, *, take: int, lease: timedelta, undoes: bool) -> _Asks:
         opening = wire.WorkRequest()
-        opening.open.space, opening.open.take = space, take
+        opening.open.space, opening.open.take, opening.open.undoes = space, take, undoes
         opening.open.lease_ms = self._source.choice((1_000, 3_000))
         return _Asks(self._world, self._source, opening)
 
     async def answer(self, space: str, key: str, ask: str, value: bytes, *, idempotency_key: str) -> None:
+        if ask.startswith(UNDO_PREFIX):
+            self._world.marks["dropped_answers_undone"] += 1
         if value.endswith(b'5"'):
             self._world.marks["answers_aborted"] += 1
             raise BudgetExceeded.of("time")

@@ -166,7 +166,8 @@ class Actor:
         """What the document asks this actor now, oldest first: `await me.asks()[0].answer("yes")`. The run may have seen it
         before the last answers, so what this actor knows to be closed is left out.
         """
-        asked = [Question(ask, lambda name, given: self._message(Call(self.who, name, given))) for ask in self._seat.asks()]
+        asks = [ask for ask in self._seat.asks() if not ask.is_undo]
+        asked = [Question(ask, lambda name, given: self._message(Call(self.who, name, given))) for ask in asks]
         replies = [call for call in self.calls if call.channel in (ANSWERED, DECLINED)] if asked else []
         closed = {call.parameters["ask"] for call in replies if call.outcome in (DONE, AskClosed.__name__)}
         return [question for question in asked if question.id not in closed and question.deadline > self.now]

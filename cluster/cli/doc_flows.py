@@ -30,7 +30,8 @@ def flows(
     """Show where each flow of a document waits, since when, and for what.
 
     If the part behind an await has failed, it is tried again later: `moot space errors` has the line. --stop ends a flow, and
-    the flows below it. No code of the document runs then, so the flow does not clear up.
+    the flows below it. No code of the document runs then, so the flow does not clear up. Answers that it has not consumed go
+    back to their workers, which undo them.
 
     Exit codes: 0 done. 1 a part has failed. 2 wrong command line. 3 no node answers. 4 no such document or flow. 5 not known
     whether the flow was stopped: look again.

@@ -119,6 +119,7 @@ class Asks:
         space: str,
         take: int,
         lease: timedelta,
+        undoes: bool = False,
     ) -> None:
         self._connection = connection
         self._answer = answer
@@ -126,6 +127,7 @@ class Asks:
         self._opening = wire.WorkRequest()
         self._opening.open.space = space
         self._opening.open.take = take
+        self._opening.open.undoes = undoes
         self._opening.open.lease_ms = lease // timedelta(milliseconds=1)
         self._finished: list[tuple[Ask, int]] = []  # with the milliseconds after which somebody may have it again
         self._postpones = False  # whether the gateway takes them; else the ask stays here meanwhile

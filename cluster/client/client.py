@@ -346,14 +346,14 @@ class Client:
         request = wire.RefuseRequest(document=_address(space, key), ask=ask, reason=reason, idempotency_key=once)
         return await self._write_once("Refuse", request, wire.RefuseResponse)
 
-    def asks(self, space: str, *, take: int = 1, lease: timedelta = timedelta(minutes=1)) -> Asks:
+    def asks(self, space: str, *, take: int = 1, lease: timedelta = timedelta(minutes=1), undoes: bool = False) -> Asks:
         """Get the asks of a space that are addressed to this client's principal: `async for ask in client.asks("shop")`.
 
         take: how many asks this client has at a time. lease: an ask without an answer after this time is given to another
-        client.
+        client. undoes: also get undo asks, with which documents send back answers that they have dropped.
         """
         check_space(space)
-        return Asks(self._connection, self.answer, self.refuse, space, take, lease)
+        return Asks(self._connection, self.answer, self.refuse, space, take, lease, undoes)
 
     def watch(self, space: str, key: str, *, resume_after: Position | None = None, arguments: Arguments | None = None) -> Watch:
         """Follow a document: first its view, then every change. After a reconnect the watch continues where it was.

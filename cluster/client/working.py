@@ -119,7 +119,7 @@ class _Desk:
         refused = ""
         while True:
             try:
-                asked = self._client.asks(self._space, take=self._working.concurrency, lease=lease)
+                asked = self._client.asks(self._space, take=self._working.concurrency, lease=lease, undoes=True)
                 async with aclosing(asked.__aiter__()) as questions:
                     async for leased in questions:
                         if self._working.stopping:

@@ -30,6 +30,10 @@ READ_BYTES_MAX = 1024 * 1024
 """Of a field that a program in JavaScript reads at once. As objects it has to fit into the memory of the interpreter."""
 ASKS_MAX_BEFORE_3 = 256
 """Open asks of a document whose code has format 1 or 2."""
+UNDO_PREFIX = "undo:"
+"""Begins the id of an undo ask, followed by the id of the ask whose answer the document has dropped. An undo ask goes to the
+same principal, has no handler, and has the request `{"request": ..., "value": ...}`. Any answer closes it.
+"""
 CONSTRUCT_CHANNEL = ""
 DELETE_CHANNEL = "-delete"
 """Asks @on.delete whether the document may be deleted. A class without it answers DENIED. The name is not a legal handler
@@ -237,6 +241,11 @@ class OpenAsk:
     handler: str
     request: bytes
     due_ms: int
+
+    @property
+    def is_undo(self) -> bool:
+        """Whether it is an undo ask, which only worker functions see."""
+        return self.id.startswith(UNDO_PREFIX)
 
 
 ItemId = tuple[int, int, int]

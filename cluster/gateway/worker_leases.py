@@ -17,6 +17,7 @@ from typing import Any, Final
 
 import msgspec
 
+from cluster.documents.runtime import UNDO_PREFIX
 from cluster.errors import InvalidRequest, TooLarge, Unavailable
 from cluster.gateway.backend import Backend, Stream
 from cluster.gateway.identity import Caller
@@ -32,6 +33,8 @@ LEASE_MS_MIN: Final = 1_000
 LEASE_MS_MAX: Final = 3_600_000
 RETRY_S: Final = 0.05
 """Pause before a part that failed is asked again. It may have no leader."""
+UNDO_AGAIN_MS: Final = 60_000
+"""An undo ask is postponed for this time if the client does not take those: it would mistake it for new work."""
 FINISHED_MAX: Final = 10_000
 """Asks in one frame."""
 FRAME_BYTES: Final = 1024 * 1024
@@ -74,6 +77,7 @@ class Worker:
         self._stream: Stream | None = None
         self._space = ""
         self._take = 1
+        self._undoes = False
         self._lease_ms = LEASE_MS_DEFAULT
         self._held: dict[Ask, int] = {}
         """Unfinished asks of the worker, with the parts from which they came."""
@@ -125,6 +129,7 @@ class Worker:
         self._caller.check(request.space)
         self._space = request.space
         self._take = request.take or 1
+        self._undoes = request.undoes
         self._lease_ms = request.lease_ms or LEASE_MS_DEFAULT
         if self._take > TAKE_MAX:
             raise TooLarge(f"a worker takes at most {TAKE_MAX} asks", limit="take_max")
@@ -233,6 +238,9 @@ class Worker:
         if handed.more:
             self._available[part] = None
         for work in handed.work:
+            if work.ask.startswith(UNDO_PREFIX) and not self._undoes:
+                self._postponed.setdefault(part, []).append((work.key, work.ask, UNDO_AGAIN_MS))
+                continue
             self._held[(work.key, work.ask)] = part
             leased = wire.LeasedAsk(
                 ask=work.ask,
@@ -257,6 +265,7 @@ class Worker:
         for ask, part in self._held.items():
             self._released.setdefault(part, []).append(ask)
         self._held = {}
+        self._postpone()
         self._closing = self._taking is not None
         for part in list(self._released):
             self._order(part)

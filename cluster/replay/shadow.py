@@ -24,6 +24,7 @@ from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.handlers.alarms import ALARMS_FIELD, ASKS_FIELD, FLOWS_FIELD
 from cluster.documents.handlers.connections import CONNECTIONS_FIELD
 from cluster.documents.handlers.flows import WAITS_FIELD
+from cluster.documents.handlers.held_answers import ANSWERS_FIELD
 from cluster.documents.handlers.links import LINKS_FIELD, WOKEN_FIELD
 from cluster.documents.handlers.outbox import OUTBOX_FIELD, decode_delivery
 from cluster.documents.runtime import (
@@ -355,6 +356,7 @@ def _fields(instance: Instance) -> dict[str, bytes]:
 
 _KEPT = {
     ALARMS_FIELD: "pending alarms",
+    ANSWERS_FIELD: "answers that flows hold",
     ASKS_FIELD: "open questions",
     BLOBS_FIELD: "files",
     CONNECTIONS_FIELD: "connections",

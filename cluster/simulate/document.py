@@ -500,7 +500,7 @@ class Visitor:
 
     def asks(self) -> list[Asked]:
         """The open asks for this visitor, oldest first. The visitor is the worker, or the person, who answers them."""
-        return [Asked(self, ask) for ask in self._simulation.open_asks(Principal.parse(self.who))]
+        return [Asked(self, ask) for ask in self._simulation.open_asks(Principal.parse(self.who)) if not ask.is_undo]
 
     def answer(self, ask: str, value: Any) -> Any:
         """Answer an ask by its id. Returns what the handler answers. Raises AskClosed if it was answered or has timed out."""

@@ -1122,6 +1122,7 @@ class WorkOpen(_message.Message):
     SPACE_FIELD_NUMBER: _builtins.int
     TAKE_FIELD_NUMBER: _builtins.int
     LEASE_MS_FIELD_NUMBER: _builtins.int
+    UNDOES_FIELD_NUMBER: _builtins.int
     space: _builtins.str
     """The space whose documents ask."""
     take: _builtins.int
@@ -1130,16 +1131,21 @@ class WorkOpen(_message.Message):
     """An ask that was not answered this long after it was handed out is handed to somebody else: 1,000 to 3,600,000
     milliseconds; 0 means 60,000.
     """
+    undoes: _builtins.bool
+    """Whether the worker also takes undo asks. With one, a document sends back an answer that it has accepted and then dropped.
+    Its id is `undo:` and the id of the answered ask, and its request is `{"request": ..., "value": ...}`. Any answer closes it.
+    """
     def __init__(
         self,
         *,
         space: _builtins.str = ...,
         take: _builtins.int = ...,
         lease_ms: _builtins.int = ...,
+        undoes: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["lease_ms", b"lease_ms", "space", b"space", "take", b"take"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["lease_ms", b"lease_ms", "space", b"space", "take", b"take", "undoes", b"undoes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -247,7 +247,7 @@ class DevelopmentNode:
         program = self._programs.get(document.space)
         if program is None or not program.declaration.answers:
             return []
-        return self._node.document(document).open_asks(who)
+        return [ask for ask in self._node.document(document).open_asks(who) if not ask.is_undo]
 
     # documents
 

@@ -5,6 +5,7 @@ requests.py    which requests a function takes, and which of several functions t
 attempts.py    one attempt: chooses and calls the function, and schedules the next attempt if it fails
 calls.py       calls a function with a timeout, in a thread unless it is `async`
 delivery.py    delivers the result to the document, or hands it to `undo`
+undo_asks.py   hands an answer to `undo` that a document has accepted and then dropped
 ledger.py      what a process remembers about the asks that it is working on
 desk.py        the interface to the source of asks
 in_memory.py   answers documents of a node in this process

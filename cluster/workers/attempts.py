@@ -13,11 +13,13 @@ from datetime import datetime, timedelta
 from operator import itemgetter
 from typing import Any, Final
 
+from cluster.documents.runtime import UNDO_PREFIX
 from cluster.workers.calls import Abandoned, Ended, call, traceback_of
 from cluster.workers.delivery import Job, deliver, give_up
 from cluster.workers.desk import Desk
 from cluster.workers.functions import Ask, Function
 from cluster.workers.functions import Final as End
+from cluster.workers.undo_asks import undo_dropped
 
 SHARE: Final = 0.9
 """Of the time for which a document waits. An attempt ends before that, so that it is known how the question ended."""
@@ -50,7 +52,8 @@ def chosen(functions: Sequence[Function[..., Any]], request: Any) -> tuple[Funct
 async def attempt(functions: Sequence[Function[..., Any]], question: Question, desk: Desk) -> None:
     """Let the function that takes a question answer it, or see to what comes next."""
     ask = question.ask
-    found = chosen(functions, question.request)
+    is_undo = ask.id.startswith(UNDO_PREFIX)
+    found = chosen(functions, question.request["request"] if is_undo else question.request)
     if found is None:
         names = ", ".join(f"{function.name} takes {function.takes.name}" for function in functions)
         desk.told(f"no function takes what {ask.document} asks: {str(question.request)[:200]}\n{names}")
@@ -60,6 +63,8 @@ async def attempt(functions: Sequence[Function[..., Any]], question: Question, d
     try:
         if entry.closed:
             desk.finish(ask)
+        elif is_undo:
+            await undo_dropped(Job(*found, ask, entry, desk), question.request["value"])
         elif not entry.deliveries:  # otherwise the ask was handed out again, and the delivery in progress releases it
             await _attempt(Job(*found, ask, entry, desk), question.age)
     finally:

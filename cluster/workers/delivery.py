@@ -200,10 +200,16 @@ async def _refuse(job: Job, reason: str) -> bool:
 
 async def _undo(job: Job, value: Any, why: str, number: int) -> None:
     """Call `undo` until it succeeds. number: of the call."""
+    if (pause := await try_undo(job, value, why, number)) is not None:
+        job.desk.later(pause, job.deferred(partial(_undo, job, value, why, number + 1)))
+
+
+async def try_undo(job: Job, value: Any, why: str, number: int) -> timedelta | None:
+    """Call `undo` once. Returns the pause before the next call; None if there is none. number: of the call."""
     function, document, desk = job.function, job.ask.document, job.desk
     if function.undoes is None:
         desk.told(f"{function.name}: the answer to {document} did not count, and nothing undoes it: {why}")
-        return
+        return None
     try:
         await call(function.undoes, (value, job.request, job.ask), function.timeout)
     except End as end:
@@ -212,4 +218,5 @@ async def _undo(job: Job, value: Any, why: str, number: int) -> None:
         pause = timedelta(seconds=function.retry.pause_s(number, desk.draw()))
         again = f"attempt {number}, again in {pause.total_seconds():.1f} s"
         desk.told(f"{function.name}: what it did for {document} is not undone yet, {again}\n{traceback_of(error)}")
-        desk.later(pause, job.deferred(partial(_undo, job, value, why, number + 1)))
+        return pause
+    return None

@@ -110,7 +110,7 @@ class Function(Generic[P, R]):
 
     def undo(self, function: F) -> F:
         """Call a function with (answer, request, ask) when an answer did not count: it came late, could not be delivered, or
-        the document refused it.
+        the document refused or dropped it.
 
         Also when there are no more attempts. Then the answer is None, and nobody knows what they have done: a request that
         timed out may have been carried out. Like the worker, it is called until it succeeds, and perhaps more than once.

@@ -40,7 +40,7 @@ class Cluster:
         leased = wire.LeasedAsk(ask=ask, request=request, deadline_ms=3_600_000, attempt=1)
         self.queue.put_nowait(LeasedAsk(leased, None, None, lambda _, after_ms: self.released.append(after_ms / 1000)))
 
-    async def asks(self, space, *, take, lease):
+    async def asks(self, space, *, take, lease, undoes):
         while True:
             yield await self.queue.get()
 

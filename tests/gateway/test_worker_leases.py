@@ -54,9 +54,9 @@ class Parts(EchoBackend):
             stream.put(Reply(number, payload=b'{"work":[],"more":true}'))
 
 
-async def opened(caller: Caller, take: int = 2) -> Any:
+async def opened(caller: Caller, take: int = 2, *, undoes: bool = False) -> Any:
     call = caller.stream("Work")
-    await call.write(wire.WorkRequest(open=wire.WorkOpen(space="chat", take=take)))
+    await call.write(wire.WorkRequest(open=wire.WorkOpen(space="chat", take=take, undoes=undoes)))
     assert not (await call.read()).asks
     return call
 
@@ -91,6 +91,17 @@ async def test_a_worker_has_at_most_what_it_takes_from_whatever_part_and_gets_mo
         await call.write(finished("b"))
         assert {one.ask for one in await asks(call, 2)} <= {"c", "d", "a", "b"}
         assert sum(map(len, backend.given.values())) == 2
+        call.cancel()
+
+
+@pytest.mark.parametrize("undoes", [False, True])
+async def test_only_a_worker_that_takes_undo_asks_gets_them(undoes: bool) -> None:
+    backend = Parts()
+    async with serving(backend) as caller:
+        call = await opened(caller, take=1, undoes=undoes)
+        backend.add(1, "undo:a", "b")
+        assert [one.ask for one in await asks(call, 1)] == ["undo:a" if undoes else "b"]
+        assert ((1, {"postpone": [["talk", "undo:a", 60_000]]}) in backend.orders) != undoes
         call.cancel()
 
 

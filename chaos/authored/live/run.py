@@ -234,7 +234,8 @@ class LiveRun:
             return True
         windows = sum(seat.view is not None for seat in self._seats)
         connections = instance.connections
-        asked = any(ask.id not in self._stage.silent for who in self._declaration.answering for ask in self.log.open_asks(who))
+        asks = [ask for who in self._declaration.answering for ask in self.log.open_asks(who)]
+        asked = any(ask.id not in self._stage.silent and not ask.is_undo for ask in asks)
         return (connections is None or len(connections) == windows) and not asked
 
     # -- the record --------------------------------------------------------------------------------------------------

@@ -7,6 +7,7 @@ from cluster import Cancelled, Command, Document, Maybe, Principal, Refused, any
 CASHIER = Principal("cashier", "sim")
 BROKEN = timedelta(seconds=2)
 """For this time after its question, a flow fails at the receipt. Its time limit ends sooner."""
+WRAPPING = timedelta(seconds=1)
 
 
 class SoldOut(Refused):
@@ -28,6 +29,8 @@ class Kiosk(Document, version=1):
             within = timedelta(milliseconds=within_ms)
             if number % 5 == 4:
                 ctx.start(self.order, number, within)
+            elif number % 5 == 2:
+                ctx.start(self.order_wrapped, number, within)
             else:
                 self.asked[ctx.ask(CASHIER, number, self.paid, within)] = number
 
@@ -46,6 +49,21 @@ class Kiosk(Document, version=1):
         if receipt.present and ctx.now < mended:
             raise ValueError("meant")
         self.end(id, receipt.get(ctx.refused or "late"))
+
+    async def order_wrapped(self, ctx: Command, number: int, within: timedelta) -> None:
+        await ctx.first(self.pay_and_wrap(ctx, number, within), ctx.sleep(WRAPPING * 2))
+
+    async def pay_and_wrap(self, ctx: Command, number: int, within: timedelta) -> None:
+        """For odd numbers, the time limit ends while `ctx.all` holds the receipt."""
+        question = ctx.ask(CASHIER, number, str, within)
+        id = question.id
+        self.asked[id] = number
+        try:
+            receipt, _ = await ctx.all(question, ctx.sleep(WRAPPING * (3 if number % 2 else 1)))
+        except Cancelled:
+            self.end(id, "cancelled")
+            return
+        self.end(id, receipt.get("unpaid"))
 
     @on.answer
     def paid(self, ctx: Command, receipt: Maybe[str]) -> None:

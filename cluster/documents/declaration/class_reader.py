@@ -119,7 +119,7 @@ class _ClassReader:
             self._function(name, function, mark)
         declaration.flows = flows_of(cls) if declaration.semantics >= 3 else {}
         if declaration.flows:
-            declaration.fields |= flow_fields()
+            declaration.fields |= flow_fields(declaration.semantics)
         declaration.links = read_links(cls, self._result_of, self._refuse)
         self._tell_of_links()
         if declaration.links:

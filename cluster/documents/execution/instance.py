@@ -37,6 +37,7 @@ from cluster.documents.handlers.alarms import PendingHandlers
 from cluster.documents.handlers.connections import DocumentConnections, do_nothing
 from cluster.documents.handlers.context import Command, RowIds
 from cluster.documents.handlers.flows import DocumentFlows
+from cluster.documents.handlers.held_answers import lost_with
 from cluster.documents.handlers.links import DocumentLinks
 from cluster.documents.handlers.outbox import (
     ANSWER_BYTES_MAX,
@@ -55,6 +56,7 @@ from cluster.documents.runaways import FAULTS, halt_for
 from cluster.documents.runtime import (
     ADDED_CHANNEL,
     ALARM_CHANNEL,
+    ANSWER_CHANNEL,
     CONNECT_CHANNEL,
     DELETE_CHANNEL,
     DELIVER_CHANNEL,
@@ -96,6 +98,7 @@ _DENIED: Final = b"{}"
 _DENIED_BY_ALLOW: Final = b'{"by":"allow"}'
 _NO_ROOM: Final = b'{"limit":"outbox"}'
 _TAKES_UPDATES: Final = Channel(LINK_CHANNEL, do_nothing, (), None)
+_ENDS_UNDO: Final = Channel(ANSWER_CHANNEL, do_nothing, (), None)
 _TELLS_NOBODY: Final = Channel(SENT_CHANNEL, do_nothing, (), None)
 
 
@@ -358,7 +361,7 @@ class DocumentInstance:
     def _write_repair(self, invocation: Invocation, *, keep: bool) -> Changes | None:
         semantics = self._program.declaration.semantics
         flows = None if self.pending is None else self.pending.flows
-        stop = None if flows is None else partial(flows.stop, take_back=self.take_back)
+        stop = None if flows is None else partial(flows.stop, take_back=self.take_back, now_ms=invocation.now_ms)
         parts = repairs.Parts(self._root, self._journal, self._blobs, stop)
         return repairs.write(parts, self._settings, invocation, semantics=semantics, keep=keep)
 
@@ -373,6 +376,11 @@ class DocumentInstance:
             trigger = Trigger(id, partial(armed.ring, id, invocation.now_ms), postpone=postpone)
             return declaration.alarms.get(alarm.handler), run, trigger
         id, ask = armed.open_ask(invocation.payload, invocation.sender, invocation.now_ms)
+        if not ask.handler:
+            run = msgspec.structs.replace(invocation, payload=b"{}")
+            return _ENDS_UNDO, run, Trigger(id, partial(armed.conclude, id))
+        if armed.flows is not None and armed.flows.answers is not None:
+            armed.flows.answers.arrive(id, ask, invocation.payload)
         run = msgspec.structs.replace(invocation, channel=ask.handler)
         given = canonical_json.decode(invocation.payload)
         return (
@@ -507,7 +515,16 @@ class DocumentInstance:
             if invocation.channel == ADDED_CHANNEL:
                 return self._add(invocation)
             channel = self._program.handler(invocation.channel, invocation.payload)
+            if invocation.channel == DELETE_CHANNEL:
+                return self._delete(channel, invocation)
         return self.run_channel(channel, invocation)
+
+    def _delete(self, channel: Channel, invocation: Invocation) -> Outcome:
+        """Run @on.delete. If it agrees, report the answers that end with the document."""
+        outcome = self.run_channel(channel, invocation)
+        if outcome.code is _OK and self.pending is not None and (lost := lost_with(self._root)):
+            outcome.error, outcome.error_id = lost, error_id_of(invocation)
+        return outcome
 
     def _add(self, invocation: Invocation) -> Outcome:
         """Add to a tally what those may add who want to."""

@@ -6,6 +6,7 @@ flow_calls.py    what is called to start flows, to wait in them, and to cancel t
 flows.py         flows: functions that wait, as data between their parts
 flow_status.py   shows them to operators
 kept_answers.py  finds the flows that hold an answer whose part has failed, so that nothing cancels them
+held_answers.py  answers that no code of a flow has received yet, and their undo asks if it never does
 kept_values.py   the variables of flows as data
 kept_types.py    the types of the containers among them, as data
 shared_values.py mutable objects that several flows share

@@ -28,7 +28,16 @@ from cluster.documents.handlers.links import WOKEN_FIELD
 from cluster.documents.handlers.open_asks import ASK_BYTES, OpenAsks
 from cluster.documents.handlers.outbox import MADE_ID, OUTBOX_FIELD
 from cluster.documents.meter import METER, charge, charge_items
-from cluster.documents.runtime import ALARM_CHANNEL, ANSWER_CHANNEL, ASKS_MAX_BEFORE_3, Due, Limits, OpenAsk, Settings
+from cluster.documents.runtime import (
+    ALARM_CHANNEL,
+    ANSWER_CHANNEL,
+    ASKS_MAX_BEFORE_3,
+    UNDO_PREFIX,
+    Due,
+    Limits,
+    OpenAsk,
+    Settings,
+)
 from cluster.documents.sandbox.costs import charge_traversal
 from cluster.documents.state import Dict, FieldSpec, Journal, Record, StateRoot, StateType, field_spec
 from cluster.documents.state.annotations import json_form
@@ -82,7 +91,7 @@ class Alarm(Record):
 class Ask(Record):
     """to: the principal that may answer.
 
-    handler: takes the answer.
+    handler: takes the answer; empty for an undo ask.
     request: canonical JSON.
     due: when the time for an answer is up.
     """
@@ -174,6 +183,7 @@ def waits_of(state: bytes) -> Waits:
     due_ms = min((item.due for item in items), default=None)
     asked = tuple(sorted({ask.to for ask in held.asks.values()}))
     handlers = frozenset([*[item.handler for item in items], *[item.then for item in held.outbox.values() if item.then]])
+    handlers -= {""}  # of undo asks
     if held.flows:
         handlers |= needed_by((flow.at, flow.classes) for flow in held.flows.values())
     return Waits(due_ms, asked, handlers, bool(held.connections), held.woken, bool(held.outbox))
@@ -285,12 +295,20 @@ class PendingHandlers:
         old = self._declaration.semantics < 3
         if len(asks) >= (settings.asks_max or (ASKS_MAX_BEFORE_3 if old else sys.maxsize)):
             METER.exhaust("asks")
+        bytes_max = (limits and limits.asks_bytes_max) or settings.asks_bytes_max
+        if not old and (0 if self._open is None else self._open.bytes) + ASK_BYTES + len(told) > bytes_max:
+            METER.exhaust("asks")
+        self._put_ask(asks, id, Ask(to, channel.name, told, due_ms))
+
+    def ask_to_undo(self, id: str, to: Principal, request: bytes, due_ms: int) -> None:
+        """Store the undo ask for the answer to the ask `id`, whatever the limits of asks are."""
+        self._put_ask(self._asks, UNDO_PREFIX + id, Ask(to, "", request, min(due_ms, EPOCH_MS_MAX)))
+
+    def _put_ask(self, asks: Dict[str, Ask], id: str, ask: Ask) -> None:
         if self._open is None:
             self._open = OpenAsks(self._journal, ())
-        bytes_max = (limits and limits.asks_bytes_max) or settings.asks_bytes_max
-        if not old and self._open.bytes + ASK_BYTES + len(told) > bytes_max:
-            METER.exhaust("asks")
-        self._open.put(id, asks.put(id, Ask(to, channel.name, told, due_ms)))
+        due_ms = ask.due
+        self._open.put(id, asks.put(id, ask))
         self._push(due_ms, True, id)
 
     def answering(self, handler: Callable[..., object]) -> str:
@@ -437,7 +455,7 @@ class PendingHandlers:
         """Names of the handlers that pending alarms and asks will call, and what flows need."""
         pending = frozenset(
             [*[alarm.handler for alarm in self._alarms.values()], *[ask.handler for ask in self._asks.values()]]
-        )
+        ) - {""}
         return pending if self.flows is None else pending | self.flows.names
 
     # Open asks

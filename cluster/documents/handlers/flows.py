@@ -9,6 +9,7 @@ the same command. So a part between two awaits is a command like any other, and 
 
 If a part fails, it is undone, and what had come is kept. An alarm runs the part again, later each time. Whatever
 would cancel a flow with a kept answer first runs that part, and is refused if it still fails (see kept_answers.py).
+Answers that a flow stops waiting for before its code has received them go back to their workers (see held_answers.py).
 
 Nothing is run again to find out where a flow was, as engines do that keep a history of results: the history would grow, and new
 code would have to repeat what the old code did. A frame of the interpreter cannot be stored, and differs between versions.
@@ -29,6 +30,7 @@ from cluster.documents.handlers.alarms import FLOWS_FIELD, needed_by
 from cluster.documents.handlers.context import Command, Maybe
 from cluster.documents.handlers.flow_calls import FLOWS_MAX, VARIABLES_BYTES_MAX, Cancelled, Group, Sent, Wait
 from cluster.documents.handlers.flow_status import retry_of
+from cluster.documents.handlers.held_answers import HeldAnswers, answer_fields
 from cluster.documents.handlers.kept_answers import blocked, has_priority, holders, holds_answer, is_ask, races, rivals
 from cluster.documents.handlers.kept_values import COPIED, LENT, Packing, Rest, Restoring, with_places
 from cluster.documents.handlers.outbox import made_id
@@ -82,12 +84,12 @@ class Flow(Record):
     error: str = ""
 
 
-def flow_fields() -> dict[str, FieldSpec]:
+def flow_fields(semantics: int) -> dict[str, FieldSpec]:
     """The hidden fields of classes with flows: the flows by their ids, and which flow waits for a question, alarm or item."""
     return {
         FLOWS_FIELD: field_spec(FLOWS_FIELD, dict[str, Flow], owner=Flow),
         WAITS_FIELD: field_spec(WAITS_FIELD, dict[str, str], owner=Flow),
-    }
+    } | (answer_fields() if semantics >= 4 else {})
 
 
 @dataclass(frozen=True, slots=True)
@@ -172,14 +174,15 @@ class Running:
 
 
 class DocumentFlows:
-    """The flows of one document."""
+    """The flows of one document. answers: None before format 4."""
 
-    __slots__ = ("_continued", "_declaration", "_document", "_pending", "_running")
+    __slots__ = ("_continued", "_declaration", "_document", "_pending", "_running", "answers")
 
     def __init__(self, document: Document, declaration: Declaration, pending: PendingHandlers) -> None:
         self._document = document
         self._declaration = declaration
         self._pending = pending
+        self.answers = HeldAnswers(document._moot_root, pending) if declaration.semantics >= 4 else None
         self._running: dict[str, Running] = {}
         self._continued: tuple[Command | None, dict[str, Sharing]] = None, {}
         """The latest command, and what each flow that it has continued shares."""
@@ -354,6 +357,8 @@ class DocumentFlows:
                 self._catch_up(ctx, rivals(self._flows, id, ctx.cause))
         id = self._waits.pop(ctx.cause, "")
         if id:  # else it has gone on meanwhile
+            if self.answers is not None and self._flows[id].how in _ALL:
+                self.answers.hold(ctx.cause)
             self._go_on(ctx, id, ctx.cause, value, None)
 
     def again(self, ctx: Command) -> None:
@@ -415,7 +420,7 @@ class DocumentFlows:
                 return
             running = Running(self, self._declaration.flows[flow.at.partition(".")[0]], ctx, id, flow.above, flow.by)
             running.value, running.error = value, error
-            self._running[id] = running
+            self._running[id], waited = running, flow.waits
             try:
                 self._continue(running, flow, cause)
                 value, error = running.result, None
@@ -425,6 +430,8 @@ class DocumentFlows:
                 value, error = None, raised
             finally:
                 del self._running[id]
+            if self.answers is not None:
+                self.answers.send_back(waited, ctx._moot_invocation.now_ms)
             if running.suspended and error is None:
                 return
             del self._flows[id]
@@ -464,6 +471,8 @@ class DocumentFlows:
         running.variables = tuple([variables.get(name, UNSET) for name in step.kept])
         if running.cancelled:
             running.cancelled, running.error = False, Cancelled()
+        if self.answers is not None and running.error is None:
+            self.answers.consume(flow.waits if flow.how in _ALL else [cause])
         self._run(running, step.number, {})
 
     def _shared_variables(self, running: Running, flow: Flow) -> dict[str, Any]:
@@ -528,7 +537,7 @@ class DocumentFlows:
             if waits.pop(each, ""):
                 cancel(each)
 
-    def stop(self, id: str, take_back: Callable[[str], int]) -> None:
+    def stop(self, id: str, take_back: Callable[[str], int], now_ms: int) -> None:
         """End a flow and those below it, without their code: an operator says so. take_back: takes back a message. Raises
         ValueError if that is not possible.
         """
@@ -540,6 +549,8 @@ class DocumentFlows:
         for each in found:  # it grows meanwhile
             found += [below for below in flows[each].waits if below in flows]
             self._withdraw(each, lambda what: self._pending.cancel(what) or take_back(what))
+            if self.answers is not None:
+                self.answers.send_back(flows[each].waits, now_ms)
         for each in found:
             del flows[each]
 
@@ -572,6 +583,8 @@ class DocumentFlows:
             flow.came += (cause, run.channel, run.payload.decode(), refused)
         elif cause != retry and self._declaration.semantics >= 4:
             return False  # something else was first
+        if self.answers is not None:
+            self.answers.hold(cause)
         pause_ms = min(FAILED_MS << min(flow.failures, 20), FAILED_MS_MAX)
         flow.failures += 1
         flow.error = error_id_of(run)

@@ -3,9 +3,9 @@
 This is an index beside the state. Each call pays for what changes, however many asks are open: a popular document has tens of
 thousands.
 
-Invariant: an entry counts only if the state has an ask of that id. So nothing is removed when an ask ends or is undone. Entries
-that do not count are dropped between commands, when they are passed or are the most. `bytes` is exact, also after an undo,
-because a budget depends on it.
+Invariant: an entry counts only if the state has an ask of that id. So nothing is removed when an ask ends. Entries that do
+not count are dropped between commands, when they are passed or are the most. `bytes` is exact, also after a rollback, because a
+budget depends on it.
 """
 
 from __future__ import annotations
@@ -67,6 +67,7 @@ class OpenAsks:
         """The running command asks something."""
         who = self._add(id, ask)
         self._journal.undo.append((self._resize, -size_of(ask)))
+        self._journal.undo.append((self._remove_last, who))
         if self._new is not None:
             self._new[who] = None
             if len(self._new) > NEWLY_ASKED_MAX:
@@ -76,6 +77,11 @@ class OpenAsks:
         """The running command ends an ask."""
         self._resize(-size_of(ask))
         self._journal.undo.append((self._resize, size_of(ask)))
+
+    def _remove_last(self, who: str) -> None:
+        """Roll back `put`. A later command may store an undo ask of the same id, which would then have two entries."""
+        self._places[who].pop()
+        self._entries -= 1
 
     def _resize(self, more: int) -> None:
         self.bytes += more

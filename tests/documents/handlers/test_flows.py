@@ -152,6 +152,7 @@ def test_the_first_answer_counts_and_the_other_question_is_closed() -> None:
 def test_a_failed_part_keeps_what_was_first_and_runs_again_after_longer_and_longer_pauses() -> None:
     stage = Stage("race")
     errors, advance = stage.document._node.failures, stage.document.advance
+    request = stage.document.open_asks(Principal.parse(EVE))[0].request
     with pytest.raises(HandlerFailed):
         stage.answer(EVE, "broken")
     assert stage.said == []
@@ -169,6 +170,9 @@ def test_a_failed_part_keeps_what_was_first_and_runs_again_after_longer_and_long
     assert len(errors) == failures + 10
     stage.document.restart()
     stage.document.repair([{"op": "remove", "path": f"/-flows/{stage.document.state['flow']}"}], reason="a test")
+    (undo,) = stage.document.open_asks(Principal.parse(EVE))
+    assert undo.request == b'{"request":%b,"value":"broken"}' % request
+    stage.document.visitor(EVE).answer(undo.id, None)
     stage.ended()
 
 

@@ -1,0 +1,105 @@
+"""Answers that a document has accepted for a flow, but that no code of the author has received yet.
+
+A `ctx.all` collects answers until it is complete, and a flow keeps an answer whose part has failed. Their senders were told
+that they count. So from format 4 on, the document holds each with its request, and sends it back in an undo ask if the flow
+stops waiting for it. See `runtime.UNDO_PREFIX`.
+
+Invariant: a held answer is either passed to its flow or becomes an undo ask, in the command in which the flow stops waiting.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from cluster.documents.handlers.alarms import ASKS_FIELD, Ask
+from cluster.documents.meter import uncounted
+from cluster.documents.runtime import UNDO_PREFIX
+from cluster.documents.state import Dict, FieldSpec, Record, StateRoot, field_spec
+from cluster.ids import Principal
+
+if TYPE_CHECKING:
+    from cluster.documents.handlers.alarms import PendingHandlers
+
+ANSWERS_FIELD: Final = "-answers"
+UNDO_WITHIN_MS: Final = 7 * 86_400_000
+"""How long an undo ask waits for a worker."""
+_NAMED_MAX: Final = 20
+
+_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
+
+
+class HeldAnswer(Record):
+    """by: the principal that has answered. request, value: canonical JSON."""
+
+    by: Principal
+    request: bytes
+    value: bytes
+
+
+def answer_fields() -> dict[str, FieldSpec]:
+    """The hidden field with the held answers, by the ids of their asks."""
+    return {ANSWERS_FIELD: field_spec(ANSWERS_FIELD, dict[str, HeldAnswer], owner=HeldAnswer)}
+
+
+class HeldAnswers:
+    """The held answers of one document. They cost no steps, so a handler that fits its budget in format 3 still does."""
+
+    __slots__ = ("_arrived", "_pending", "_root")
+
+    def __init__(self, root: StateRoot, pending: PendingHandlers) -> None:
+        self._root = root
+        self._pending = pending
+        self._arrived: tuple[str, Principal, bytes, bytes] | None = None
+
+    @property
+    def _held(self) -> Dict[str, HeldAnswer]:
+        held: Dict[str, HeldAnswer] = self._root.get(ANSWERS_FIELD)
+        return held
+
+    def arrive(self, id: str, ask: Ask, payload: bytes) -> None:
+        """Remember the ask that the next command closes, because it leaves the state before the flow continues."""
+        self._arrived = id, ask.to, ask.request, payload
+
+    def hold(self, cause: str) -> None:
+        """Hold the input of the running command, if it is an answer. cause: the id of what the flow has waited for."""
+        if self._arrived is not None and self._arrived[0] == cause:
+            _, by, request, payload = self._arrived
+            if (value := _members(payload).get("value")) is not None:
+                with uncounted():
+                    self._held.put(cause, HeldAnswer(by, request, bytes(value)))
+
+    def consume(self, ids: Iterable[str]) -> None:
+        """Forget the answers to these asks: the flow receives them. Ids of other things are ignored."""
+        with uncounted():
+            held = self._held
+            for id in ids:
+                if id in held:
+                    del held[id]
+
+    def send_back(self, ids: Iterable[str], now_ms: int) -> None:
+        """Turn the answers to these asks into undo asks. Ids of other things are ignored."""
+        with uncounted():
+            held = self._held
+            for id in ids:
+                if (answer := held.get(id)) is not None:
+                    request = b'{"request":%b,"value":%b}' % (answer.request, answer.value)
+                    self._pending.ask_to_undo(id, answer.by, request, now_ms + UNDO_WITHIN_MS)
+                    del held[id]
+
+
+def lost_with(root: StateRoot) -> str:
+    """A report of the answers that nothing undoes if the document is deleted; empty if there are none. It omits their values,
+    because it outlives the document.
+    """
+    with uncounted():
+        held = root.raw(ANSWERS_FIELD)._moot_parts() if root.is_set(ANSWERS_FIELD) else ()
+        lost = [f"{id} of {answer.by}" for id, answer in held]
+        asks = root.raw(ASKS_FIELD)._moot_parts()
+        lost += [f"{id.removeprefix(UNDO_PREFIX)} of {ask.to}" for id, ask in asks if id.startswith(UNDO_PREFIX)]
+    if not lost:
+        return ""
+    more = f", and {len(lost) - _NAMED_MAX} more" if len(lost) > _NAMED_MAX else ""
+    return f"AnswersDropped: the document was deleted, so nothing undoes these answers: {', '.join(lost[:_NAMED_MAX])}{more}"

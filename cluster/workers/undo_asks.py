@@ -1,0 +1,49 @@
+"""Serves undo asks: a document sends back an answer that it has accepted and then dropped. See `runtime.UNDO_PREFIX`.
+
+Invariant: the function itself never runs for an undo ask. The ask stays open until `undo` has succeeded, so the work survives
+this process.
+"""
+
+from __future__ import annotations
+
+import inspect
+import typing
+from contextlib import suppress
+from dataclasses import replace
+from typing import Any
+
+import msgspec
+
+from cluster.documents.runtime import UNDO_PREFIX
+from cluster.workers.delivery import HOLD, Job, Verdict, try_undo, verdict_of
+from cluster.workers.functions import Function
+from cluster.workers.requests import RequestType
+
+
+async def undo_dropped(job: Job, value: Any) -> None:
+    """Make one attempt to undo a dropped answer, and close the undo ask if no other is needed. value: as JSON."""
+    ask, desk = job.ask, job.desk
+    original = replace(job, ask=replace(ask, id=ask.id.removeprefix(UNDO_PREFIX)))
+    pause = await try_undo(original, _typed(job.function, value), "a flow has dropped it", ask.attempt)
+    if pause is not None:
+        desk.give_back(ask, pause)
+    elif verdict_of(await desk.answer(job.function.principal, ask, b"null", desk.now())) in (Verdict.CONSUMED, Verdict.CLOSED):
+        job.entry.closed = True
+        desk.finish(ask)
+    else:
+        desk.give_back(ask, HOLD)
+
+
+def _typed(function: Function[..., Any], value: Any) -> Any:
+    """An answer as the function's return type, or else as the type that `undo` takes. Plain JSON if it fits neither."""
+    for owner in filter(None, (function.function, function.undoes)):
+        try:
+            name = "return" if owner is function.function else next(iter(inspect.signature(owner).parameters))
+            annotation = typing.get_type_hints(owner)[name]
+        except (KeyError, NameError, TypeError):
+            continue
+        with suppress(TypeError, ValueError):
+            return RequestType(annotation, owner, function.name).read(value)
+        with suppress(TypeError, ValueError):  # a class that documents do not know, such as a mutable dataclass
+            return msgspec.convert(value, annotation, strict=False)
+    return value
