@@ -25,6 +25,7 @@ What these use:
     mutable_globals.py    finds what loaded modules hold that could change between commands
     immutable_records.py  finds records that no code changes, which the state may have in several places
     unstored.py           tells changes of records that are not stored yet from those of the state
+    shared_arguments.py   refuses flows that expect to see what another flow does to its copy of an argument
     stored_twice.py       refuses handlers that would leave an object in two places of the state
     subclasses.py         refuses code that puts a record into a field of its base class
     used_names.py         tells the refusals and events of a document class from those of others

@@ -24,6 +24,7 @@ from cluster.documents.deploy.lint_rules import FRAMEWORK_PRIVATE, NAMED_TUPLE
 from cluster.documents.deploy.outline import outline
 from cluster.documents.deploy.patterns import refused_patterns
 from cluster.documents.deploy.registries import decorators_in
+from cluster.documents.deploy.shared_arguments import shared_arguments
 from cluster.documents.deploy.stored_twice import StoredAgain, stored_again
 from cluster.documents.deploy.subclasses import StoredNew, stored_new
 from cluster.documents.deploy.used_names import names_used, only_after_sends
@@ -117,6 +118,8 @@ def analyse(data: bytes, origins: Mapping[str, str] = MappingProxyType({})) -> A
     for name, path, _ in files:
         if name in trees:
             findings += lint(trees[name], path)
+    if bundle.format >= 4:
+        findings += [found for name, tree in flows.items() for found in shared_arguments(tree, paths[name])]
     if flows:
         findings += _lowered(flows, trees, paths)
     newer = bundle.format >= 2

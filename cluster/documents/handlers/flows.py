@@ -32,7 +32,7 @@ from cluster.documents.handlers.flow_calls import FLOWS_MAX, VARIABLES_BYTES_MAX
 from cluster.documents.handlers.flow_status import retry_of
 from cluster.documents.handlers.held_answers import HeldAnswers, answer_fields
 from cluster.documents.handlers.kept_answers import blocked, has_priority, holders, holds_answer, is_ask, races, rivals
-from cluster.documents.handlers.kept_values import COPIED, LENT, Packing, Rest, Restoring, with_places
+from cluster.documents.handlers.kept_values import Packing, Rest, Restoring, with_places
 from cluster.documents.handlers.outbox import made_id
 from cluster.documents.handlers.shared_values import Sharing
 from cluster.documents.meter import METER, charge, charge_items, uncounted
@@ -326,15 +326,14 @@ class DocumentFlows:
             return packing.packed(running.keeps), packing
         sharing, waiting = running.sharing, [each for each in running.below if each.id in self._flows]
         sharing.below = {each.id: each.sharing for each in waiting}
-        sharing.lends = running.how not in _ALL or len(running.waits) == 1
         borrowers = sharing.borrowers()
 
         def lend(value: Any) -> tuple[str, int] | None:
             flow = borrowers.get(id(value))
             return None if flow is None else (flow, sharing.lend(flow, value))
 
-        packing = Packing(self._document, self._declaration.classes, lend if borrowers else None)
-        data = packing.packed(running.keeps | ({LENT: tuple(sharing.lent)} if sharing.lent else {}), sharing.is_copied)
+        packing = Packing(self._document, self._declaration.classes, lend if borrowers else None, sharing.borrowed)
+        data = packing.packed(running.keeps | sharing.hidden(), sharing.marks(borrowers))
         sharing.kept, sharing.stale = packing.objects, False
         sharing.settle(borrowers)
         for below in waiting:
@@ -416,7 +415,7 @@ class DocumentFlows:
             flow = self._flows[id]
             if cause and flow.came and flow.how not in _ALL and (not overtakes or holds_answer(flow)):
                 return  # something else was first, and its part runs again
-            if error is None and not self._complete(id, cause, value):
+            if error is None and not self._complete(ctx, id, cause, value):
                 return
             running = Running(self, self._declaration.flows[flow.at.partition(".")[0]], ctx, id, flow.above, flow.by)
             running.value, running.error = value, error
@@ -441,13 +440,15 @@ class DocumentFlows:
                 return
             id, cause = running.above, id
 
-    def _complete(self, id: str, cause: str, value: Any) -> bool:
+    def _complete(self, ctx: Command, id: str, cause: str, value: Any) -> bool:
         """Whether a flow has all that it waits for, now that this has come."""
         flow = self._flows[id]
         if flow.how not in _ALL:
             return True
-        packing = Packing(self._document, self._declaration.classes)
-        flow.results.put(flow.waits.index(cause), packing.packed({"": value}))  # type: ignore[attr-defined]
+        below = self._continued_by(ctx).get(cause) or Sharing()  # a flow that has ended returns what was lent to it
+        packing = Packing(self._document, self._declaration.classes, borrowed=below.borrowed)
+        result = packing.packed({"": value} | below.hidden(), below.marks() if self._declaration.semantics >= 4 else None)
+        flow.results.put(flow.waits.index(cause), result)  # type: ignore[attr-defined]
         if new := packing.classes.keys() - set(flow.classes):
             flow.classes = (*flow.classes, *sorted(new))
         return len(flow.results) == len(flow.waits)
@@ -456,10 +457,13 @@ class DocumentFlows:
         """Run the next part of a flow that has waited."""
         ctx, results = running.ctx, flow.results
         charge_items(len(flow.variables))
+        ended: dict[int, dict[str, Any]] = {}
+        if flow.how in _ALL and (running.error is None or self._declaration.semantics >= 4):
+            ended = {place: self._restored(results[place]) for place in range(len(flow.waits)) if place in results}
         if running.error is None and flow.how == "first":
             running.value = (flow.waits.index(cause), running.value)
         elif running.error is None and flow.how in _ALL:
-            running.value = _together(flow.how, [self._restored(results[place])[""] for place in range(len(flow.waits))])
+            running.value = _together(flow.how, [each[""] for each in ended.values()])
         step = running.flow.steps[flow.at.partition(".")[2]]
         if self._declaration.semantics < 4:
             variables = self._restored(flow.variables)
@@ -467,7 +471,7 @@ class DocumentFlows:
             retry = [retry_of(running.id)] if flow.came else []
             self._drop(ctx, [*retry, *(id for place, id in enumerate(flow.waits) if id != cause and place not in results)])
         if self._declaration.semantics >= 4:  # the flows that were just cancelled have returned what was lent to them
-            variables = self._shared_variables(running, flow)
+            variables = self._shared_variables(running, flow, ended)
         running.variables = tuple([variables.get(name, UNSET) for name in step.kept])
         if running.cancelled:
             running.cancelled, running.error = False, Cancelled()
@@ -475,14 +479,19 @@ class DocumentFlows:
             self.answers.consume(flow.waits if flow.how in _ALL else [cause])
         self._run(running, step.number, {})
 
-    def _shared_variables(self, running: Running, flow: Flow) -> dict[str, Any]:
-        """The variables of a flow, with the objects that the flows below it have returned."""
-        if self._continued[0] is not running.ctx:
-            self._continued = running.ctx, {}
-        continued = self._continued[1]
+    def _continued_by(self, ctx: Command) -> dict[str, Sharing]:
+        if self._continued[0] is not ctx:
+            self._continued = ctx, {}
+        return self._continued[1]
+
+    def _shared_variables(self, running: Running, flow: Flow, ended: Mapping[int, Mapping[str, Any]]) -> dict[str, Any]:
+        """The variables of a flow, with the objects that the flows below it have returned. ended: results of a `ctx.all`."""
+        continued = self._continued_by(running.ctx)
         below = {id: continued[id] for id in flow.waits if id in continued}
+        below |= {flow.waits[place]: Sharing.of(result) for place, result in ended.items()}
         variables = self._restored(flow.variables, {id: sharing.lent for id, sharing in below.items()})
-        running.sharing.resume(variables.get(LENT, ()), variables.get(COPIED, ()), below.values())
+        running.sharing = Sharing.of(variables)
+        running.sharing.resume(variables, below.values())
         continued[running.id] = running.sharing
         return variables
 

@@ -15,7 +15,7 @@ tell whether two immutable values are one object: that differs between a replica
 from __future__ import annotations
 
 import types
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal
@@ -27,6 +27,7 @@ import msgspec
 from cluster.documents import canonical_json
 from cluster.documents.handlers.context import Maybe
 from cluster.documents.handlers.kept_types import describe, empty_container
+from cluster.documents.handlers.shared_values import COPIED, LENT
 from cluster.documents.meter import METER, charge
 from cluster.documents.sandbox.author_types import name_of
 from cluster.documents.sandbox.collection_types import Counter, DefaultDict, OrderedDict
@@ -55,10 +56,7 @@ _LENT: Final = ">"
 _MAPPINGS: Final[dict[str, type]] = {"counter": Counter, "ordered dict": OrderedDict, "dict": dict}
 _MUTABLE: Final[tuple[type, ...]] = (Node, dict, list, PlainSet)
 _MICROSECOND: Final = timedelta(microseconds=1)
-
-LENT: Final = "an object of the calling flow"
-COPIED: Final = "copied objects"
-"""Hidden variables: see shared_values.py."""
+_IN_LIST: Final = "it is an element of a list, which has no name of its own: keep its position, or use a Table"
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder().decode
@@ -102,13 +100,23 @@ class Packing:
     """Makes data of the values that wait together. classes: the names of the author's classes among them."""
 
     def __init__(
-        self, document: Document, classes: Mapping[str, type], lend: Callable[[Any], tuple[str, int] | None] | None = None
+        self,
+        document: Document,
+        classes: Mapping[str, type],
+        lend: Callable[[Any], tuple[str, int] | None] | None = None,
+        borrowed: Iterable[int] = (),
     ) -> None:
-        """lend: gives the flow below that will return an object, and its position there; None if there is none."""
+        """lend: gives the flow below that will return an object, and its position there; None if there is none.
+
+        borrowed: the ids of objects that another flow may have put into a list of the state.
+        """
         self.classes: dict[str, None] = {}
         self._document = document
         self._known = classes
         self._lend = lend
+        self._copyable = set(borrowed)
+        """The objects that wait as copies if they are in a list of the state, where they cannot be found again."""
+        self._copies: set[int] = set()
         self._shared: dict[int, tuple[int, Any]] = {}
         """The number of each object that may be met again, by its id. With the object, so that the id stays its own."""
         self._parts: dict[int, tuple[int, tuple[Any, ...], Any]] = {}
@@ -119,10 +127,10 @@ class Packing:
         """The mutable objects that have been packed, by their ids."""
         return {key: entry[-1] for key, entry in (*self._shared.items(), *self._parts.items())}
 
-    def packed(self, values: Mapping[str, Any], copied: Callable[[Any], bool] | None = None) -> bytes:
+    def packed(self, values: Mapping[str, Any], marks: Mapping[str, Callable[[Any], bool]] | None = None) -> bytes:
         """Values by the names of their variables. Raises TypeError, which names the variable, for what cannot wait.
 
-        copied: selects the mutable objects that are also listed as the variable COPIED.
+        marks: hidden variables. Each lists the mutable objects among the values that its function selects.
         """
         found = {}
         METER.sends, before = True, METER.sends
@@ -133,8 +141,10 @@ class Packing:
                 except (TypeError, ValueError) as error:
                     what = name if name == LENT or " " not in name else f"what is left of `{name}`"
                     raise TypeError(f"{what} cannot wait: {error}") from None
-            if copied is not None and (marked := tuple(filter(copied, self.objects.values()))):
-                found[COPIED] = self._of(marked, 0)
+            for name, selects in (marks or {}).items():
+                copies = self._copies if name == COPIED else ()
+                if marked := tuple(value for key, value in self.objects.items() if key in copies or selects(value)):
+                    found[name] = self._of(marked, 0)
         finally:
             METER.sends = before
         return _encode(found)
@@ -223,11 +233,9 @@ class Packing:
         return found
 
     def _is_state(self, part: Node) -> bool:
-        """Whether a part of a record is in the state. Raises TypeError if it cannot be found there again."""
-        try:
-            return self._place_of(part) is not None
-        except TypeError:
-            raise TypeError("it holds an element of a list in the state: give it a `copy.deepcopy`, or use a Table") from None
+        """Whether a part of a record can be found in the state again."""
+        self._copyable.add(id(part))
+        return self._place_of(part) is not None
 
     def _converted(self, value: Any, depth: int) -> list[Any]:
         """The fields of an immutable object that its JSON would change: name and value of each."""
@@ -251,17 +259,26 @@ class Packing:
     def _place_of(self, value: Node) -> list[Any] | None:
         """The way from the document to a value of its state. None for one that is not there."""
         found: list[Any] = []
-        node = value
+        node, in_list, copyable = value, False, False
         while not node._moot_is_root:
+            copyable = copyable or id(node) in self._copyable
             above = node._parent
             if above is None or above._locate(node, node._slot) is None:
                 return None
-            if isinstance(above, List):
-                raise TypeError("it is an element of a list, which has no name of its own: keep its position, or use a Table")
-            # The slot may say 1.00 where the key is 1.0, but only until the document is loaded.
-            found.append(self._of(above._moot_present(node._slot) if isinstance(above, Dict) else node._slot, 0))
+            in_list = in_list or isinstance(above, List)
+            if in_list and METER.semantics < 4:
+                raise TypeError(_IN_LIST)
+            if not in_list:  # the slot may say 1.00 where the key is 1.0, but only until the document is loaded
+                found.append(self._of(above._moot_present(node._slot) if isinstance(above, Dict) else node._slot, 0))
             node = above
-        return found[::-1] if node is self._document._moot_root else None
+        if node is not self._document._moot_root:
+            return None
+        if not in_list:
+            return found[::-1]
+        if not copyable:
+            raise TypeError(_IN_LIST)
+        self._copies.add(id(value))
+        return None
 
 
 _CONTAINERS: Final[dict[str, tuple[type, ...]]] = {"list": (list, List), "set": (PlainSet,), "ordered": (OrderedSet,)}

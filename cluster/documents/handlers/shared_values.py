@@ -2,17 +2,18 @@
 
 Each flow stores its own variables, so after an await each has its own copy. From format 4 on, that never loses a change:
 
-- If only one flow can change the object while the caller waits, it is *lent*. The flow below keeps it until it ends, and the
-  caller continues with that object in place of its own copy. This covers `await self.flow(...)` and one branch of `ctx.first`.
-- Otherwise it is *copied*, and a part that changes it or stores it in the state fails with StaleHandle. A plain list that
-  was stored in the state or in a record is copied too.
+- If only one of the awaited flows keeps the object and everything in it, the object is *lent*. That flow keeps it until it
+  ends, and the caller continues with that object in place of its own copy.
+- Otherwise it is *copied*: each flow may read it or store it in the state, but a part that changes it fails with StaleHandle.
+  Once a flow has stored such a copy, the same holds for the caller. A plain list that was stored in the state or in a record
+  is copied too.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator
-from typing import Any
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
+from typing import Any, Final
 
 from cluster.documents.meter import METER
 from cluster.documents.sandbox.author_types import name_of
@@ -21,25 +22,52 @@ from cluster.documents.state import Dict, List, OrderedSet, Record
 from cluster.documents.state.errors import StaleHandle
 from cluster.documents.state.node import STORED, Node
 
+# Hidden variables, stored with those of a flow, and with its result while a `ctx.all` waits for others.
+LENT: Final = "an object of the calling flow"
+COPIED: Final = "copied objects"
+_SHARED: Final = "objects of which the flows below have copies"
+_STORES: Final = "has stored a copy"
+
 
 class Sharing:
     """What one running flow shares. All dictionaries are by the id of the object.
 
     kept: the mutable objects in its variables, once it has suspended. lent: those that it has to return to its caller, in
-    order. copied: those that it must not change. below: the flows that it has just started and waits for, by their ids.
-    lends: whether it may lend objects to them. stale: whether `lent` or `copied` has grown since its variables were stored.
+    order. copied: those that it must not change. borrowed: the lent objects, and those that flows below have just returned.
+    below: the flows that it has just started and waits for, by their ids. stale: whether `lent` or `copied` has grown since its
+    variables were stored.
     """
 
-    __slots__ = ("_before", "_places", "below", "copied", "kept", "lends", "lent", "stale")
+    __slots__ = ("_before", "_places", "_stored", "below", "borrowed", "copied", "kept", "lent", "stale")
 
     def __init__(self) -> None:
         self.kept: dict[int, Any] = {}
         self.lent: list[Any] = []
         self.copied: dict[int, Any] = {}
+        self.borrowed: dict[int, Any] = {}
         self.below: dict[str, Sharing] = {}
-        self.lends = self.stale = False
+        self.stale = self._stored = False
         self._places: dict[int, int] = {}
         self._before: list[tuple[Any, list[Any]]] = []
+
+    @classmethod
+    def of(cls, variables: Mapping[str, Any]) -> Sharing:
+        """What a flow has shared, from its restored variables or result."""
+        sharing = cls()
+        sharing.lent, sharing._stored = list(variables.get(LENT, ())), _STORES in variables
+        sharing.borrowed = {id(value): value for value in sharing.lent}
+        sharing.copied = {id(value): value for value in variables.get(COPIED, ())}
+        return sharing
+
+    def hidden(self) -> dict[str, Any]:
+        """The hidden variables that do not depend on what else is packed."""
+        found: dict[str, Any] = {LENT: tuple(self.lent)} if self.lent else {}
+        return found | ({_STORES: True} if self._stores() else {})
+
+    def marks(self, borrowers: Container[int] = ()) -> dict[str, Callable[[Any], bool]]:
+        """The other hidden variables. Each lists the packed objects that its function selects."""
+        shared = {key for below in self.below.values() for key in below._reach() if key not in borrowers}
+        return {COPIED: self._is_copied, _SHARED: lambda value: id(value) in shared}
 
     def _reach(self) -> dict[int, Any]:
         """The objects that this flow or one below it keeps."""
@@ -52,9 +80,16 @@ class Sharing:
         """For each object that can be lent, the only flow below that keeps it. Marks those that several flows keep."""
         reach = {flow: below._reach() for flow, below in self.below.items()}
         holders = Counter(key for objects in reach.values() for key in objects)
+        several = {key for key, count in holders.items() if count > 1}
         for flow, objects in reach.items():
-            self.below[flow].forbid(value for key, value in objects.items() if holders[key] > 1)
-        return {key: flow for flow, objects in reach.items() for key in objects if holders[key] == 1} if self.lends else {}
+            self.below[flow].forbid(value for key, value in objects.items() if key in several)
+        known = dict.fromkeys(several, True)
+        return {
+            key: flow
+            for flow, objects in reach.items()
+            for key, value in objects.items()
+            if not (several and _holds_any(value, known))
+        }
 
     def lend(self, flow: str, value: Any) -> int:
         """Lend an object to a flow below. Returns its position among those that this flow returns."""
@@ -77,25 +112,30 @@ class Sharing:
             reach = below._reach().items()
             below.forbid(value for key, value in reach if key in self.copied or (key in self.kept and key not in borrowers))
 
-    def is_copied(self, value: Any) -> bool:
+    def _is_copied(self, value: Any) -> bool:
         """Whether a change of an object after the await would be lost."""
-        if id(value) in self.copied or id(value) in METER.stored:
-            return True
-        return isinstance(value, Node) and value._moot_reached() is STORED
+        return id(value) in self.copied or _state_has_copy(value)
 
-    def resume(self, lent: Iterable[Any], copied: Iterable[Any], below: Iterable[Sharing]) -> None:
+    def _stores(self) -> bool:
+        """Whether this flow or one below it has stored a copied object."""
+        return self._stored or any(_state_has_copy(value) or _is_in_state(value) for value, _ in self._before)
+
+    def resume(self, variables: Mapping[str, Any], below: Iterable[Sharing]) -> None:
         """Prepare for a part: remember the content of the copied objects. below: the flows that have returned objects."""
-        self.lent = list(lent)
-        returned = [value for each in below for value in each.lent if id(value) in each.copied]
-        for value in (*copied, *returned):
-            self.copied[id(value)] = value
-            self._before.append((value, _snapshot(value)))
+        for each in below:
+            self.borrowed |= each.borrowed
+            returned = [value for key, value in each.copied.items() if key in each.borrowed or _SHARED in variables]
+            self.copied |= {id(value): value for value in returned if not _is_in_state(value)}
+            if each._stores():
+                self._stored = True
+                self.copied |= {id(value): value for value in variables.get(_SHARED, ())}
+        self._before = [(value, _content(value)) for value in self.copied.values()]
 
     def lost_change(self) -> StaleHandle | None:
         """The error for a copied object that the part has changed."""
         for value, before in self._before:
-            after = _snapshot(value)
-            if len(after) != len(before) or not all(map(_same, before, after)):
+            after, stored = _content(value), METER.stored.get(id(value))
+            if len(after) != len(before) or not all(map(_same, before, after)) or (stored is not None and stored.kept != value):
                 return StaleHandle(
                     f"a change of this {name_of(type(value))} would be lost, because another flow or the state has a copy of "
                     "it: use `copy.deepcopy` and return the result, or keep the object in a field"
@@ -103,12 +143,26 @@ class Sharing:
         return None
 
 
-def _snapshot(value: Any) -> list[Any]:
-    """Whether an object is in the state, and its content."""
-    top = value
-    while isinstance(top, Node) and top._parent is not None:
-        top = top._parent
-    return [isinstance(top, Node) and top._moot_is_root, *_content(value)]
+def _state_has_copy(value: Any) -> bool:
+    return id(value) in METER.stored or (isinstance(value, Node) and value._moot_reached() is STORED)
+
+
+def _is_in_state(value: Any) -> bool:
+    while isinstance(value, Node) and value._parent is not None:
+        value = value._parent
+    return isinstance(value, Node) and value._moot_is_root
+
+
+def _holds_any(value: Any, known: dict[int, bool]) -> bool:
+    """Whether an object is or contains one that several flows keep. known: the results so far, by id."""
+    if isinstance(value, tuple):
+        return any(_holds_any(each, known) for each in value)
+    if not isinstance(value, Record | dict | Dict | list | List) or _is_in_state(value):
+        return known.get(id(value), False)
+    if id(value) not in known:
+        known[id(value)] = False  # it may contain itself
+        known[id(value)] = any(_holds_any(each, known) for each in _content(value))
+    return known[id(value)]
 
 
 def _content(value: Any) -> list[Any]:

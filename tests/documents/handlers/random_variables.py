@@ -43,11 +43,17 @@ class Stage(Document):
     log: list[str] = field.public()
     cart: Cart | None = field.private(None)
     home: Address | None = field.private(None)
+    homes: list[Address] = field.private()
 
     @on.message
     def begin(self, ctx: Command, number: int, waits: bool, given: list[str]) -> None:
-        self.log, self.cart, self.home = [], None, None
+        self.log, self.cart, self.home, self.homes = [], None, None, []
         ctx.start([FLOWS][number], waits, given)
+"""
+IDLE = """
+    async def idle(self, ctx: Command, waits: bool) -> None:
+        for _ in range(3 if waits else 0):
+            await ctx.sleep(SECOND)
 """
 KINDS = {"L": "lines", "C": "cart", "A": "address", "P": "prices", "F": "floats", "X": "value"}
 """The placeholders of the statements. Each stands for one of two variables, such as lines0 and lines1."""
@@ -68,6 +74,7 @@ STATEMENTS = (
     "{L} = {C}.lines",
     "{A} = Address('{n}')",
     "{A} = {C}.address",
+    "{A} = [*{C}.stops, {A}][0]",
     "{X} = {C}.stops",
     "{C} = Cart(['{n}'], {A})",
     "{C} = Cart({L}, Address('{n}'))",
@@ -84,7 +91,13 @@ STATEMENTS = (
     *3 * ("{L}.append('{n}')", "{A}.city = '{n}'", "{C}.lines.append('{n}')", "{C}.address.city = '{n}'", "{F}.append({n})"),
     "self.log.append(repr(({L}, {C}, {A}, {P}, {F}, {X})))",
 )
-CALLS = ("await {}", "await {}", "await {}", "await ctx.first({}, ctx.sleep(DAY))", "await ctx.all({}, self.idle(ctx))")
+BELOW = {
+    "{C}.address = {A}": "if self.cart is None: {C}.address = {A}",
+    "self.home = {A}": "if self.home is None: self.home = {A}",
+    "self.cart = {C}": "if self.cart is None: self.cart = {C}",
+}
+"""A called flow replaces nothing in the state: its caller keeps such an object by its path, and would find the new one."""
+CALLS = ("await {}", "await {}", "await {}", "await ctx.first({}, ctx.sleep(DAY))", "await ctx.all({}, self.idle(ctx, waits))")
 FIRST = (
     "cart0, cart1 = Cart(['a'], Address('Oslo')), Cart([], Address('Rome'))",
     "lines0, lines1, address0, address1 = given, cart1.lines, cart0.address, Address('Bern')",
@@ -114,7 +127,8 @@ def _methods(source, name, depth):
             below += _methods(source, f"{name}_{place}", depth + 1)
             body.append(source.choice(CALLS).format(f"self.{name}_{place}(ctx, waits, {', '.join(VARIABLES)})"))
         else:
-            body.append(source.choice(STATEMENTS).format_map(_Choice(source)))
+            statement = source.choice(STATEMENTS)
+            body.append((BELOW.get(statement, statement) if depth else statement).format_map(_Choice(source)))
     shown = source.sample(VARIABLES, source.choice((3, len(VARIABLES))))
     body.append(f"self.log.append(repr(({', '.join(shown)}, self.cart, self.home)))")
     parameters = ", ".join(f"{each}: object" for each in (VARIABLES if depth else ["given"]))
@@ -132,5 +146,4 @@ def flow(seed):
 
 def document(seeds):
     """The source of a document with one flow for each seed."""
-    idle = "    async def idle(self, ctx: Command) -> None:\n        pass\n"
-    return HEAD.replace("FLOWS", ", ".join(f"self.flow{seed}" for seed in seeds)) + idle + "".join(map(flow, seeds))
+    return HEAD.replace("FLOWS", ", ".join(f"self.flow{seed}" for seed in seeds)) + IDLE + "".join(map(flow, seeds))
