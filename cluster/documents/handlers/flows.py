@@ -182,7 +182,7 @@ class DocumentFlows:
         self._document = document
         self._declaration = declaration
         self._pending = pending
-        self.answers = HeldAnswers(document._moot_root, pending) if declaration.semantics >= 4 else None
+        self.answers = HeldAnswers(document, pending) if declaration.semantics >= 4 else None
         self._running: dict[str, Running] = {}
         self._continued: tuple[Command | None, dict[str, Sharing]] = None, {}
         """The latest command, and what each flow that it has continued shares."""

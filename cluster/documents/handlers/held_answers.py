@@ -21,6 +21,7 @@ from cluster.documents.state import Dict, FieldSpec, Record, StateRoot, field_sp
 from cluster.ids import Principal
 
 if TYPE_CHECKING:
+    from cluster.documents.declaration.document import Document
     from cluster.documents.handlers.alarms import PendingHandlers
 
 ANSWERS_FIELD: Final = "-answers"
@@ -47,16 +48,16 @@ def answer_fields() -> dict[str, FieldSpec]:
 class HeldAnswers:
     """The held answers of one document. They cost no steps, so a handler that fits its budget in format 3 still does."""
 
-    __slots__ = ("_arrived", "_pending", "_root")
+    __slots__ = ("_arrived", "_document", "_pending")
 
-    def __init__(self, root: StateRoot, pending: PendingHandlers) -> None:
-        self._root = root
+    def __init__(self, document: Document, pending: PendingHandlers) -> None:
+        self._document = document
         self._pending = pending
         self._arrived: tuple[str, Principal, bytes, bytes] | None = None
 
     @property
     def _held(self) -> Dict[str, HeldAnswer]:
-        held: Dict[str, HeldAnswer] = self._root.get(ANSWERS_FIELD)
+        held: Dict[str, HeldAnswer] = self._document._moot_root.get(ANSWERS_FIELD)
         return held
 
     def arrive(self, id: str, ask: Ask, payload: bytes) -> None:
