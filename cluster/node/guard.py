@@ -25,8 +25,8 @@ from cluster.documents.runaways import Interrupt, is_authors
 
 LOOK_MS: Final = 50
 STEP_MS: Final = 0.008
-"""The time that each charged step adds to the limit. It is several times the price of the slowest step, so code that fits its
-budget is not interrupted, even on a slow machine."""
+"""The time that each charged step adds to the limit: more than twice that of the slowest step in `moot bench steps`, so code
+that fits its budget is not interrupted. A default budget then still ends before the watchdog ends the process."""
 STUCK_SIGNAL: Final = signal.SIGPROF
 """The signal that ends a process which is stuck in C."""
 

@@ -7,10 +7,13 @@ import sys
 import textwrap
 from collections.abc import Callable
 from typing import Any
+from unittest.mock import MagicMock
 
 import pytest
 
 from cluster.documents.http.requests import Request
+from cluster.documents.quarantine import QUARANTINE, Quarantine
+from cluster.documents.runaways import Runaway
 from cluster.documents.runtime import Code, Outcome, Settings
 from cluster.documents.state import Text
 from cluster.errors import ApplyHalted, InvalidBundle
@@ -375,14 +378,19 @@ def test_what_runs_after_a_fault_can_not_hide_it(
     stage: Callable[..., Any], monkeypatch: pytest.MonkeyPatch, name: str, where: str
 ) -> None:
     document = stage(HIDDEN_IN.format(textwrap.indent(HIDING[name], "    ")))
-    calls = {
-        "handler": lambda: document.run("go"),
-        "view": document.view,
-        "listing": lambda: document.program.lists_to(Principal("ann", "acme")),
-    }
     monkeypatch.setattr(Text, "__init__", run_out)
-    with pytest.raises(ApplyHalted):
-        calls[where]()
+    if where == "handler":
+        with pytest.raises(Runaway, match="limit of memory"):
+            document.run("go")
+    elif where == "view":
+        assert "shown" not in document.view()
+        assert "limit of memory" in document.instance.read_failures()[0].error
+    else:
+        reported = []
+        monkeypatch.setattr(Quarantine, "add", lambda _, read, aborted: reported.append(aborted.limit))
+        monkeypatch.setattr(QUARANTINE, "_host", MagicMock())
+        assert not document.program.lists_to(Principal("ann", "acme"))
+        assert reported == ["memory"]
 
 
 def test_a_finally_block_of_a_flow_can_not_hide_a_fault(stage: Callable[..., Any], monkeypatch: pytest.MonkeyPatch) -> None:
@@ -424,10 +432,9 @@ def test_what_names_the_class_of_a_handler_is_paid_for(format: int, ends: Code) 
     assert agreed(code_of("count: int = field.public(0)", "pass", second, format=format)).code is ends
 
 
-def test_a_fault_in_the_text_of_an_error_costs_only_that_text(
+def test_a_fault_in_the_text_of_an_error_fails_only_that_view(
     stage: Callable[..., Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Only operators read it, so replicas do not differ."""
     odd = """
 class Odd(Exception):
     def __str__(self):
@@ -437,4 +444,4 @@ class Odd(Exception):
     document = stage(HIDDEN_IN.format("    raise Odd") + odd)
     monkeypatch.setattr(Text, "__init__", run_out)
     assert "shown" not in document.view()
-    assert "Odd, whose own text cannot be made" in document.instance._evaluator.failures[0].error
+    assert "limit of memory" in document.instance._evaluator.failures[0].error
