@@ -44,6 +44,7 @@ async def test_a_page_opens_without_a_network_and_each_message_runs_once(folder:
             await page.until(KEPT)
             await page.run("window.isOld = true")
             await page.call("Page.navigate", url="about:blank")
+            await page.until("location.href === 'about:blank'")
             await page.run("history.back()")
             await page.until(f"!window.isOld && {READY} && notes.view.said.length === 1")
             await page.until("client.status === 'connected' && client.unsent === 0")  # the view may be the kept one
@@ -60,6 +61,7 @@ async def test_a_page_opens_without_a_network_and_each_message_runs_once(folder:
             await page.run("void notes.send('say', { text: 'three' })")
             await page.until("client.outbox.length === 2")
             await page.call("Page.navigate", url="about:blank")
+            await page.until("location.href === 'about:blank'")
             await page.call("Page.navigate", url=url)
             await page.until(f"{READY} && client.outbox.length === 2")
             assert await page.run(SHOWN) == [["one"], ["two", "three"]]

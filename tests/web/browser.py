@@ -17,7 +17,9 @@ from urllib.parse import quote
 
 from websockets.asyncio.client import ClientConnection, connect
 
-CHROMIUM = shutil.which("chromium") or shutil.which("chromium-browser") or shutil.which("google-chrome")
+_PROGRAMS = ("chromium-headless-shell", "chromium", "chromium-browser", "google-chrome")
+"""The first is Chromium without a user interface, which starts with a fraction of the CPU time."""
+CHROMIUM = next(filter(None, map(shutil.which, _PROGRAMS)), None)
 TIMEOUT_S = 60.0
 TWO_VIEWERS = "document.querySelectorAll('.viewer').length > 1"
 _FRUGAL = (

@@ -84,6 +84,7 @@ class Browser:
         cluster = {"principal": principal, "view": view, "id": "c1", "answers": False, **more}
         page = tab or self.tab
         await page.call("Page.navigate", url="about:blank")
+        await page.until("location.href === 'about:blank'")  # a navigation that overtakes this one may never end
         await page.call("Page.navigate", url=self._url)
         await page.until("document.readyState === 'complete' && location.protocol === 'http:'")
         await page.run(CLUSTER % (json.dumps(cluster), before, json.dumps(arguments or {})))
