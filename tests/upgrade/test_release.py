@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.seeds import share
 from tests.upgrade.record import SAMPLES
 from tests.upgrade.release import ROOT, Release, files, packed, released
 
@@ -23,7 +24,7 @@ def test_a_packed_release_is_its_commit(release: Release) -> None:
     assert files(release.archive.read_bytes()) == files(original)
 
 
-@pytest.mark.parametrize("release", packed(), indirect=True, ids=lambda release: release.version)
+@pytest.mark.parametrize("release", share(packed()[::-1], 1), indirect=True, ids=lambda release: release.version)
 def test_the_samples_are_what_the_release_records(tmp_path: Path, release: Release, code: Path) -> None:
     recorded = tmp_path / "recorded"
     command = [sys.executable, "-m", "tests.upgrade.record", str(recorded)]

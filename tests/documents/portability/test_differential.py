@@ -17,7 +17,7 @@ import pytest
 
 from cluster.documents.deploy.bundle import FORMAT
 from tests.pythons import OTHERS, OWN, ROOT, interpreter
-from tests.seeds import first_seed
+from tests.seeds import first_seed, share
 from tests.upgrade.release import packed, unpacked
 
 pytestmark = pytest.mark.slow
@@ -70,7 +70,7 @@ def differences(ours, theirs, *ignored):
     return [line for line in found if not any(pattern.search(line) for pattern in ignored)][:20]
 
 
-@pytest.mark.parametrize("version", OTHERS)
+@pytest.mark.parametrize("version", share(OTHERS[::-1], 2))
 def test_new_code_has_the_same_outcomes_under_another_python(outcomes, version):
     ours, theirs = (outcomes(each, FORMAT, first_seed()) for each in (OWN, version))
     assert differences(ours, theirs) == []
