@@ -40,6 +40,7 @@ def test_a_document_that_diverges_is_healed_although_leaders_die() -> None:
             seed, "n2", LeaderCrash(1_500.0, 2_000.0, 1, "applied", 0.0), LeaderCrash(2_200.0, 2_600.0, 1, "sent", 1.0)
         )
         assert not outcome.failed, "\n".join(failure_lines(outcome))
+        assert outcome.marks.get("divergences_found")
 
 
 @pytest.mark.parametrize("seed", share([1, 3], 1))
