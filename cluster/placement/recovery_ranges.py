@@ -14,6 +14,8 @@ The range ends where its source ends, or where the next shard begins that surviv
     map            |------ 1 ------|--- 2 ---|--- 3 ---|
     replicas       |------ 1, from before both splits -|       2 has its quorum, 3 has no replica
     plan           |------ 1 ------|         |--- 3 ---|       1 splits off 3 again, and then drops the range of 2
+
+Invariant: a plan never deletes a replica that has a newer copy of another shard's range than the source of that range.
 """
 
 from __future__ import annotations
@@ -34,8 +36,8 @@ def plan_ranges(sources: Sources, unused: ShardId, only: frozenset[ShardId]) -> 
     """The shards without a quorum, in the order of their ranges.
 
     unused: the first id for shards whose own id is lost. only: see `plan_recovery`. Raises what `Sources.best` raises,
-    NothingSurvives if only an outdated replica has some range, InvalidRequest if the plan needs more than a survivor's release
-    can do, and StaleConfiguration while a shard with a quorum has yet to split off a range that has no survivor.
+    NothingSurvives if an outdated replica has the newest copy of some range, InvalidRequest if the plan needs more than a
+    survivor's release can do, and StaleConfiguration while a shard with a quorum has yet to split off a range without survivor.
     """
     if not sources.starts or any(shard not in sources.starts for shard in sources.held if shard != SYSTEM_SHARD):
         return _without_ranges(sources, only)
@@ -43,21 +45,18 @@ def plan_ranges(sources: Sources, unused: ShardId, only: frozenset[ShardId]) -> 
     while True:
         walk = _Walk(sources, unused, only, kept)
         planned = walk.plan()
-        # The archive must not replace a survivor that has the last copy of another range, or a newer one than it.
-        last_copies = [(child, node, shard) for child, at in walk.sourceless for node, shard in sources.replicas_at[at]]
+        endangered = list(_endangered_copies(sources, walk.owners, planned))
+        # The archive must give way to a survivor that can serve. Nothing else can save such a copy.
         stranding = {
             shard
-            for _, node, shard in [*last_copies, *_newer_than_archive(sources, walk.owners)]
+            for _, node, shard in endangered
             if shard in planned and planned[shard].origin is Origin.ARCHIVE and not sources.replicas(shard)[node].unwell
         }
         if stranding <= kept:
             break
         kept |= stranding
-    for child, node, shard in last_copies:
-        if child in planned or (
-            shard in planned and (node in planned[shard].rebuilt or planned[shard].origin is Origin.ARCHIVE)
-        ):
-            raise _unusable_copy(sources, child, node, shard)
+    if endangered:
+        raise _unusable_copy(sources, *endangered[0])
     _check_covers(walk.owners, planned)
     ceding = [each for each in planned.values() if each.cessions]
     if ceding and sources.ceilings is None:
@@ -68,20 +67,31 @@ def plan_ranges(sources: Sources, unused: ShardId, only: frozenset[ShardId]) -> 
     return list(planned.values())
 
 
-def _newer_than_archive(
-    sources: Sources, owners: Sequence[tuple[ShardId, int, int]]
+def _endangered_copies(
+    sources: Sources, owners: Sequence[tuple[ShardId, int, int]], planned: Mapping[ShardId, ShardRecovery]
 ) -> Iterator[tuple[ShardId, NodeId, ShardId]]:
-    """The shards without a replica whose range is newer in a replica from before their split than in the archive."""
+    """Where a plan breaks the invariant: each shard without a replica, with the node and shard of a newer copy of its range.
+
+    A shard's own replica has all that any ancestor had of its range. `Sources.best` compares that one with the archive.
+    """
     for child, at, _ in owners:
-        archived = max([(each.line, each.last_index) for each in sources.archived_at[at]], default=None)
+        order = planned.get(child)
+        if order is None:  # it is not named, and a later recovery will have the archive
+            chosen = max([each.recency for each in sources.archived_at[at]], default=None)
+        else:
+            chosen = None if order.origin is Origin.NOTHING else order.recency
         for node, shard in sources.replicas_at[at] if not sources.replicas(child) else ():
-            replica = sources.replicas(shard)[node]
-            if archived is not None and (replica.line, replica.last_index) > archived:
+            replica, start, own = sources.replicas(shard)[node], sources.starts[shard], planned.get(shard)
+            if order is not None and order.origin is Origin.PARENT and order.log_start == start:
+                continue  # the source is the best replica of the same shard
+            is_deleted = own is not None and (own.origin is Origin.ARCHIVE or node in own.rebuilt)
+            is_newer = chosen is None or (replica.line, start, replica.last_index) > chosen
+            if is_newer and (is_deleted or (order is not None and order.origin is Origin.NOTHING)):
                 yield child, node, shard
 
 
 def _unusable_copy(sources: Sources, child: ShardId, node: NodeId, shard: ShardId) -> NothingSurvives:
-    """The refusal to give up a range that only an outdated replica has. A shard continues from one replica alone."""
+    """The refusal to give up the newest copy of a range, in an outdated replica. A shard continues from one replica alone."""
     replicas = sources.replicas(shard)
     newer = ", ".join(each for each in replicas if replicas[each].end < replicas[node].end)
     if replicas[node].unwell:
@@ -90,9 +100,10 @@ def _unusable_copy(sources: Sources, child: ShardId, node: NodeId, shard: ShardI
         keep = f"recover shard {shard} too"
     else:
         keep = f"stop {newer} and name that as lost, which loses the later commands of shard {shard}"
+    copy, advice = ("newest", "To") if sources.archived else ("only", "Add --archive if there is one. Otherwise, to")
     return NothingSurvives(
-        f"the only copy of shard {child} is on {node}, in a replica of shard {shard} from before the split. Add --archive if "
-        f"there is one. Otherwise, to keep it, {keep}; to give it up, stop {node} and name it as lost",
+        f"the {copy} copy of shard {child} is on {node}, in a replica of shard {shard} from before the split. {advice} keep "
+        f"it, {keep}; to give it up, stop {node} and name it as lost",
         shards=child,
     )
 
@@ -142,8 +153,6 @@ class _Walk:
         """The highest end of a range among the shards on the left that have a quorum, and that shard."""
         self.owners: list[tuple[ShardId, int, int]] = []
         """All ranges so far, each with its shard."""
-        self.sourceless: list[tuple[ShardId, int]] = []
-        """The shards without a source, each with its first hash. That includes those which are not in `only`."""
 
     def plan(self) -> dict[ShardId, ShardRecovery]:
         at = 0
@@ -174,8 +183,6 @@ class _Walk:
         is_known = shard in sources.reported or sources.replicas(shard)
         follows_named = bool(self.owners) and self.owners[-1][0] in self._planned and not is_known
         if self._only and shard not in self._only and not self._reaching and not follows_named:
-            if not sources.replicas(shard) and not sources.archived_at[at]:
-                self.sourceless.append((shard, at))
             return limit
         found = sources.best(shard, at, loads=shard not in self._kept)
         parent = self._planned[self._reaching[-1][0]] if self._reaching else None
@@ -184,7 +191,6 @@ class _Walk:
                 parent, shard=shard, origin=Origin.PARENT, start=at, end=self._reaching[-1][1], cessions=(), rebuilt=()
             )
         if found is None:
-            self.sourceless.append((shard, at))
             found = replace(sources.empty(shard, at), end=min(limit, _next(self._archived, at)))
         owned_until, owner = self._furthest
         if owned_until > at and found.origin in (Origin.ARCHIVE, Origin.NOTHING):
