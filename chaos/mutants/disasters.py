@@ -12,7 +12,6 @@ from chaos.mutants.reach import Reach
 from chaos.sim.batch import SCRIPTED
 from cluster.errors import ApplyHalted, LossIncomplete
 from cluster.ids import LogIndex, ReplicaId, ShardId
-from cluster.overview import recovery
 from cluster.placement import recovery_ranges
 from cluster.placement.recovery_sources import Sources
 from cluster.pump.archiving.archiver import Archiver
@@ -25,6 +24,7 @@ from cluster.pump.replicas import halts
 from cluster.raft.lineage import Lineage
 from cluster.restore import consistency, past
 from cluster.restore.cut import Cut
+from cluster.restore.survivors import ArchiveSource
 from cluster.shard.apply.applier import Applier
 from cluster.shard.archived import LogHold
 from cluster.shard.messages.halts import Progress
@@ -117,7 +117,7 @@ def unwell_survivor_ignored(patch: Patch) -> None:
 
 @mutant("a recovery silently stops at a damaged object of the archive", _in("damaged-log-object"), checker="losses")
 def damaged_object_ends_the_log(patch: Patch) -> None:
-    patch.set(recovery, "_check_reaches_end", lambda *arguments: None)
+    patch.set(ArchiveSource, "check_readable", lambda *arguments: None)
 
 
 @mutant("the archive replaces a survivor that has the last copy of another range", _in("named-shard"), checker="losses")

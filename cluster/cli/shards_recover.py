@@ -53,6 +53,9 @@ def recover(
     give_up: Annotated[
         bool, typer.Option("--give-up", help="Continue even if no copy of some shards is left. They begin empty.")
     ] = False,
+    skip_unreadable: Annotated[
+        bool, typer.Option("--skip-unreadable", help="Continue even if unreadable objects of the archive may have more.")
+    ] = False,
     listed: Annotated[bool, typer.Option("--list", help="List earlier recoveries.")] = False,
 ) -> None:
     """Restore shards that have lost the majority of their voters for good. Commands may be lost.
@@ -84,7 +87,9 @@ def recover(
     with progress("planning", None) as advance:
         open_archive = None if place is None else partial(_archive_of, place, advance)
         work = Recovery(addresses, gone, frozenset(map(ShardId, shard or ())), open_archive)
-        plan = run(work.plan())
+        plan = run(work.plan(skip_unreadable=skip_unreadable))
+    for _, problem in sorted(work.problems.items()):
+        say(f"archive: {problem}", "yellow")
     if not (give_up or dry_run or plan.done):
         _check_none_dead(plan, offer=not archive and work.archives)
     _show(plan, work.lost_erasures, offer=not archive and work.archives)
@@ -93,7 +98,8 @@ def recover(
         plan = _carry_out(work, plan, reason)
     if not dry_run:
         cluster.forget(plan.lost)
-    if_json({**_row(plan, done=not dry_run), "lost_erasures": [each._asdict() for each in work.lost_erasures]})
+    erasures = [each._asdict() for each in work.lost_erasures]
+    if_json({**_row(plan, done=not dry_run), "lost_erasures": erasures, "archive_problems": dict(work.problems)})
     if dry_run:
         say("\nnothing changed", hint="--unsafe --reason TEXT instead of --dry-run does it")
     else:

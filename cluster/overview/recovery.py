@@ -13,7 +13,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from cluster.archive.erased import ErasedName
-from cluster.errors import ArchiveDamaged, ClusterError, StaleConfiguration
+from cluster.errors import ClusterError, StaleConfiguration
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.overview.calls import Place, ask_all, ask_one
 from cluster.overview.gateways import gateways
@@ -21,7 +21,7 @@ from cluster.overview.recovery_messages import fields_of, loading_calls, record_
 from cluster.overview.words import numbers
 from cluster.placement.recovery import plan_recovery
 from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
-from cluster.placement.surveys import ArchivedHistory, Survey
+from cluster.placement.surveys import Survey
 from cluster.restore.catalog import Archive
 from cluster.restore.code import check_sources
 from cluster.restore.survivors import ArchiveSource
@@ -49,7 +49,8 @@ class Recovery:
 
     only: the shards to recover; empty for all that need it. open_archive: returns the archive of a cluster, by its id; None if
     the archive is not to be used. archives: whether the cluster has an archive, once there is a plan.
-    lost_erasures: those that the archive has notes of and the plan does not keep.
+    lost_erasures: those that the archive has notes of and the plan does not keep. problems: what is wrong with
+    objects of the archive, by their names.
     """
 
     def __init__(
@@ -69,10 +70,12 @@ class Recovery:
         self._on_step: Callable[[str], None] = lambda step: None
         self.archives = False
         self.lost_erasures: list[ErasedName] = []
+        self.problems: Mapping[str, str] = {}
 
-    async def plan(self) -> RecoveryPlan:
+    async def plan(self, *, skip_unreadable: bool = False) -> RecoveryPlan:
         """Make the plan, and read everything that it needs from the archive. This changes nothing.
 
+        skip_unreadable: give up the entries that unreadable objects may have.
         Raises what `plan_recovery` raises, ArchiveDamaged and Unavailable.
         """
         surveys = await self._survey()
@@ -85,6 +88,9 @@ class Recovery:
             self._source = ArchiveSource(self._open_archive(status.cluster_id), starts)
         plan = await self._settled_plan(surveys)
         if self._source is not None:
+            self.problems = self._source.problems
+            if not skip_unreadable:
+                self._source.check_readable(plan)
             loaded = [each for each in plan.shards if each.archived and each.origin is not Origin.PARENT]
             check_sources(self._source.archive, [self._source.missing(each) for each in loaded])
             self.lost_erasures = self._source.lost_erasures(plan)
@@ -109,10 +115,7 @@ class Recovery:
 
     def _planned(self, surveys: Sequence[Survey], line: int) -> RecoveryPlan:
         archived = () if self._source is None else self._source.histories
-        plan = plan_recovery(surveys, self._lost, self._only, archived, self._addresses[0].way.wall_ms(), line)
-        if self._source is not None:
-            _check_reaches_end(plan, archived, self._source.problems)
-        return plan
+        return plan_recovery(surveys, self._lost, self._only, archived, self._addresses[0].way.wall_ms(), line)
 
     async def carry_out(self, agreed: RecoveryPlan, reason: str, on_step: Callable[[str], None]) -> RecoveryPlan:
         """Carry out the plan to which the operator has agreed. Returns what was done.
@@ -184,19 +187,6 @@ class Recovery:
     async def _step(self, address: Place, method: str, what: str, **fields: Any) -> None:
         await ask_one(address, method, timeout_s=STEP_TIMEOUT_S, **fields)
         self._on_step(what)
-
-
-def _check_reaches_end(plan: RecoveryPlan, archived: Sequence[ArchivedHistory], problems: Mapping[str, str]) -> None:
-    """Raise ArchiveDamaged if the plan stops short of the archive's entries while an object is unreadable."""
-    kept = {each.shard: each.kept for each in plan.shards if each.origin is not Origin.PARENT and not each.halted_at}
-    for each in archived if problems else ():
-        if each.shard in kept and kept[each.shard] < (each.line, each.last_index):
-            name = min(problems)
-            raise ArchiveDamaged(
-                f"the archive has entries of shard {each.shard} up to {each.last_index}, and only those up to "
-                f"{kept[each.shard][1]} can be used: {problems[name]}",
-                object=name,
-            )
 
 
 def _state_of(plan: RecoveryPlan) -> object:

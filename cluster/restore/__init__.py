@@ -14,6 +14,7 @@ code        checks that records and entries are readable and have their code
 replayed    the heals and uploaded files in the entries that are replayed
 restore     writes records, logs, code and decisions
 survivors   what an archive has, and the survivors of a shard lack
+unreadable  which unreadable objects may have entries that a recovery lacks
 history     old commands of a document, for nodes that have deleted them
 verify      reads everything, and says what is wrong
 """

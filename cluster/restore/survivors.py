@@ -21,6 +21,7 @@ from cluster.restore.catalog import Archive, Catalog, read_catalog, sound
 from cluster.restore.erased import lost_erasures
 from cluster.restore.past import Base, Past, Stretch, past_of
 from cluster.restore.sources import ArchivedRanges
+from cluster.restore.unreadable import hiding_objects
 from cluster.shard.model.entries import SPLIT_MARK, CommandKind, decode_entry
 from cluster.shardmap.hashing import HASH_SPACE, Interval, key_hash
 from cluster.storage.keys import document_of
@@ -61,6 +62,25 @@ class ArchiveSource:
             for history, past in ranges.histories(shard, newest.get(shard), earlier=True)
         }
         self.histories += self._pasts
+
+    def check_readable(self, plan: RecoveryPlan) -> None:
+        """Raise ArchiveDamaged if an unreadable object may keep a plan from later entries of one of its shards."""
+        known = self._known.union(each.shard for each in self.histories)
+        ends = {each.shard: (each.line, each.last_index) for each in sorted(self.histories, key=lambda each: each.recency)}
+        for order in [each for each in plan.shards if not each.halted_at] if self.problems else ():
+            hiding = list(hiding_objects(self._catalog, order, known))
+            if order.origin is not Origin.PARENT and order.kept < ends.get(order.shard, order.kept):
+                later = f"has entries of shard {order.shard} up to {ends[order.shard][1]}"
+            elif hiding:
+                later = f"may have later entries of shard {order.shard}"
+            else:
+                continue
+            name = min(hiding or self.problems)
+            raise ArchiveDamaged(
+                f"the archive {later}, and only those up to {order.kept[1]} can be used: {self.problems[name]}. Repair the "
+                f"archive, or add --skip-unreadable to give up what cannot be read (objects: {len(self.problems)})",
+                object=name,
+            )
 
     def lost_erasures(self, plan: RecoveryPlan) -> list[ErasedName]:
         """The archived erasures that a plan does not keep, so that what they erased comes back. Raises Unavailable."""

@@ -9,6 +9,7 @@ from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
+from chaos.checkers.violation import Violation
 from chaos.sim.disasters import archive_episodes, split_episodes
 from chaos.sim.disasters.plan import BACKLOG_BYTES, BACKLOG_COMMANDS
 from cluster.archive.names import BASES
@@ -197,6 +198,45 @@ async def damaged_log_object(stage: Stage) -> None:
     intact, objects[path] = objects[path], objects[path][:-5]
     await stage.try_recovery(N2, N3)
     objects[path] = intact
+
+
+@_episode(archive=PROMPT)
+async def damaged_last_objects(stage: Stage) -> None:
+    """The same if the newest objects are damaged, so that no readable one shows that there are later entries."""
+    await stage.elect(FIRST, N2)
+    await stage.complete_archive()
+    stage.partition(N1)
+    objects, older = stage.world.stores.bucket.objects, stage.archived_logs(N2)
+    await stage.write()
+    stage.expect_no_loss()
+    await stage.ship()
+    stage.destroy(N2, N3)
+    intact = {path: objects[path] for path in stage.archived_logs(N2) if path not in older}
+    objects.update({path: body[:-5] for path, body in intact.items()})
+    await stage.try_recovery(N2, N3)
+    objects.update(intact)
+
+
+@_episode(nodes=5, archive=PROMPT)
+async def outdated_replica_beats_archive(stage: Stage) -> None:
+    """A replaced replica from before a split has more of the lost child than the archive. The parent has a newer survivor."""
+    await stage.elect(FIRST, N1)
+    await stage.write()
+    await stage.complete_archive()
+    stage.stall_uploads(*stage.world.names)
+    await stage.write()
+    stage.expect_no_loss()
+    await stage.elect(FIRST, N3)
+    stage.partition(N1)
+    await stage.move(FIRST, N1, N4)
+    await stage.move(await stage.split(FIRST, HASH_SPACE // 2), N2, N5)
+    stage.destroy(N3, N4, N5)
+    stage.partition(N1)  # N2 would tell it that its replica was replaced
+    if await stage.try_recovery(N3, N4, N5) is None:
+        raise Violation("losses", "a recovery has replaced the newest copy of a range by the archive's")
+    stage.destroy(N2)  # as the refusal advises
+    await stage.try_recovery(N2, N3, N4, N5)
+    stage.resume_uploads(*stage.world.names)
 
 
 @_episode(nodes=5)

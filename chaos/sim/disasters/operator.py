@@ -53,7 +53,7 @@ class DisasterOperator:
         self.healthy_ms = 0.0
         self.trouble = self._error = ""
         self._remedies: dict[str, Remedy] = {
-            r"moot shards recover --lost (\S+)": self.recover,
+            r"moot shards recover --lost (\S+)": self._recover_anyway,
             r"moot shards isolate (\d+) (\d+) (\d+)": self._isolate,
             r"^restart (\w+)": self._restart,
             r"moot backup release": self._release,
@@ -95,8 +95,18 @@ class DisasterOperator:
         self.repairs += 1
         self._world.note("operator", "types", command)
 
-    async def recover(self, names: str, only: frozenset[ShardId] = frozenset()) -> bool:
-        """Run `moot shards recover`, and return whether there was anything to do. Raises what the command raises."""
+    async def _recover_anyway(self, names: str) -> bool:
+        """Outside of an episode the operator has no copy of a damaged object."""
+        try:
+            return await self.recover(names)
+        except ArchiveDamaged:
+            return await self.recover(names, skip=True)
+
+    async def recover(self, names: str, only: frozenset[ShardId] = frozenset(), *, skip: bool = False) -> bool:
+        """Run `moot shards recover`, and return whether there was anything to do. skip: add `--skip-unreadable`.
+
+        Raises what the command raises.
+        """
         lost = frozenset(map(NodeId, names.split(",")))
         if not lost <= self._machines.destroyed:
             return False  # a node that is only down comes back
@@ -105,10 +115,10 @@ class DisasterOperator:
         open_archive = (lambda cluster: world.stores.archive_of(bytes.fromhex(cluster))) if uses_archive else None
         work = Recovery(self._machines.places, lost, only, open_archive if world.scenario.archive else None)
         try:
-            plan = await work.plan()
+            plan = await work.plan(skip_unreadable=skip)
         except LossIncomplete as error:
             missing = error.details["missing"]
-            return bool(missing) and await self.recover(",".join([*sorted(lost), *missing.split(", ")]), only)
+            return bool(missing) and await self.recover(",".join([*sorted(lost), *missing.split(", ")]), only, skip=skip)
         except NothingSurvives as error:
             if advice := re.search(r"(\w+) has more of shard .*: restart it", error.message):
                 return await self._restart(advice[1])
@@ -117,7 +127,7 @@ class DisasterOperator:
             plan = None
         if plan is None or (plan.dead and work.archives and not uses_archive):
             self._lacks_copies = True  # the command recommends --archive
-            return await self.recover(names, only)
+            return await self.recover(names, only, skip=skip)
         if plan.done:
             return False
         self._types(f"moot shards recover --lost {names}: " + "; ".join(map(_described, plan.shards)))

@@ -7,8 +7,9 @@ from itertools import count
 
 import pytest
 
+from chaos.sim.bare_admin import run_command
 from cluster.archive.logs import decode_log
-from cluster.archive.names import LOGS
+from cluster.archive.names import LOGS, BaseName
 from cluster.errors import ArchiveDamaged, NothingSurvives, StaleConfiguration
 from cluster.placement.recovery import plan_recovery
 from cluster.placement.recovery_plan import Origin
@@ -17,7 +18,7 @@ from cluster.session.operations import Kind
 from cluster.shard.health import HealthEvent
 from cluster.shardmap.hashing import HASH_SPACE
 from tests.pump.archiving.store import add, ask, shard_of, started
-from tests.pump.recoveries import recover
+from tests.pump.recoveries import command, recover
 
 LOST = frozenset({"n2", "n3"})
 HALF = HASH_SPACE // 2
@@ -62,6 +63,18 @@ def test_a_range_is_not_given_up_while_an_outdated_replica_has_it(only):
     older = replace(newer, node="n4", replicas=(replica(1, 20, voters, HASH_SPACE),))
     with pytest.raises(NothingSurvives, match=r"only copy of shard 2 is on n4.*keep it, stop n1.*give it up, stop n4"):
         plan_recovery([newer, older], lost, frozenset(only))
+
+
+@pytest.mark.parametrize("only", [(), (1,)])
+def test_an_outdated_replica_is_not_deleted_while_it_has_more_of_a_range_than_the_archive(only):
+    voters = ("n1", "n2", "n3", "n4", "n5")
+    lost = LOST | {"n5"}
+    newer = replace(survey(replica(1, 600, voters, HALF)), known=lost)
+    older = replace(newer, node="n4", replicas=(replica(1, 500, voters, HASH_SPACE),))
+    with pytest.raises(NothingSurvives, match=r"newest copy of shard 2 is on n4.*keep it, stop n1.*give it up, stop n4"):
+        plan_recovery([newer, older], lost, frozenset(only), WHOLE_IN_ARCHIVE)
+    plan = plan_recovery([newer, older], lost, frozenset(only), [replace(WHOLE_IN_ARCHIVE[0], last_index=500)])
+    assert plan.shards[0].rebuilt == ("n4",)
 
 
 def test_the_index_of_a_child_is_not_compared_with_that_of_its_parent():
@@ -155,3 +168,34 @@ def test_a_damaged_object_that_hides_newer_entries_stops_the_recovery():
         recover(world, *LOST, store=store)
     assert raised.value.details["object"] == damaged
     assert not world.nodes["n1"].pump.barred
+
+
+def test_unreadable_objects_at_the_end_stop_the_recovery_until_the_operator_skips_them():
+    world, store, _ = started()
+    store.run(1_000)
+    world.cut_off("n1")
+    store.run(2_500)
+    older = set(store.names(LOGS))
+    add(world.client("n2"), store, 5)
+    store.run(500)
+    for name in LOST:
+        world.nodes[name].crash()
+    world.run(500)
+
+    def problems(**options):
+        work = command(world, *LOST, store=store)
+        run_command(work.plan(**options), world.run)
+        return set(work.problems)
+
+    old_base, new_base = (BaseName(shard_of(world), 0, point, "n2", 9, 1).end for point in (1, 1_000))
+    store.objects[old_base] = b"damaged"
+    assert problems() == {old_base}
+    store.objects[new_base] = b"damaged"
+    with pytest.raises(ArchiveDamaged, match="may have later entries"):
+        problems()
+    del store.objects[new_base]
+    newest = set(store.names(LOGS)) - older
+    store.objects.update({name: store.objects[name][:-5] for name in newest})
+    with pytest.raises(ArchiveDamaged, match=r"may have later entries.*--skip-unreadable"):
+        problems()
+    assert problems(skip_unreadable=True) == {old_base, *newest}
