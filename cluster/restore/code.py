@@ -6,7 +6,7 @@ of the system shard, which another node may ship.
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from datetime import UTC, datetime
 
 from cluster.archive.names import code_name
@@ -14,24 +14,36 @@ from cluster.errors import ArchiveDamaged
 from cluster.ids import DocumentId
 from cluster.raft.messages import Run
 from cluster.restore.catalog import Archive, sound
-from cluster.restore.past import Past, Stretch
+from cluster.restore.past import Base, Past, Stretch
 from cluster.shard.apply.kinds import NEED_CODE
-from cluster.shard.model.document import decode_head
+from cluster.shard.model.document import decode_head, packs_of
 from cluster.shard.model.entries import SPLIT_MARK, decode_entry
 from cluster.shard.system.program import SYSTEM_CODE
 from cluster.storage.keys import document_of
 
 
-def check_sources(archive: Archive, sources: Sequence[Past | list[Stretch]], deployed: Iterable[bytes] = ()) -> None:
+def check_sources(
+    archive: Archive,
+    sources: Sequence[Past | list[Stretch]],
+    deployed: Iterable[bytes] = (),
+    unpacks: Callable[[Base, DocumentId], bool] = lambda base, document: False,
+) -> None:
     """Read each object of these sources once. deployed: the hashes of code that is available besides the archive's.
+    unpacks: whether a cold document of a base is read from its pack. A recovery reads none.
 
-    Raises ArchiveDamaged if an object is damaged, or code that it needs is missing.
+    Raises ArchiveDamaged if an object is damaged, or code or a pack that it needs is missing.
     """
     check = _CodeCheck({*archive.codes, *deployed, SYSTEM_CODE})
+    packs: set[str] = set()
     for base in dict.fromkeys([each.base for each in sources if isinstance(each, Past) and each.base is not None]):
         for _, records in sound(archive.records(base)):
             for stored, body in records:
-                check.check_record(document_of(stored), body)
+                document = document_of(stored)
+                check.check_record(document, body)
+                if base.end.packs and unpacks(base, document):
+                    packs |= packs_of([body])
+    for _ in sound(archive.packs(sorted(packs))):
+        pass
     wanted: dict[str, list[Stretch]] = {}
     for each in sources:
         for stretch in each.entries if isinstance(each, Past) else each:

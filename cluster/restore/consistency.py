@@ -66,7 +66,7 @@ def end_at_latest(archive: Archive, catalog: Catalog, arrange: Arrange, decision
     """End every shard with the newest state in the archive. Raises ArchiveDamaged."""
     layout = arrange(())
     reasons = ["each shard ends with its own newest state"] if len(layout.shards) > 1 else []
-    return Ending(layout, list(_unusable(archive, catalog, layout, decisions)), reasons)
+    return Ending(layout, list(_unusable(archive, catalog, layout, decisions)), [*reasons, *_torn(layout)])
 
 
 def end_at_cut(archive: Archive, catalog: Catalog, arrange: Arrange, decisions: Decisions) -> Ending:
@@ -77,11 +77,12 @@ def end_at_cut(archive: Archive, catalog: Catalog, arrange: Arrange, decisions: 
         layout, reasons = _narrowed(archive, catalog, arrange, latest, recorded_forks(decisions.recoveries))
     except ArchiveDamaged as error:
         catalog.cuts = cuts
-        return Ending(arrange(()), unusable, [f"the newest consistent cut cannot be restored: {error.message}"])
+        layout = arrange(())
+        return Ending(layout, unusable, [f"the newest consistent cut cannot be restored: {error.message}", *_torn(layout)])
     ends = {each.shard: layout.pasts[each.shard].last for each in layout.shards}
     rows = [_left_out(archive, shard, latest.pasts[shard], trail, ends.get(shard)) for shard, trail in sorted(trails.items())]
     left_out = [row for row in rows if row.entries]
-    return Ending(layout, left_out + unusable, [*reasons, *_unknown_causes(catalog, layout, left_out)])
+    return Ending(layout, left_out + unusable, [*reasons, *_torn(layout), *_unknown_causes(catalog, layout, left_out)])
 
 
 def newest_restored_ms(archive: Archive, past: Past) -> int:
@@ -229,6 +230,12 @@ def _count_commands(archive: Archive, entries: Iterable[Stretch]) -> tuple[int, 
             entry = decode_entry(payload)
             commands, since_ms = commands + len(entry.commands), since_ms or entry.now_ms
     return commands, since_ms
+
+
+def _torn(layout: Layout) -> Iterator[str]:
+    """Names the shards whose own documents may be restored to different moments."""
+    for shard in sorted([each.shard for each in layout.shards if layout.pasts[each.shard].is_torn]):
+        yield f"the base of shard {shard} was read while commands ran, and the archived log lacks some of them"
 
 
 def _unknown_causes(catalog: Catalog, layout: Layout, left_out: Collection[LeftOut]) -> Iterator[str]:

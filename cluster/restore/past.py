@@ -200,6 +200,14 @@ class Past(NamedTuple):
         """Replay begins behind this entry."""
         return LogIndex(0) if self.base is None else self.base.name.point
 
+    @property
+    def is_torn(self) -> bool:
+        """Whether the base has records of different moments, and the entries end before the last of them.
+
+        Only releases up to 0.3 complete a base before these entries have arrived, but a store can also lose them.
+        """
+        return self.base is not None and self.base.end.through > (self.entries[-1].last if self.entries else self.point)
+
     def restored(self, line: int) -> Lineage:
         """The lineage of the restored shard, which continues in this line."""
         return self.lineage.forked(LogIndex(self.last + 1), line)

@@ -25,7 +25,7 @@ import msgspec
 from msgspec.structs import asdict, replace
 
 from cluster.archive.bases import LastRow
-from cluster.archive.names import FILES, code_name
+from cluster.archive.names import FILES, BaseName, code_name
 from cluster.errors import ArchiveDamaged, InvalidRequest, Overloaded, StorageDamaged
 from cluster.ids import SYSTEM_SHARD, DocumentId, LogIndex, NodeId, ShardId, Term
 from cluster.pump import node_metadata
@@ -38,7 +38,7 @@ from cluster.restore.consistency import LeftOut, end_at_cut, end_at_latest, newe
 from cluster.restore.decisions import REPLICA, SystemDocument, replay_decisions, restored_decisions
 from cluster.restore.erased import Erased, erased_later
 from cluster.restore.layout import arrange
-from cluster.restore.past import Past, Stretch, past_of
+from cluster.restore.past import Base, Past, Stretch, past_of
 from cluster.shard.apply.shelving import whole_record
 from cluster.shard.isolations import IsolationNote, LoggedIsolation, logged_in, store_note
 from cluster.shard.model.directory import Decisions
@@ -105,6 +105,10 @@ class Plan:
         """All shards but the system shard."""
         return [shard for shard in self.shard_map.shards if shard.shard != SYSTEM_SHARD]
 
+    def restores(self, shard: Shard, document: DocumentId) -> bool:
+        """Whether a document of the shard's base is in this shard, and was not erased."""
+        return shard.start <= key_hash(document.space, document.key) < shard.end and document not in self.erased
+
 
 def plan_restore(archive: Archive, at_ms: float = math.inf, *, latest: bool = False) -> Plan:
     """The checked plan to restore the newest moment, or the one at `at_ms`, Unix milliseconds. latest: each shard ends with
@@ -162,8 +166,16 @@ def planned(archive: Archive, catalog: Catalog, *, latest: bool = False) -> Plan
 
 
 def check_plan(archive: Archive, plan: Plan) -> None:
-    """Read the records and entries of a plan. Raises ArchiveDamaged if one is damaged, or lacks its code."""
-    check_sources(archive, [plan.pasts[shard.shard] for shard in plan.others], plan.system.bundles)
+    """Read the records, packs and entries of a plan. Raises ArchiveDamaged if one is missing or damaged, or lacks its code."""
+    shards: dict[BaseName, list[Shard]] = {}
+    for shard in plan.others:
+        if (base := plan.pasts[shard.shard].base) is not None:
+            shards.setdefault(base.name, []).append(shard)
+
+    def unpacks(base: Base, document: DocumentId) -> bool:
+        return any(plan.restores(shard, document) for shard in shards[base.name])
+
+    check_sources(archive, [plan.pasts[shard.shard] for shard in plan.others], plan.system.bundles, unpacks)
 
 
 def _newest_decisions(archive: Archive, catalog: Catalog) -> Decisions | None:
@@ -252,7 +264,7 @@ class Restore:
             self._write_rows(shard, rows, batch)
             for stored, body in pieces:
                 document = keys.document_of(stored)
-                if self._comes_back(shard, document):
+                if self._plan.restores(shard, document):
                     whole, row = self._whole(stored, body)
                     self._write_rows(shard, [row] if row else [], batch)
                     records.put_named(batch, 0, stored, whole)
@@ -263,17 +275,12 @@ class Restore:
             self._write(batch)
             yield name
 
-    def _comes_back(self, shard: Shard, document: DocumentId) -> bool:
-        """Whether a document of the shard's base is in this shard, and was not erased."""
-        here = shard.start <= key_hash(document.space, document.key) < shard.end
-        return here and document not in self._plan.erased
-
     def _write_rows(self, shard: Shard, rows: list[LastRow], batch: Batch) -> None:
         """Begin histories with the last commands, as if the documents had rested."""
         history = HistoryStore(self._engine, shard.shard)
         for stored, epoch, first_index, count, body in rows:
             document = keys.document_of(stored)
-            if self._comes_back(shard, document):
+            if self._plan.restores(shard, document):
                 row = FirstRow(**asdict(decode_row(body)), record=b"")
                 history.append(batch, document, epoch, first_index, count, encode_row(row))
 

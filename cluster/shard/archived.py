@@ -30,7 +30,8 @@ class Archived(Struct, frozen=True, array_like=True, order=True):
     often a leader has started over, because the store was another one or had lost objects.
 
     base_folder, logs: the objects that an audit looks for (`cluster.pump.archiving.audit`). The logs are the newest object with
-    entries after the base, and an earlier one. healed: the last archived entry with a heal; no earlier base counts.
+    entries after the base, an earlier one, and those between them that a rollback may have removed unnoticed.
+    healed: the last archived entry with a heal; no earlier base counts.
     """
 
     line: int = 0

@@ -23,7 +23,7 @@ from cluster.session.operations import Kind
 from cluster.shard.model.causes import causes_in
 from cluster.shard.model.entries import SPLIT_MARK, CommandKind, decode_entry
 from cluster.shardmap.hashing import key_hash
-from tests.pump.archiving.store import Store
+from tests.pump.archiving.store import SMALL, Store
 from tests.pump.clients.test_sends import BELL, DIARY, FULL, SPACE, Purses
 from tests.pump.waiting import AnyLoader
 from tests.restore.restored import restored
@@ -215,6 +215,25 @@ def test_a_base_with_entries_beyond_the_cut_or_the_log_is_not_used(*, logged: bo
     plan = bank.plan()
     assert ([(row.shard, row.commands) for row in plan.left_out], plan.unverified) == ([(bank.shard_of(b), 4 * logged)], [])
     assert bank.restored().coins(a, b) == [FULL, FULL]
+
+
+def test_a_base_that_was_read_while_commands_ran_needs_their_entries(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.pump.archiving.bases.READ_BYTES", 1)
+    slow = PumpConfig(archive=ArchiveConfig(every_ms=3_600_000, base_bytes_per_second=400))
+    bank, keys = Bank.__new__(Bank), list("abcdefgh")
+    Purses.__init__(bank, pump=slow, shards=1, compaction=SMALL)
+    for key in keys:
+        bank.ask(Kind.CREATE, key)
+    store = bank.store = Store(bank.world)
+    while not (store.bases(1) and store.bases(0)):
+        bank.pay("a", "h", coins=1)
+        store.run(100)
+    base, end, _ = store.bases(1)[0]
+    assert base.point < end.through <= max(store.entries(1))
+    assert bank.plan().unverified == []
+    bank.keep_entries(1, base.point + 1, end.through - 1)
+    for latest in (False, True):
+        assert "was read while commands ran" in bank.plan(latest=latest).unverified[0]
 
 
 @pytest.mark.parametrize("missing", ["a cause of the parent", "the split"])

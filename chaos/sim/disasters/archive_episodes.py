@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import math
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -14,9 +16,11 @@ from chaos.sim.disasters.plan import BACKLOG_COMMANDS
 from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import CLIENT
 from chaos.sim.world import SPACES
-from cluster.archive.names import BASES, CODE, FILES, LOGS, NODES, node_name
+from cluster.archive.names import BASES, CODE, FILES, LOGS, NODES, PACKS, node_name
+from cluster.errors import ArchiveDamaged
 from cluster.ids import NodeId, ShardId
 from cluster.node.divergence_hook import LeakingLoader
+from cluster.restore.restore import draft_restore, plan_restore
 from cluster.restore.verify import verify
 from cluster.session.operations import Kind, Operation
 from cluster.shard.messages.divergence import Remedy
@@ -46,6 +50,62 @@ async def archive_copied(stage: Stage) -> None:
     stage.world.archives.exchanged(emptied=False)
     await stage.complete_archive()
     stage.destroy_all()
+
+
+async def rollback_before_restart(stage: Stage) -> None:
+    """The store loses its newest objects. The leader ships another one, and the nodes restart before their periodic check."""
+    await stage.write()
+    await stage.complete_archive()
+    archiver = (await stage.leader(FIRST)).pump.archiver
+    assert archiver is not None, "the episode has an archive"
+    due_ms = archiver.identity.deadline_ms
+    await until(lambda: due_ms != archiver.identity.deadline_ms < math.inf)
+    await stage.write([KEY])
+    await stage.ship()
+    objects = stage.world.stores.bucket.objects
+    before = set(objects)
+    await stage.write([KEY])
+    await stage.ship()
+    for path in objects.keys() - before:
+        del objects[path]
+    await stage.write([KEY])
+    await stage.ship()
+    stage.restart(N1, N2, N3)
+    stage.world.archives.exchanged(emptied=False)
+    await stage.complete_archive()
+
+
+async def base_ahead_of_log(stage: Stage) -> None:
+    """Commands go on while a base is read, and the log does not reach the archive. Then everything is lost."""
+    world = stage.world
+    await stage.write()
+    await stage.complete_archive()
+    stage.stall_uploads(N1, N2, N3, prefix=LOGS)
+    for _ in range(3):
+        await stage.write(times=4)
+        await stage.housekeep()
+    past = plan_restore(world.stores.archive_of(world.machines.cluster), latest=True).pasts[FIRST]
+    if past.last > max([past.point, *[each.last for each in past.entries]]):
+        raise Violation("archives", "a base has records of different moments, and the archive lacks the entries between them")
+    stage.destroy_all()
+
+
+async def packs_deleted(stage: Stage) -> None:
+    """The archive loses the packs of cold documents while the operator plans a restore. The operator brings them back."""
+    world = stage.world
+    objects = world.stores.bucket.objects
+    await stage.write()
+    await stage.complete_archive()
+    archive = world.stores.archive_of(world.machines.cluster)
+    while (base := draft_restore(archive).pasts[FIRST].base) is None or not base.end.packs:
+        await stage.write([KEY])
+        await stage.housekeep()
+    copy = dict(objects)
+    _delete(stage, PACKS)
+    with suppress(ArchiveDamaged):
+        plan_restore(archive)
+        raise Violation("archives", "the dry run of a restore passes, although the archive lacks its packs")
+    objects |= copy
 
 
 async def archive_emptied_slowly(stage: Stage) -> None:

@@ -96,7 +96,9 @@ class Archiver:
             context.clocks.stamp,
             code.ship,
         )
-        self._bases = BaseWriter(context, config, boot, code, self.uploads, self._lost_packs, self._written, self._lost)
+        self._bases = BaseWriter(
+            context, config, boot, code, self.uploads, self._lost_packs, self._written, self._lost, self._logs.hurry
+        )
         self.history = HistoryShipper(context.directory, context.node, boot, self.uploads, config.kept_ms)
         self.files = FileShipper(context, self.uploads, self.downloads, config.file_bytes_per_second, self._files_checked)
         self._lost_files = LostFiles(context, self.downloads, config.file_bytes_per_second)
@@ -161,8 +163,8 @@ class Archiver:
         """An audit has found a shard's objects. The next one begins with the newest of its logs."""
         assert replica.archive is not None, "archiving is on"
         archived = replica.archive.archived
-        if len(audited.logs) > 1 and archived.logs[:1] == audited.logs[:1]:
-            logs = tuple(dict.fromkeys([audited.logs[-1], archived.logs[-1]]))
+        logs = tuple([name for name in archived.logs if name not in audited.logs[:-1]])
+        if logs != archived.logs:
             self._note(replica, replica.archive, replace(archived, logs=logs), math.inf)
 
     def _confirmed(self, is_new: bool, now_ms: float) -> None:
@@ -342,7 +344,9 @@ class Archiver:
             if part.first > max(before.through, base) + 1:
                 base = LogIndex(0)
                 self._bases.gap(part.shard, part.first)
-            logs = (*before.logs[:1], shipped.name) if part.last >= max(part.first, base + 1) else before.logs
+            self._bases.log_arrived(shipped.name, part)
+            has_entries = part.last >= max(part.first, base + 1)
+            logs = self._auditor.to_audit(before.logs, shipped.name) if has_entries else before.logs
             healed = max(before.healed, shipped.healed.get(part.shard, before.healed))
             archived = replace(before, through=max(before.through, part.last), base=base, logs=logs, healed=healed)
             self._note(replica, replica.archive, archived, shipped.began_ms)
@@ -370,7 +374,7 @@ class Archiver:
         marks, cold_ms = replica.archive.archived.marks, self._config.cold_after_ms
         marks = marked(marks, base.began_ms, point, cold_ms) if cold_ms else ()
         before = replica.archive.archived
-        logs = before.logs[-1:] if before.through > point else ()  # retention may delete the others
+        logs = tuple(filter(base.logs.__contains__, before.logs))  # retention may delete the others
         archived = replace(before, base=point, based_ms=base.began_ms, marks=marks, base_folder=base.name.folder, logs=logs)
         self._note(replica, replica.archive, archived, now_ms)
         replica.archive.commands_based = base.commands

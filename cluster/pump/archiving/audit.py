@@ -3,6 +3,9 @@
 An unchanged id does not prove that: a bucket can be rolled back to a backup, and a slow deletion removes what the nodes have
 stored since it removed the id. Both lose whole folders or everything after some moment, so a few objects are evidence enough.
 
+A rollback may be followed by further objects. So a log object is forgotten only when it was found after its successor had
+arrived. Until then `Archived.logs` names it, which survives restarts and elections.
+
 A leader audits a shard before it confirms it. After that, each round audits a bounded number of shards, in rotation.
 """
 
@@ -14,6 +17,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from itertools import islice
+from string import digits
 from typing import Any, Final
 
 from cluster.archive.bases import BaseEnd, decode_end
@@ -32,6 +36,8 @@ SHARDS_PER_ROUND: Final = 4
 AUDITS_AT_ONCE_MAX: Final = 4
 """Clients that wait for a cold document share the threads that read the store."""
 FILES_PER_AUDIT: Final = 2
+LOGS_MAX: Final = 16
+"""Names in `Archived.logs`. There are more than three only while the store takes objects and answers no other request."""
 
 
 @dataclass(slots=True)
@@ -84,8 +90,8 @@ class Auditor:
         self._queue: dict[ShardId, _Audit] = {}
         self._running = 0
         self._retry_ms = -math.inf
-        self._logs: dict[str, bool] = {}
-        """This node's newest log objects, and whether each was found. A rollback may be followed by further objects."""
+        self._logs: dict[str, None] = {}
+        """This process's newest log object, and the earlier ones that were not found since their successors arrived."""
 
     @property
     def deadline_ms(self) -> float:
@@ -105,19 +111,26 @@ class Auditor:
             self._plan(replica)
 
     def log_stored(self, name: str) -> None:
-        """An object with log entries has arrived."""
-        self._logs[name] = False
+        """An object with log entries has arrived. Look for the previous one."""
+        previous = next(reversed(self._logs), None)
+        self._logs[name] = None
+        if previous is not None:
+            self._look_for(previous)
+
+    def to_audit(self, logs: tuple[str, ...], newest: str) -> tuple[str, ...]:
+        """A shard's `Archived.logs` after another object of this process has arrived."""
+        writer = newest.rstrip(digits)
+        doubtful = [name for name in logs[1:] if name in self._logs or not name.startswith(writer)]
+        return (*logs[:1], *doubtful[: LOGS_MAX - 2], newest)
 
     def start_over(self) -> None:
         """The store is another archive, which has none of this node's log objects."""
         self._logs.clear()
 
     def begin_round(self) -> None:
-        """Look for the log objects since the last round, and audit the next shards."""
-        newest = next(reversed(self._logs), None)
-        self._logs = {name: False for name, found in self._logs.items() if not found or name == newest}
+        """Look for this process's last log objects, and audit the next shards."""
         for name in self._logs:
-            self._downloads.add(Download.presence(name), partial(self._log_answered, name))
+            self._look_for(name)
         for shard in list(islice(self._shards, SHARDS_PER_ROUND)):
             self._shards[shard] = self._shards.pop(shard)
             if shard not in self._queue and (replica := self._served(shard)) is not None:
@@ -140,11 +153,18 @@ class Auditor:
     def _plan(self, replica: ShardReplica) -> None:
         self._queue[replica.id] = _Audit(replica, replica.raft.term, _archived(replica))
 
-    def _log_answered(self, name: str, found: bool | Exception, now_ms: float) -> None:
+    def _look_for(self, name: str) -> None:
+        download = Download.presence(name)
+        # A request that is already on its way may be older than the successor.
+        is_final = name != next(reversed(self._logs)) and not self._downloads.wants(download)
+        self._downloads.add(download, partial(self._log_answered, name, is_final))
+
+    def _log_answered(self, name: str, is_final: bool, found: bool | Exception, now_ms: float) -> None:
         if name not in self._logs or isinstance(found, Exception):
             return
-        self._logs[name] = found
-        if not found:
+        if found and is_final:
+            del self._logs[name]
+        elif not found:
             self._logs.clear()
             for replica in filter(None, map(self._served, list(self._shards))):
                 self._lost(replica, now_ms)

@@ -4,8 +4,9 @@ A base begins as a snapshot for another replica does (`cluster.pump.snapshot.sen
 entries up to the point, some in each turn. Then all are read in the order of their names. The shard is served meanwhile, so
 some records contain later entries.
 
-Invariant: the last object is handed out when all others have arrived, and the bundles that the documents need. It never is if
-this node stops leading, the shard is split, or a document is doubted. A base without its end does not count.
+Invariant: the last object is handed out when all others have arrived, the bundles that the documents need, and the entries
+that bring all records to the same moment. It never is if this node stops leading, the shard is split, or a document is doubted.
+A base without its end does not count.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from cluster.archive.bases import BaseEnd, LastRow, Records, encode_end, encode_records
+from cluster.archive.logs import LogPart
 from cluster.archive.names import BaseName
 from cluster.archive.objects import Upload
 from cluster.errors import StorageDamaged
@@ -72,7 +74,7 @@ class Base:
     files_after: how far these are read; None at the end. after: records up to this name are read. through: none of them
     contains a later entry. codes, packs: what they need. records, rows, size: read, not handed out yet. objects: how many were
     handed out; on_its_way: how many of them have not arrived. complete: all records are read. waiting_ms: since when it has
-    waited for a bundle. ended: its last object has arrived.
+    waited for a bundle. ended: its last object has arrived. logs: the archived objects with entries after the point.
     """
 
     replica: ShardReplica
@@ -98,6 +100,7 @@ class Base:
     complete: bool = False
     waiting_ms: float = math.inf
     ended: bool = False
+    logs: set[str] = field(default_factory=set)
 
     @property
     def stands(self) -> bool:
@@ -109,7 +112,7 @@ class Base:
 
 class BaseWriter:
     """boot: how often this node has started. written: called when a base is complete. lost: called with a shard that has
-    a base, if the store has lost packs of it.
+    a base, if the store has lost packs of it. hurry_log: see `LogShipper.hurry`.
     """
 
     def __init__(
@@ -122,6 +125,7 @@ class BaseWriter:
         lost_packs: LostPacks,
         written: Callable[[Base, float], None],
         lost: Callable[[ShardReplica, float], None],
+        hurry_log: Callable[[float], None],
     ) -> None:
         self._context = context
         self._boot = boot
@@ -130,6 +134,7 @@ class BaseWriter:
         self._lost_packs = lost_packs
         self._written = written
         self._lost = lost
+        self._hurry_log = hurry_log
         self._every_ms = config.base_every_ms
         self._object_bytes = config.object_bytes
         self._read_bytes = min(READ_BYTES, config.object_bytes)
@@ -179,6 +184,14 @@ class BaseWriter:
         """
         if self._base is not None and self._base.replica.id == shard and first > self._base.name.point + 1:
             self._give_up(self._base)
+
+    def log_arrived(self, name: str, part: LogPart) -> None:
+        """The archive has this part of an object with log entries. The present base may wait for it."""
+        base = self._base
+        if base is not None and base.name.shard == part.shard and part.last > base.name.point:
+            base.logs.add(name)
+            if not base.ended:
+                self._go_on()
 
     def tick(self, now_ms: float, expired: Callable[[], bool]) -> None:
         """Go on with the present base, or begin the next one, for one slice of time."""
@@ -307,7 +320,12 @@ class BaseWriter:
         self._go_on()
 
     def _end(self, base: Base, now_ms: float) -> None:
-        """All records have arrived. Hand out the last object if the bundles have, too."""
+        """All records have arrived. Hand out the last object if the entries and the bundles have, too."""
+        assert base.replica.archive is not None, "archiving is on"
+        if base.through > max(base.name.point, base.replica.archive.archived.through):
+            self._due_ms = math.inf
+            self._hurry_log(now_ms)  # the bases of other shards wait for this one
+            return
         if base.name.shard == SYSTEM_SHARD:
             base.codes |= self._context.directory.codes | self._code.at_hand(self._context.directory.decisions.parts)
         if self._code.ship(base.codes):

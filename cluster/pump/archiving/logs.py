@@ -102,6 +102,7 @@ class LogShipper:
         self.deadline_ms = 0.0
         """When the next object is begun. Without anything to say it is not stored."""
         self._on_its_way = False
+        self._hurried = False
         self._number = 0
         self._called_ms = -math.inf
         """When an object last said how far the idle shards are."""
@@ -122,6 +123,13 @@ class LogShipper:
         assert hold is not None, "archiving is on"
         if hold.archived.through < replica.applied:
             self.behind[replica.id] = None
+
+    def hurry(self, now_ms: float) -> None:
+        """Begin the next object without waiting for the interval."""
+        if self.busy or self._on_its_way:
+            self._hurried = True
+        else:
+            self.deadline_ms = min(self.deadline_ms, now_ms)
 
     def tick(self, now_ms: float, wall_ms: int, expired: Callable[[], bool]) -> None:
         """Read what is due, for one slice of time, and ship it when it is complete."""
@@ -249,7 +257,8 @@ class LogShipper:
 
     def _stored(self, shipped: LogObject, next_ms: float, now_ms: float) -> None:
         """Everything has arrived. If the object was full, there is more, and the next one follows at once."""
-        self._on_its_way = False
+        next_ms = now_ms if self._hurried else next_ms
+        self._on_its_way = self._hurried = False
         self._arrived(shipped, now_ms)
         self.deadline_ms = max(now_ms, next_ms if self.behind else self._called_ms + ROLL_CALL_MS)
 

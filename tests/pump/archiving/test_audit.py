@@ -5,6 +5,7 @@ import pytest
 from cluster.archive.identity import located
 from cluster.archive.names import BASES, CODE, FILES, LOGS, PACKS
 from cluster.config import NodeConfig
+from cluster.errors import ArchiveDamaged
 from cluster.node.node import archive_rules
 from cluster.pump.archiving import audit
 from cluster.pump.archiving.config import ArchiveConfig
@@ -55,6 +56,29 @@ def test_later_objects_do_not_hide_a_rollback(monkeypatch: pytest.MonkeyPatch) -
     store.run(CHECK_MS + 100)
     until_complete(store)
     assert record(restored(store), "a") == record(world, "a")
+
+
+def test_a_restart_does_not_hide_a_rollback_that_later_objects_follow() -> None:
+    world, store = rolled_back()
+    store.unreadable = lambda name: name.startswith(LOGS)  # the restart is faster than every answer
+    add(world.client(), store, 30)
+    store.run(200)
+    world.restart_all(lose_unsynced=False)
+    store.unreadable = lambda name: False
+    until_complete(store)
+    assert record(restored(store), "a") == record(world, "a")
+
+
+def test_a_shard_names_few_log_objects(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(audit, "SHARDS_PER_ROUND", 0)
+    monkeypatch.setattr(audit, "LOGS_MAX", 5)
+    world, store = used()
+    for unreadable, names_kept in ((False, 3), (True, 5)):
+        store.unreadable = lambda name, unreadable=unreadable: unreadable and name.startswith(LOGS)
+        for _ in range(6):
+            add(world.client(), store, 1)
+            store.run(110)
+        assert len(leader_of(world, shard_of(world)).pump.replicas[shard_of(world)].archive.archived.logs) == names_kept
 
 
 @pytest.mark.parametrize("folder", [BASES, CODE])
@@ -141,6 +165,8 @@ def test_deleted_packs_are_reported(monkeypatch: pytest.MonkeyPatch, finder: str
     world, store, client = with_cold()
     store.run(500)
     delete(store, PACKS)
+    with pytest.raises(ArchiveDamaged, match=PACKS):
+        plan_restore(Archive(store, ""))
     if finder == "base":
         monkeypatch.setattr(audit, "SHARDS_PER_ROUND", 0)
         client.insist(Kind.CREATE, next(key for key in "bcdefgh" if world.leader(key).pump.router.shard_of("tally", key) == 1))
