@@ -8,7 +8,7 @@ from typing import Any
 
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.placement.recovery_plan import RecoveryPlan, ShardRecovery
-from cluster.placement.surveys import Ceilings, LoggedSplit, ShardStart, Survey, SurvivingReplica
+from cluster.placement.surveys import Ceilings, DocumentEntry, LoggedSplit, ShardStart, Survey, SurvivingReplica
 from cluster.raft.lineage import UNFORKED, Lineage
 from cluster.restore.catalog import Archive
 from cluster.restore.past import Past, Stretch
@@ -57,6 +57,8 @@ def _replica(each: Any) -> SurvivingReplica:
         LogIndex(each.halted_at),
         each.electing,
         tuple([LoggedSplit(split.at, LogIndex(split.index)) for split in each.splits]),
+        LogIndex(each.applied_index),
+        tuple([DocumentEntry(entry.document, LogIndex(entry.index)) for entry in each.outvoted]),
     )
 
 

@@ -11,7 +11,7 @@ from typing import Generic, TypeVar
 from cluster.errors import LossIncomplete, NothingSurvives
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.placement.recovery_plan import Origin, ShardRecovery
-from cluster.placement.surveys import ArchivedHistory, Ceilings, Survey, SurvivingReplica
+from cluster.placement.surveys import ArchivedHistory, Ceilings, DocumentEntry, Survey, SurvivingReplica
 from cluster.raft.lineage import next_line
 
 IDS_SKIPPED = 1_000_000
@@ -147,8 +147,8 @@ class Sources:
             if history is None and newer and not found.caution:
                 last = max(newer, key=lambda each: each.newness).last_index
                 sure = f"{source} is only sure of those up to {found.commit_index}"
-                return replace(found, caution=f"the archive has entries up to {last}, but they cannot be used: {sure}")
-            return found
+                found = replace(found, caution=f"the archive has entries up to {last}, but they cannot be used: {sure}")
+            return self._with_majority_state(found, loads=loads)
         if history is not None:
             for node, replica in replicas.items():
                 if replica.newness > history.newness:
@@ -157,12 +157,29 @@ class Sources:
                         "to give up that copy, stop the node and name it as lost",
                         shards=shard,
                     )
-            found = replace(self.empty(shard, start), origin=Origin.ARCHIVE, end=history.end, log_start=history.start)
-            return replace(found, archived=history, caution=self._caution(shard, history, newer))
+            return _loaded(replace(self.empty(shard, start), caution=self._caution(shard, history, newer)), history)
         if replicas:
             what = "; ".join(f"{node}: {replica.unwell}" for node, replica in replicas.items())
             raise NothingSurvives(f"no survivor of shard {shard} could serve ({what})", shards=shard)
         return None
+
+    def _with_majority_state(self, found: ShardRecovery, *, loads: bool) -> ShardRecovery:
+        """Replace a survivor that may have an outvoted state by a base from after the heal, if that loses no entry. Otherwise
+        add a caution. The survivor may refuse any heal that it has yet to apply.
+        """
+        survivor = self.replicas(found.shard)[found.source]
+        own = [each for each in self.archived.get(found.shard, ()) if (each.start, each.line) == (found.start, survivor.line)]
+        unapplied = [heal for each in own for heal in each.heals if survivor.applied < heal.index <= found.kept[1]]
+        doubts = {*survivor.outvoted, *unapplied}
+        if not doubts:
+            return found
+        whole = [each for each in own if loads and each.complete and each.last_index >= found.kept[1]]
+        history = max([each for each in whole if all(map(each.repairs, doubts))], key=lambda each: each.newness, default=None)
+        if history is None:
+            return _warned_of_outvoted(found, doubts)
+        # On the same node, or the next plan could prefer the survivor again.
+        order = replace(self._order(found.shard, found.source), start=found.start)
+        return _loaded(replace(order, caution="" if found.halted_at else found.caution), history)
 
     def _histories(self, shard: ShardId, start: int) -> list[ArchivedHistory]:
         """The archived histories of a shard. Without a complete one and a survivor, also the newest of an ancestor."""
@@ -235,6 +252,18 @@ class Sources:
             # The source may have an older configuration, whose other voters have moved on.
             vacated=tuple(sorted({node for node in own if node not in replicas or node not in voters} - self._lost - {source})),
         )
+
+
+def _loaded(order: ShardRecovery, history: ArchivedHistory) -> ShardRecovery:
+    """The order with a complete history as its source."""
+    order = replace(order, origin=Origin.ARCHIVE, end=history.end, log_start=history.start, archived=history)
+    return _warned_of_outvoted(order, [each for each in history.heals if each.index > history.point])
+
+
+def _warned_of_outvoted(order: ShardRecovery, doubts: Iterable[DocumentEntry]) -> ShardRecovery:
+    documents = ", ".join(sorted({each.document for each in doubts}))
+    caution = f"{documents} may continue with a state that the majority has outvoted: check with `moot doc inspect`"
+    return replace(order, caution="; ".join(filter(None, [order.caution, caution]))) if documents else order
 
 
 def _best_survivor(replicas: Mapping[NodeId, SurvivingReplica]) -> NodeId | None:

@@ -28,6 +28,14 @@ class LoggedSplit:
 
 
 @dataclass(frozen=True, slots=True)
+class DocumentEntry:
+    """An entry that concerns one document, which is named as SPACE/KEY."""
+
+    document: str
+    index: LogIndex
+
+
+@dataclass(frozen=True, slots=True)
 class SurvivingReplica:
     """A replica on a node that answers.
 
@@ -41,6 +49,8 @@ class SurvivingReplica:
     halted_at: the entry with the command that has halted it, if nothing else is wrong with it; otherwise 0.
     electing: whether it is the only voter, and is about to lead.
     splits: those in its log that it has not applied. If it has not read the whole log, the last one is at hash 0.
+    applied: the last entry that its state contains.
+    outvoted: the documents in which it is not known to be repaired, each with the entry from which it differs.
     """
 
     shard: ShardId
@@ -59,6 +69,8 @@ class SurvivingReplica:
     halted_at: LogIndex = NOWHERE
     electing: bool = False
     splits: tuple[LoggedSplit, ...] = ()
+    applied: LogIndex = NOWHERE
+    outvoted: tuple[DocumentEntry, ...] = ()
 
     @property
     def newness(self) -> Newness:
@@ -117,6 +129,7 @@ class ArchivedHistory:
     start, end: the range of the shard after the last entry. first_index: the archive has every entry from here to `last_index`.
     time_ms: of the last entry, in Unix milliseconds. complete: whether the archive alone can rebuild the shard. Otherwise the
     entries can only continue a survivor's log. splits: those among these entries.
+    point: its base contains the entries up to here. heals: those among its entries, and those of its line in its base.
     """
 
     shard: ShardId
@@ -129,6 +142,8 @@ class ArchivedHistory:
     time_ms: int
     complete: bool
     splits: tuple[LoggedSplit, ...] = ()
+    point: LogIndex = NOWHERE
+    heals: tuple[DocumentEntry, ...] = ()
 
     @property
     def newness(self) -> Newness:
@@ -141,6 +156,13 @@ class ArchivedHistory:
     def exceeds(self, replica: SurvivingReplica) -> bool:
         """Whether it may have an entry that a replica lacks. The last term of an idle shard can be unknown."""
         return self.newness > replica.newness and (self.line, self.last_index) > (replica.line, replica.commit_index)
+
+    def repairs(self, outvoted: DocumentEntry) -> bool:
+        """Whether its base has the majority's state of a document that differs from this entry on. A replay cannot give that,
+        because a heal carries no record.
+        """
+        healed = [each.index for each in self.heals if each.document == outvoted.document]
+        return bool(healed) and outvoted.index <= max(healed) <= self.point
 
     def continues(self, replica: SurvivingReplica) -> bool:
         """Whether the entries overlap with a replica's log, or follow an entry that it knows to be committed."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 
 from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId, Term
-from cluster.placement.surveys import ArchivedHistory, LoggedSplit
+from cluster.placement.surveys import ArchivedHistory, DocumentEntry, LoggedSplit
 from cluster.restore.catalog import Catalog
 from cluster.restore.past import Division, Past, Stretch, earlier_pasts
 from cluster.shardmap.hashing import HASH_SPACE, Interval
@@ -46,7 +46,9 @@ class ArchivedRanges:
             return None
         last = past.entries[-1].last if past.entries else past.point
         time_ms = max([each.time_ms for each in past.entries] + [0 if past.base is None else past.base.end.now_ms])
-        return ArchivedHistory(shard, start, end, past.lineage.line, NEVER, Term(0), last, time_ms, complete=True)
+        line = past.lineage.line
+        heals = self.heals_in([Stretch(LogIndex(1), past.point, "", shard, line), *past.entries])
+        return ArchivedHistory(shard, start, end, line, NEVER, Term(0), last, time_ms, True, point=past.point, heals=heals)
 
     def _end(self, start: int, past: Past) -> int:
         """Up to which hash a past has the documents from `start` on."""
@@ -62,6 +64,15 @@ class ArchivedRanges:
             for each in self._splits.get((stretch.shard, stretch.line), ()):
                 if stretch.first <= each.at <= stretch.last:
                     yield LoggedSplit(each.split.at, each.at)
+
+    def heals_in(self, entries: Iterable[Stretch]) -> tuple[DocumentEntry, ...]:
+        """The heals among these entries."""
+        return tuple(
+            DocumentEntry(str(heal.document), heal.entry)
+            for stretch in entries
+            for heal in sorted(self._catalog.heals.get((stretch.shard, stretch.line), ()))
+            if stretch.first <= heal.entry <= stretch.last
+        )
 
     def histories(self, shard: ShardId, newest: Past | None, *, earlier: bool) -> Iterator[tuple[ArchivedHistory, Past]]:
         """The complete histories of a shard, the newest first. earlier: include those that end before the newest one."""

@@ -55,7 +55,7 @@ class ArchiveSource:
                 term, time_ms = _last_term(archive, line.bases, there[-1]), max(each.time_ms for each in there)
                 owned, first, last = ranges.newest[shard], there[0].first, there[-1].last
                 history = ArchivedHistory(shard, *owned, number, first, term, last, time_ms, complete=False)
-                self.histories.append(replace(history, splits=tuple(ranges.splits_in(there))))
+                self.histories.append(replace(history, splits=tuple(ranges.splits_in(there)), heals=ranges.heals_in(there)))
         self._pasts = {
             replace(history, last_term=_term_of(archive, past)): past
             for shard in ranges.newest

@@ -5294,6 +5294,8 @@ class SurvivingReplica(_message.Message):
     HALTED_AT_FIELD_NUMBER: _builtins.int
     ELECTING_FIELD_NUMBER: _builtins.int
     SPLITS_FIELD_NUMBER: _builtins.int
+    APPLIED_INDEX_FIELD_NUMBER: _builtins.int
+    OUTVOTED_FIELD_NUMBER: _builtins.int
     shard_id: _builtins.int
     """The shard."""
     term: _builtins.int
@@ -5320,6 +5322,8 @@ class SurvivingReplica(_message.Message):
     """The entry with the command that has halted it, if nothing else is wrong with it; otherwise 0."""
     electing: _builtins.bool
     """Whether it is the only voter, and is about to lead."""
+    applied_index: _builtins.int
+    """The last entry that its state contains."""
     @_builtins.property
     def voters(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The nodes that vote by the newest configuration in its log."""
@@ -5331,6 +5335,10 @@ class SurvivingReplica(_message.Message):
     @_builtins.property
     def splits(self) -> _containers.RepeatedCompositeFieldContainer[Global___LoggedSplit]:
         """The splits in its log that it has not applied. If the node has not read the whole log, the last one is at hash 0."""
+
+    @_builtins.property
+    def outvoted(self) -> _containers.RepeatedCompositeFieldContainer[Global___DocumentEntry]:
+        """The documents in which it was outvoted and is not known to be repaired, each with the entry from which it differs."""
 
     def __init__(
         self,
@@ -5351,14 +5359,42 @@ class SurvivingReplica(_message.Message):
         halted_at: _builtins.int = ...,
         electing: _builtins.bool = ...,
         splits: _abc.Iterable[Global___LoggedSplit] | None = ...,
+        applied_index: _builtins.int = ...,
+        outvoted: _abc.Iterable[Global___DocumentEntry] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["commit_index", b"commit_index", "electing", b"electing", "end", b"end", "halted_at", b"halted_at", "highest_replica_id", b"highest_replica_id", "last_index", b"last_index", "last_term", b"last_term", "line", b"line", "outgoing", b"outgoing", "recovered", b"recovered", "shard_id", b"shard_id", "silent", b"silent", "splits", b"splits", "term", b"term", "unwell", b"unwell", "voters", b"voters"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_index", b"applied_index", "commit_index", b"commit_index", "electing", b"electing", "end", b"end", "halted_at", b"halted_at", "highest_replica_id", b"highest_replica_id", "last_index", b"last_index", "last_term", b"last_term", "line", b"line", "outgoing", b"outgoing", "outvoted", b"outvoted", "recovered", b"recovered", "shard_id", b"shard_id", "silent", b"silent", "splits", b"splits", "term", b"term", "unwell", b"unwell", "voters", b"voters"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___SurvivingReplica: _TypeAlias = SurvivingReplica  # noqa: Y015
+
+@_typing.final
+class DocumentEntry(_message.Message):
+    """An entry in the log of a shard that concerns one document."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    DOCUMENT_FIELD_NUMBER: _builtins.int
+    INDEX_FIELD_NUMBER: _builtins.int
+    document: _builtins.str
+    """The document, as SPACE/KEY."""
+    index: _builtins.int
+    """The index of the entry; 0 if it is unknown."""
+    def __init__(
+        self,
+        *,
+        document: _builtins.str = ...,
+        index: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["document", b"document", "index", b"index"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DocumentEntry: _TypeAlias = DocumentEntry  # noqa: Y015
 
 @_typing.final
 class LoggedSplit(_message.Message):

@@ -33,6 +33,8 @@ N1, N2, N3 = (NodeId(f"n{number}") for number in range(1, 4))
 FIRST = ShardId(1)
 KEY = "a"
 PICTURE = bytes(PART_BYTES + 1)
+INSTANT_S = 0.0001
+"""Shorter than any message takes."""
 
 
 async def archive_copied(stage: Stage) -> None:
@@ -140,8 +142,35 @@ async def file_named_again(stage: Stage) -> None:
 
 async def restore_after_heal(stage: Stage) -> None:
     """A replica is outvoted and healed. Then everything is lost, and the new machine behaves like that replica."""
+    world = stage.world
+    await _diverge(stage, N3, *world.names[len(world.first_names) :])
+    await until(lambda: any(each.remedy is Remedy.HEALED for each in world.nodes[N3].pump.divergences.reports.all()))
+    await stage.ship()
+    world.archives.exchanged(emptied=False)
+    await stage.complete_archive()
+    stage.destroy_all()
+    await _check_healed(stage)
+
+
+async def outvoted_survivor(stage: Stage) -> None:
+    """A replica is outvoted, and cut off before it is repaired. Then the majority is lost."""
+    await _diverge(stage, N3)
+    leader = stage.world.nodes[N1].pump
+    while not leader.divergences.reports.all():  # noqa: ASYNC110
+        await asyncio.sleep(INSTANT_S)
+    stage.partition(N3)
+    await stage.write()
+    await stage.ship()
+    await stage.housekeep()  # it begins the base that a heal calls for
+    await stage.ship()
+    stage.destroy(N1, N2)
+    await _check_healed(stage)
+
+
+async def _diverge(stage: Stage, *odd: NodeId) -> None:
+    """Send a command whose handler sees something else on these machines. N1 leads."""
     world, traffic, space = stage.world, stage.traffic, divergence.SPACE
-    for name in (N3, *world.names[len(world.first_names) :]):
+    for name in odd:
         world.nodes[name]._loader = LeakingLoader(divergence.MARKER, lambda: "another host", world.settings)
     stage.restart(N3)
     await stage.elect(FIRST, N1)
@@ -149,15 +178,14 @@ async def restore_after_heal(stage: Stage) -> None:
     await traffic.insist(Operation(0, Kind.CREATE, space, KEY, CLIENT, "", b"{}"))
     await stage.complete_archive()
     await _send(stage, space, "note", number=traffic.next_number(), seen=divergence.MARKER)
-    await until(lambda: any(each.remedy is Remedy.HEALED for each in world.nodes[N3].pump.divergences.reports.all()))
-    await stage.ship()
-    world.archives.exchanged(emptied=False)
-    await stage.complete_archive()
-    stage.destroy_all()
-    read = asyncio.ensure_future(traffic.insist(Operation(0, Kind.READ, space, KEY, CLIENT)))
+
+
+async def _check_healed(stage: Stage) -> None:
+    """Let the operator repair the cluster, and check that the document has the state of the majority."""
+    read = asyncio.ensure_future(stage.traffic.insist(Operation(0, Kind.READ, divergence.SPACE, KEY, CLIENT)))
     await stage.let_operator_work(read.done)
     if "another host" in msgspec.json.decode(read.result().payload)["sights"]:
-        raise Violation("archives", f"{space}/{KEY} is restored with the state that its replicas outvoted")
+        raise Violation("archives", f"{divergence.SPACE}/{KEY} continues with the state that its replicas outvoted")
 
 
 def _has_introduced(stage: Stage, name: NodeId) -> bool:

@@ -191,6 +191,8 @@ def _replica_row(replica: SurvivingReplica) -> Row:
         "halted_at": replica.halted_at,
         "electing": replica.electing,
         "splits": [{"at": each.at, "index": each.index} for each in replica.splits],
+        "applied_index": replica.applied,
+        "outvoted": [{"document": each.document, "index": each.index} for each in replica.outvoted],
     }
 
 

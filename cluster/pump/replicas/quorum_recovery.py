@@ -31,18 +31,21 @@ from cluster.errors import (
     StaleConfiguration,
     StorageDamaged,
 )
-from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
+from cluster.ids import DocumentId, LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.placement.recovery_plan import ShardRecovery
 from cluster.placement.recovery_sources import has_quorum
-from cluster.placement.surveys import Ceilings, LoggedSplit, ShardStart, Survey, SurvivingReplica
+from cluster.placement.surveys import Ceilings, DocumentEntry, LoggedSplit, ShardStart, Survey, SurvivingReplica
 from cluster.pump import node_metadata
 from cluster.pump.context import PumpContext
+from cluster.pump.divergence.reports import DivergenceReports
 from cluster.pump.outbox import Outbox
 from cluster.pump.replicas.held import HeldReplicas
 from cluster.pump.replicas.lost_logs import LostLogs
 from cluster.raft.configuration import encode, highest_of, single_survivor
 from cluster.raft.effects import Persist
 from cluster.raft.messages import Configuration, HardState, Run
+from cluster.shard.messages.divergence import Divergence
+from cluster.shard.model.document import decode_head
 from cluster.shard.model.entries import SEMANTICS_MIN, SPLIT_MARK, SplitEntry, decode_split, encode_split
 from cluster.shard.replica import ShardReplica
 from cluster.shardmap.map import Split
@@ -55,7 +58,9 @@ UNAPPLIED_BYTES_MAX = 1024 * 1024
 class QuorumRecovery:
     """Reports, bars and recovers, as an operator's recovery plan asks this node to."""
 
-    def __init__(self, context: PumpContext, held: HeldReplicas, lost_logs: LostLogs, outbox: Outbox) -> None:
+    def __init__(
+        self, context: PumpContext, held: HeldReplicas, lost_logs: LostLogs, outbox: Outbox, reports: DivergenceReports
+    ) -> None:
         self._node = context.node
         self._peers = context.peers
         self._connected = context.connected
@@ -69,6 +74,7 @@ class QuorumRecovery:
         self._held = held
         self._lost_logs = lost_logs
         self._outbox = outbox
+        self._reports = reports
 
     @property
     def opens_shards(self) -> bool:
@@ -95,13 +101,27 @@ class QuorumRecovery:
             frozenset(node for node in lost if node in self._connected and node not in silent),
             frozenset(self._barred),
             lost & (registered.keys() | placed | self._barred | {self._node, *self._peers}),
-            tuple([dataclasses.replace(surviving(replica), splits=tuple(_unapplied_splits(replica))) for replica in members]),
+            tuple(map(self._surveyed, members)),
             shard_map.version,
             {shard.shard: tuple([place.node for place in shard.replicas]) for shard in shard_map.shards},
             frozenset(removed.union(*[each.lost for each in decided.recoveries])),
             LogIndex([0, *[row.last_index + 1 for each in decided.recoveries for row in each.shards if not row.shard]][-1]),
             self._starts(),
             self._ceilings(),
+        )
+
+    def _surveyed(self, replica: ShardReplica) -> SurvivingReplica:
+        """`surviving`, and what only the planner needs."""
+        outvoted = [
+            DocumentEntry(str(DocumentId(*each.name)), LogIndex(each.log_index))
+            for each in self._reports.open.values()
+            if each.shard == replica.id and each.right and self._node in each.wrong and not _has_left_epoch(replica, each)
+        ]
+        return dataclasses.replace(
+            surviving(replica),
+            splits=tuple(_unapplied_splits(replica)),
+            applied=max(replica.applied, replica.raft.snapshot.index),
+            outvoted=tuple(outvoted),
         )
 
     def _ceilings(self) -> Ceilings:
@@ -232,6 +252,14 @@ def _cessions(order: ShardRecovery, configuration: Configuration, end: int) -> I
         first = configuration if each.creates else Configuration(())
         yield encode_split(SplitEntry(SEMANTICS_MIN, Split(order.shard, each.at, each.child), end, first))
         end = each.at
+
+
+def _has_left_epoch(replica: ShardReplica, report: Divergence) -> bool:
+    """Whether a document is in a later epoch than its report. An outvoted replica only gets there with the majority's state."""
+    with suppress(StorageDamaged):
+        stored = replica.cache.stored(DocumentId(*report.name))
+        return stored is not None and decode_head(stored).epoch > report.epoch
+    return False
 
 
 def _unapplied_splits(replica: ShardReplica) -> Iterator[LoggedSplit]:

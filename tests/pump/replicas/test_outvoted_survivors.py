@@ -1,0 +1,51 @@
+"""A recovery does not silently continue with a state that the majority has outvoted."""
+
+import pytest
+
+from cluster.archive.names import BASES, parse_base_name
+from cluster.placement.recovery_plan import Origin
+from cluster.pump.archiving.config import ArchiveConfig
+from cluster.pump.config import PumpConfig
+from tests.pump.archiving.store import Store
+from tests.pump.archiving.test_identity import until_complete
+from tests.pump.planting import MARKER, claim, leader_of, replica_of, state, with_one_that_differs
+from tests.pump.recoveries import planned, recover
+from tests.pump.replicas.test_quorum_recovery import lose
+
+
+@pytest.fixture
+def outvoted(monkeypatch):
+    """The world, its archive, the survivor, the lost nodes, and their state. The survivor was cut off before its repair."""
+    monkeypatch.setattr("cluster.shard.model.directory.Decisions.upgraded", True)
+    world, odd, _ = with_one_that_differs(pump=PumpConfig(archive=ArchiveConfig(every_ms=100)), registry=True)
+    store = Store(world)
+    until_complete(store)
+    leader = leader_of(world)
+    epoch = replica_of(leader).cache.get("board", "a").epoch
+    claim(world.client(leader.name), 1, MARKER)
+    while replica_of(leader).cache.get("board", "a").epoch == epoch:
+        world.run(1)
+    world.cut_off(odd.name)
+    store.run(3_000)
+    claim(world.client(leader.name), 2, "bob")
+    store.run(2_000)
+    majority, lost = state(leader), [name for name in world.nodes if name != odd.name]
+    lose(world, *lost)
+    return world, store, odd, lost, majority
+
+
+def test_a_base_from_after_the_heal_replaces_the_survivor(outvoted):
+    world, store, odd, lost, majority = outvoted
+    order = recover(world, *lost, store=store).shards[1]
+    store.run(2_000)
+    assert (order.origin, order.caution, state(odd)) == (Origin.ARCHIVE, "", majority)
+    assert claim(world.client(odd.name), 3, "carol").failure is None
+
+
+def test_without_such_a_base_the_plan_names_the_document(outvoted):
+    world, store, _, lost, _ = outvoted
+    assert planned(world, *lost).shards[1].caution.startswith("board/a may continue")
+    for name in store.names(BASES):
+        if parse_base_name(name).shard == 1:
+            del store.objects[name]
+    assert recover(world, *lost, store=store).shards[1].caution.startswith("board/a may continue")
