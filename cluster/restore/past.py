@@ -208,6 +208,11 @@ class Past(NamedTuple):
         """
         return self.base is not None and self.base.end.through > (self.entries[-1].last if self.entries else self.point)
 
+    @property
+    def time_ms(self) -> int:
+        """The time of its newest entry, or of its base; 0 if it has neither."""
+        return max([each.time_ms for each in self.entries] + [0 if self.base is None else self.base.end.now_ms])
+
     def restored(self, line: int) -> Lineage:
         """The lineage of the restored shard, which continues in this line."""
         return self.lineage.forked(LogIndex(self.last + 1), line)

@@ -38,7 +38,7 @@ from cluster.restore.consistency import LeftOut, end_at_cut, end_at_latest, newe
 from cluster.restore.decisions import REPLICA, SystemDocument, replay_decisions, restored_decisions
 from cluster.restore.erased import Erased, erased_later
 from cluster.restore.layout import arrange
-from cluster.restore.past import Base, Past, Stretch, past_of
+from cluster.restore.past import Base, Past, Stretch, earlier_pasts, past_of
 from cluster.shard.apply.shelving import whole_record
 from cluster.shard.isolations import IsolationNote, LoggedIsolation, logged_in, store_note
 from cluster.shard.model.directory import Decisions
@@ -133,10 +133,25 @@ def draft_restore(archive: Archive, at_ms: float = math.inf, *, latest: bool = F
     try:
         return planned(archive, catalog, latest=latest)
     except ArchiveDamaged as error:
+        if at_ms == math.inf and (moment := _moment_before_gaps(archive, catalog, latest=latest)):
+            raise ArchiveDamaged(
+                f"{error.message}; --at '{moment}' ends before that", object=error.details.get("object", "")
+            ) from error
         if at_ms >= catalog.begins_ms:
             raise
         begins = datetime.fromtimestamp(catalog.begins_ms / 1000, UTC) + timedelta(minutes=1)
         raise InvalidRequest(f"the archive reaches back to {begins:%Y-%m-%d %H:%M} UTC: {error.message}") from error
+
+
+def _moment_before_gaps(archive: Archive, catalog: Catalog, *, latest: bool) -> str:
+    """The last whole second before any shard lacks entries, for `--at`. Empty if none does, or that cannot be restored."""
+    pasts = [earlier_pasts(catalog.lines, catalog.divisions, shard) for shard in catalog.pasts()[1]]
+    second = min([max([past.time_ms for past in each], default=0) for each in pasts], default=0) // 1000
+    if second:
+        with suppress(ArchiveDamaged):
+            planned(archive, read_catalog(archive, whole=True, at_ms=second * 1000), latest=latest)
+            return f"{datetime.fromtimestamp(second, UTC):%Y-%m-%d %H:%M:%S}"
+    return ""
 
 
 def planned(archive: Archive, catalog: Catalog, *, latest: bool = False) -> Plan:

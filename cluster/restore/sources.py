@@ -45,10 +45,9 @@ class ArchivedRanges:
         if end <= start and shard != SYSTEM_SHARD:
             return None
         last = past.entries[-1].last if past.entries else past.point
-        time_ms = max([each.time_ms for each in past.entries] + [0 if past.base is None else past.base.end.now_ms])
         line = past.lineage.line
         heals = self.heals_in([Stretch(LogIndex(1), past.point, "", shard, line), *past.entries])
-        return ArchivedHistory(shard, start, end, line, NEVER, Term(0), last, time_ms, True, point=past.point, heals=heals)
+        return ArchivedHistory(shard, start, end, line, NEVER, Term(0), last, past.time_ms, True, point=past.point, heals=heals)
 
     def _end(self, start: int, past: Past) -> int:
         """Up to which hash a past has the documents from `start` on."""

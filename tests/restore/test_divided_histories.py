@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import json
+import re
+from datetime import datetime
 
 import pytest
 
 from chaos.sim.bare_admin import run_command
 from cluster.archive.logs import decode_log, encode_log
 from cluster.archive.names import BASES, ERASED, LOGS
+from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, ShardId
 from cluster.placement.recovery_plan import Origin
 from cluster.pump.archiving.config import ArchiveConfig
@@ -244,3 +247,18 @@ def test_a_recovery_warns_of_the_erasures_that_it_loses() -> None:
     assert lost() == []
     cluster.lose_after(PARENT, before)
     assert lost() == [PARENT]
+
+
+def test_a_refusal_because_of_a_gap_names_a_moment_that_can_be_restored():
+    cluster = Cluster()
+    cluster.store.run(1_000)
+    cluster.add(8, LOW)
+    last = cluster.last()
+    cluster.store.run(2_000)
+    cluster.add(9, LOW)
+    cluster.add(10, LOW)
+    cluster.drop(lambda part: part.shard == PARENT and part.first == last + 1)
+    with pytest.raises(ArchiveDamaged, match="lacks the entries") as refusal:
+        cluster.plan()
+    moment = datetime.fromisoformat(re.search("--at '(.*)'", refusal.value.message)[1] + "Z")
+    assert cluster.restored(at_ms=moment.timestamp() * 1000) in ([[7], [7]], [[7, 8], [7]])

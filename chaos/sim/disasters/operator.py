@@ -169,7 +169,8 @@ class DisasterOperator:
         archives = self._world.archives
         try:
             return plan_restore(archive)
-        except ArchiveDamaged:
+        except ArchiveDamaged as error:
+            self._world.note("operator", "fails", error.message)
             for earlier_ms in EARLIER_MS if archives.has_gap else ():
                 self._types(f"moot backup restore --at {archives.complete_wall_ms - earlier_ms}")
                 with suppress(ArchiveDamaged, InvalidRequest):
