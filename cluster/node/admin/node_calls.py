@@ -71,6 +71,8 @@ ADDED: Final = {
         "replicas.halted_at": 3,
         "replicas.electing": 3,
         "replicas.splits": 3,
+        "replicas.applied_index": 3,
+        "replicas.outvoted": 3,
     },
 }
 """Methods with fields of their answers that older releases do not know, and since when there are these. A dot stands before a
