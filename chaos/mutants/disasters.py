@@ -135,13 +135,8 @@ def pending_cession_given_up(patch: Patch) -> None:
         walk._furthest = 0, shard
         return end
 
-    def plan(walk: recovery_ranges._Walk) -> Any:
-        planned = walked(walk)
-        walk.sourceless.clear()  # the check for last copies would refuse the plan too
-        return planned
-
     before = patch.set(recovery_ranges._Walk, "_skip", skip)
-    walked = patch.set(recovery_ranges._Walk, "plan", plan)
+    patch.set(recovery_ranges, "_endangered_copies", lambda *arguments: ())  # that check would refuse the plan too
 
 
 # -- restores and the archive ------------------------------------------------------------------------------------------------
