@@ -122,10 +122,7 @@ def damaged_object_ends_the_log(patch: Patch) -> None:
 
 @mutant("the archive replaces a survivor that has the last copy of another range", _in("named-shard"), checker="losses")
 def unnamed_range_stranded(patch: Patch) -> None:
-    def best(sources: Sources, shard: ShardId, start: int, **options: Any) -> Any:
-        return before(sources, shard, start, **{**options, "loads": True})
-
-    before = patch.set(Sources, "best", best)
+    patch.set(recovery_ranges, "_endangered_copies", lambda *arguments: ())
 
 
 @mutant("a range is given up while a recovered shard has yet to split it off", _in("pending-cession"), checker="losses")
