@@ -193,6 +193,11 @@ def slow_emptying_not_noticed(patch: Patch) -> None:
     patch.set(Auditor, "begin_round", lambda auditor: None)
 
 
+@mutant("a node forgets a log object when the next one arrives", _in("rollback-before-restart"), checker="archives")
+def rollback_forgotten(patch: Patch) -> None:
+    patch.set(Auditor, "log_stored", lambda auditor, name: None)
+
+
 @mutant("a file that is named again still counts as archived", _in("file-named-again"), checker="archives")
 def stale_file_note_trusted(patch: Patch) -> None:
     patch.set(FileShipper, "_named", FileShipper._note)

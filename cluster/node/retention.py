@@ -118,13 +118,15 @@ def judged(store: ObjectStore, cluster: str, days: int, now_ms: int, recovered_m
 
 
 def _needed(store: ObjectStore, days: int, complete: dict[BaseName, BaseEnd], now_ms: int, recovered_ms: int) -> Needed | None:
-    """See `needed_for`. A base that has its end and lacks records cannot replace older ones. Raises Unavailable."""
+    """See `needed_for`. A base that has its end and lacks records or packs cannot replace older ones. Raises Unavailable."""
     usable = dict(complete)
+    packs = set(store.names(PACKS)) if any(end.packs for end in complete.values()) else set()
     while (needed := needed_for(days, usable, now_ms, recovered_ms)) is not None:
         broken = [
             base
             for base in needed.oldest.values()
-            if not set(store.names(base.folder)).issuperset(map(base.records, range(usable[base].objects)))
+            if not packs.issuperset(usable[base].packs)
+            or not set(store.names(base.folder)).issuperset(map(base.records, range(usable[base].objects)))
         ]
         if not broken:
             break

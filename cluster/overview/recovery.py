@@ -24,6 +24,7 @@ from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
 from cluster.placement.surveys import Survey
 from cluster.restore.catalog import Archive
 from cluster.restore.code import check_sources
+from cluster.restore.past import Past, Stretch
 from cluster.restore.survivors import ArchiveSource
 
 STEP_TIMEOUT_S: Final = 60.0
@@ -92,7 +93,9 @@ class Recovery:
             if not skip_unreadable:
                 self._source.check_readable(plan)
             loaded = [each for each in plan.shards if each.archived and each.origin is not Origin.PARENT]
-            check_sources(self._source.archive, [self._source.missing(each) for each in loaded])
+            sources = {each.shard: self._source.missing(each) for each in loaded}
+            check_sources(self._source.archive, list(sources.values()))
+            plan = replace(plan, shards=tuple([_cautioned(each, sources.get(each.shard)) for each in plan.shards]))
             self.lost_erasures = self._source.lost_erasures(plan)
         return plan
 
@@ -191,3 +194,11 @@ class Recovery:
 
 def _state_of(plan: RecoveryPlan) -> object:
     return [(each.shard, each.origin, each.last_index) for each in plan.shards], plan.removed
+
+
+def _cautioned(order: ShardRecovery, source: Past | list[Stretch] | None) -> ShardRecovery:
+    """Add a warning if the archive can only give a shard's documents at different moments."""
+    if not (isinstance(source, Past) and source.is_torn):
+        return order
+    torn = "its base was read while commands ran, and the archived log lacks some of them: its documents may disagree"
+    return replace(order, caution="; ".join(filter(None, [order.caution, torn])))

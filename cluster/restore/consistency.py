@@ -203,7 +203,7 @@ def _left_out(archive: Archive, shard: ShardId, latest: Past, trail: Trail, last
 
 
 def _unusable(archive: Archive, catalog: Catalog, latest: Layout, decisions: Decisions) -> Iterator[LeftOut]:
-    """The commands of shards that no restore includes, because the archive lacks their split.
+    """The commands, or else the bases, of shards that no restore includes, because the archive lacks their split.
 
     A shard that the map lacks after a later recovery does not count: that recovery has abandoned it.
     """
@@ -220,6 +220,9 @@ def _unusable(archive: Archive, catalog: Catalog, latest: Layout, decisions: Dec
             commands, since_ms = _count_commands(archive, entries)
             if commands:
                 yield LeftOut(shard, sum([each.last - each.first + 1 for each in entries]), commands, since_ms, in_latest=False)
+            elif bases := [each for each in line.bases if each.end.now_ms <= catalog.at_ms]:
+                name, end = max(bases)
+                yield LeftOut(shard, end.through - name.point + 1, 0, end.now_ms, in_latest=False)
 
 
 def _count_commands(archive: Archive, entries: Iterable[Stretch]) -> tuple[int, int]:

@@ -9,9 +9,11 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
+from cluster.archive.bases import decode_end, encode_end
 from cluster.archive.history import HistoryName, encode_history
-from cluster.archive.names import BASES, DAY_MS, FILES, LOGS, PACKS, day_of, parse_base_name
+from cluster.archive.names import BASES, DAY_MS, FILES, LOGS, PACKS, day_of, pack_name, parse_base_name
 from cluster.errors import InvalidRequest, Unavailable
 from cluster.node import retention
 from cluster.node.object_store import ObjectStore
@@ -130,6 +132,19 @@ def test_packs_go_when_nothing_needs_them_and_documents_that_rest_come_back(
         "b": (None, DAYS + 1),
         "g": (None, DAYS + 1),
     }
+
+
+def test_a_base_that_lacks_a_pack_replaces_no_older_one(written: Written, folder: ObjectStore) -> None:
+    before = outdated(written, folder)
+    kept = [parse_base_name(name) for name in written.names(BASES) if name.endswith("/end") and name not in before]
+    base = next(each for each in kept if each.shard == shard_of(written.world))
+    end = decode_end(folder.read(base.end), CLUSTER, base)
+    pack = pack_name(end.now_ms, NODE, 1, 1)
+    folder.delete(base.end)
+    folder.create(base.end, encode_end(CLUSTER, 1, base, replace(end, packs=(pack,))))
+    assert set(outdated(written, folder)) < set(before)
+    folder.create(pack, b"")
+    assert outdated(written, folder) == before
 
 
 def test_old_commands_go_when_they_are_as_old_as_the_rest(written: Written, folder: ObjectStore) -> None:

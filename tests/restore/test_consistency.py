@@ -254,6 +254,19 @@ def test_a_split_after_the_cut_is_undone(missing: str) -> None:
     assert bank.restored().coins(a, b) == [FULL, FULL]
 
 
+def test_an_unannounced_shard_of_which_only_a_base_arrived_is_reported() -> None:
+    bank = Bank()
+    last = bank.open(bank.a, bank.b).archived(bank.b)
+    decided = max(bank.store.entries(0))
+    parent, child = bank.split(bank.b)
+    bank.pay(bank.b, bank.b)
+    bank.store.run(1_000)
+    bank.lose_after(parent, last)
+    bank.lose_after(0, decided)
+    bank.keep_entries(child, 1, 0)
+    assert [(row.shard, row.in_latest) for row in bank.plan().left_out] == [(child, False)]
+
+
 @pytest.mark.parametrize("erased", ["target", "sender"])
 def test_messages_conclude_when_a_document_is_left_out_as_erased(erased: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("cluster.shard.model.directory.Decisions.upgraded", True)

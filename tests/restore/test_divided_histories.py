@@ -7,8 +7,10 @@ import re
 from datetime import datetime
 
 import pytest
+from msgspec.structs import replace
 
 from chaos.sim.bare_admin import run_command
+from cluster.archive.bases import encode_end
 from cluster.archive.logs import decode_log, encode_log
 from cluster.archive.names import BASES, ERASED, LOGS
 from cluster.errors import ArchiveDamaged
@@ -262,3 +264,15 @@ def test_a_refusal_because_of_a_gap_names_a_moment_that_can_be_restored():
         cluster.plan()
     moment = datetime.fromisoformat(re.search("--at '(.*)'", refusal.value.message)[1] + "Z")
     assert cluster.restored(at_ms=moment.timestamp() * 1000) in ([[7], [7]], [[7, 8], [7]])
+
+
+@pytest.mark.slow
+def test_a_recovery_warns_of_a_base_whose_entries_the_archive_lacks() -> None:
+    cluster = Cluster(nodes=4)
+    lost = [name for name, node in cluster.world.nodes.items() if PARENT in node.pump.replicas]
+    lose_nodes(cluster.world, *lost)
+    base, end, _ = cluster.store.bases(PARENT)[-1]
+    for ahead in (0, 1):
+        cluster.store.objects[base.end] = encode_end("", 1, base, replace(end, through=cluster.last() + ahead))
+        plan = run_command(command(cluster.world, *lost, store=cluster.store).plan(), cluster.world.run)
+        assert [each.shard for each in plan.shards if "while commands ran" in each.caution] == [PARENT] * ahead

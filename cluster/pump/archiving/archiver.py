@@ -100,7 +100,9 @@ class Archiver:
             context, config, boot, code, self.uploads, self._lost_packs, self._written, self._lost, self._logs.hurry
         )
         self.history = HistoryShipper(context.directory, context.node, boot, self.uploads, config.kept_ms)
-        self.files = FileShipper(context, self.uploads, self.downloads, config.file_bytes_per_second, self._files_checked)
+        self.files = FileShipper(
+            context, self.uploads, self.downloads, config.file_bytes_per_second, config.kept_ms, self._files_checked
+        )
         self._lost_files = LostFiles(context, self.downloads, config.file_bytes_per_second)
         self._archiving: set[NodeId] = set()
         """The other nodes that have said that they have an archive, since they connected."""

@@ -63,8 +63,8 @@ class _Shipment:
 
 
 class FileShipper:
-    """bytes_per_second: how fast files are read for the archive. checked: called when the archive has all files of a shard
-    that were in doubt.
+    """bytes_per_second: how fast files are read for the archive. kept_ms: see `ArchiveConfig`. checked: called when the archive
+    has all files of a shard that were in doubt.
     """
 
     def __init__(
@@ -73,6 +73,7 @@ class FileShipper:
         uploads: Uploads,
         downloads: Downloads,
         bytes_per_second: int,
+        kept_ms: float,
         checked: Callable[[ShardReplica], None],
     ) -> None:
         self._context = context
@@ -81,6 +82,7 @@ class FileShipper:
         self._files.has_archive = True
         self._uploads = uploads
         self._downloads = downloads
+        self._kept_ms = kept_ms
         self._checked = checked
         self._checking: set[ShardId] = set()
         """Shards whose files are in doubt, and that have been looked through since, or are being."""
@@ -179,6 +181,11 @@ class FileShipper:
             self._due_ms = now_ms + RETRY_MS
             return
         shipment.in_doubt = False
+        replica = self._replicas.get(shipment.shard)
+        if shipment.withdrawn and replica is not None:
+            # Retention may delete older pieces before a base names the file again.
+            day = day_of(max(0.0, self._context.clocks.time_of(replica, now_ms) - self._kept_ms))
+            names = [name for name in names if (piece := parse_file_name(name)) is not None and piece.day >= day]
         if self._shipment is shipment and has_pieces(shipment.file, names):
             self._shipment = None
             if shipment.withdrawn:

@@ -22,6 +22,7 @@ RARER = (
     "emptied_archive_not_noticed",
     "copied_archive_trusted",
     "slow_emptying_not_noticed",
+    "rollback_forgotten",
     "stale_file_note_trusted",
     "heal_without_a_base",
 )

@@ -2,8 +2,9 @@
 
 import pytest
 
+from cluster.archive.files import parse_file_name
 from cluster.archive.identity import located
-from cluster.archive.names import BASES, CODE, FILES, LOGS, PACKS
+from cluster.archive.names import BASES, CODE, FILES, LOGS, PACKS, day_of
 from cluster.config import NodeConfig
 from cluster.errors import ArchiveDamaged
 from cluster.node.node import archive_rules
@@ -156,6 +157,21 @@ def test_a_file_that_was_deleted_while_it_had_no_name_is_shipped_again(
         leader_of(world, world.nodes["n1"].pump.router.shard_of("album", "wall")).crash()
     until_complete(store)
     assert names(store, hash)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("age_days", "copies"), [(1, 1), (4, 2)])
+def test_a_file_that_is_named_again_relies_on_no_piece_that_retention_may_delete(age_days: int, copies: int) -> None:
+    world, store, client = archived(base_every_ms=DAY_MS, kept_ms=2 * DAY_MS)
+    hash, _ = hung(client, size=SIZE)
+    until_complete(store)
+    client.insist(Kind.SEND, "wall", "take_down", {"name": "film1"}, **ALBUM)
+    (name,) = names(store, hash)
+    aged = parse_file_name(name)._replace(day=day_of(world.wall_ms - age_days * DAY_MS))
+    store.objects[str(aged)] = store.objects.pop(name)
+    hung(client, size=SIZE)
+    store.run(300)
+    assert len(names(store, hash)) == copies
 
 
 @pytest.mark.slow
