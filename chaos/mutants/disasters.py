@@ -12,7 +12,6 @@ from chaos.mutants.reach import Reach
 from chaos.sim.batch import SCRIPTED
 from cluster.errors import ApplyHalted, LossIncomplete
 from cluster.ids import LogIndex, ReplicaId, ShardId
-from cluster.overview import recovery
 from cluster.placement import recovery_ranges
 from cluster.placement.recovery_sources import Sources
 from cluster.pump.archiving.archiver import Archiver
@@ -25,6 +24,7 @@ from cluster.pump.replicas import aborts, halts
 from cluster.raft.lineage import Lineage
 from cluster.restore import consistency, past
 from cluster.restore.cut import Cut
+from cluster.restore.survivors import ArchiveSource
 from cluster.shard.apply.applier import Applier
 from cluster.shard.archived import LogHold
 from cluster.shard.messages.halts import Progress
@@ -153,15 +153,12 @@ def unwell_survivor_ignored(patch: Patch) -> None:
 
 @mutant("a recovery silently stops at a damaged object of the archive", _in("damaged-log-object"), checker="losses")
 def damaged_object_ends_the_log(patch: Patch) -> None:
-    patch.set(recovery, "_check_reaches_end", lambda *arguments: None)
+    patch.set(ArchiveSource, "check_readable", lambda *arguments: None)
 
 
 @mutant("the archive replaces a survivor that has the last copy of another range", _in("named-shard"), checker="losses")
 def unnamed_range_stranded(patch: Patch) -> None:
-    def best(sources: Sources, shard: ShardId, start: int, **options: Any) -> Any:
-        return before(sources, shard, start, **{**options, "loads": True})
-
-    before = patch.set(Sources, "best", best)
+    patch.set(recovery_ranges, "_endangered_copies", lambda *arguments: ())
 
 
 @mutant("a range is given up while a recovered shard has yet to split it off", _in("pending-cession"), checker="losses")
@@ -171,13 +168,8 @@ def pending_cession_given_up(patch: Patch) -> None:
         walk._furthest = 0, shard
         return end
 
-    def plan(walk: recovery_ranges._Walk) -> Any:
-        planned = walked(walk)
-        walk.sourceless.clear()  # the check for last copies would refuse the plan too
-        return planned
-
     before = patch.set(recovery_ranges._Walk, "_skip", skip)
-    walked = patch.set(recovery_ranges._Walk, "plan", plan)
+    patch.set(recovery_ranges, "_endangered_copies", lambda *arguments: ())  # that check would refuse the plan too
 
 
 # -- restores and the archive ------------------------------------------------------------------------------------------------
@@ -235,6 +227,11 @@ def copied_archive_trusted(patch: Patch) -> None:
 @mutant("a running node never audits the store", _in("archive-emptied-slowly"), checker="archives")
 def slow_emptying_not_noticed(patch: Patch) -> None:
     patch.set(Auditor, "begin_round", lambda auditor: None)
+
+
+@mutant("a node forgets a log object when the next one arrives", _in("rollback-before-restart"), checker="archives")
+def rollback_forgotten(patch: Patch) -> None:
+    patch.set(Auditor, "log_stored", lambda auditor, name: None)
 
 
 @mutant("a file that is named again still counts as archived", _in("file-named-again"), checker="archives")

@@ -21,6 +21,7 @@ from cluster.restore.catalog import Archive, Catalog, read_catalog, sound
 from cluster.restore.erased import lost_erasures
 from cluster.restore.past import Base, Past, Stretch, past_of
 from cluster.restore.sources import ArchivedRanges
+from cluster.restore.unreadable import hiding_objects
 from cluster.shard.model.entries import SPLIT_MARK, CommandKind, decode_entry
 from cluster.shardmap.hashing import HASH_SPACE, Interval, key_hash
 from cluster.storage.keys import document_of
@@ -54,13 +55,32 @@ class ArchiveSource:
                 term, time_ms = _last_term(archive, line.bases, there[-1]), max(each.time_ms for each in there)
                 owned, first, last = ranges.newest[shard], there[0].first, there[-1].last
                 history = ArchivedHistory(shard, *owned, number, first, term, last, time_ms, complete=False)
-                self.histories.append(replace(history, splits=tuple(ranges.splits_in(there))))
+                self.histories.append(replace(history, splits=tuple(ranges.splits_in(there)), heals=ranges.heals_in(there)))
         self._pasts = {
             replace(history, last_term=_term_of(archive, past)): past
             for shard in ranges.newest
             for history, past in ranges.histories(shard, newest.get(shard), earlier=True)
         }
         self.histories += self._pasts
+
+    def check_readable(self, plan: RecoveryPlan) -> None:
+        """Raise ArchiveDamaged if an unreadable object may keep a plan from later entries of one of its shards."""
+        known = self._known.union(each.shard for each in self.histories)
+        ends = {each.shard: (each.line, each.last_index) for each in sorted(self.histories, key=lambda each: each.recency)}
+        for order in [each for each in plan.shards if not each.halted_at] if self.problems else ():
+            hiding = list(hiding_objects(self._catalog, order, known))
+            if order.origin is not Origin.PARENT and order.kept < ends.get(order.shard, order.kept):
+                later = f"has entries of shard {order.shard} up to {ends[order.shard][1]}"
+            elif hiding:
+                later = f"may have later entries of shard {order.shard}"
+            else:
+                continue
+            name = min(hiding or self.problems)
+            raise ArchiveDamaged(
+                f"the archive {later}, and only those up to {order.kept[1]} can be used: {self.problems[name]}. Repair the "
+                f"archive, or add --skip-unreadable to give up what cannot be read (objects: {len(self.problems)})",
+                object=name,
+            )
 
     def lost_erasures(self, plan: RecoveryPlan) -> list[ErasedName]:
         """The archived erasures that a plan does not keep, so that what they erased comes back. Raises Unavailable."""

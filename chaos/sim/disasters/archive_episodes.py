@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import math
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -14,9 +16,11 @@ from chaos.sim.disasters.plan import BACKLOG_COMMANDS
 from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import CLIENT
 from chaos.sim.world import SPACES
-from cluster.archive.names import BASES, CODE, FILES, LOGS, NODES, node_name
+from cluster.archive.names import BASES, CODE, FILES, LOGS, NODES, PACKS, node_name
+from cluster.errors import ArchiveDamaged
 from cluster.ids import NodeId, ShardId
 from cluster.node.divergence_hook import LeakingLoader
+from cluster.restore.restore import draft_restore, plan_restore
 from cluster.restore.verify import verify
 from cluster.session.operations import Kind, Operation
 from cluster.shard.messages.divergence import Remedy
@@ -29,6 +33,8 @@ N1, N2, N3 = (NodeId(f"n{number}") for number in range(1, 4))
 FIRST = ShardId(1)
 KEY = "a"
 PICTURE = bytes(PART_BYTES + 1)
+INSTANT_S = 0.0001
+"""Shorter than any message takes."""
 
 
 async def archive_copied(stage: Stage) -> None:
@@ -46,6 +52,62 @@ async def archive_copied(stage: Stage) -> None:
     stage.world.archives.exchanged(emptied=False)
     await stage.complete_archive()
     stage.destroy_all()
+
+
+async def rollback_before_restart(stage: Stage) -> None:
+    """The store loses its newest objects. The leader ships another one, and the nodes restart before their periodic check."""
+    await stage.write()
+    await stage.complete_archive()
+    archiver = (await stage.leader(FIRST)).pump.archiver
+    assert archiver is not None, "the episode has an archive"
+    due_ms = archiver.identity.deadline_ms
+    await until(lambda: due_ms != archiver.identity.deadline_ms < math.inf)
+    await stage.write([KEY])
+    await stage.ship()
+    objects = stage.world.stores.bucket.objects
+    before = set(objects)
+    await stage.write([KEY])
+    await stage.ship()
+    for path in objects.keys() - before:
+        del objects[path]
+    await stage.write([KEY])
+    await stage.ship()
+    stage.restart(N1, N2, N3)
+    stage.world.archives.exchanged(emptied=False)
+    await stage.complete_archive()
+
+
+async def base_ahead_of_log(stage: Stage) -> None:
+    """Commands go on while a base is read, and the log does not reach the archive. Then everything is lost."""
+    world = stage.world
+    await stage.write()
+    await stage.complete_archive()
+    stage.stall_uploads(N1, N2, N3, prefix=LOGS)
+    for _ in range(3):
+        await stage.write(times=4)
+        await stage.housekeep()
+    past = plan_restore(world.stores.archive_of(world.machines.cluster), latest=True).pasts[FIRST]
+    if past.last > max([past.point, *[each.last for each in past.entries]]):
+        raise Violation("archives", "a base has records of different moments, and the archive lacks the entries between them")
+    stage.destroy_all()
+
+
+async def packs_deleted(stage: Stage) -> None:
+    """The archive loses the packs of cold documents while the operator plans a restore. The operator brings them back."""
+    world = stage.world
+    objects = world.stores.bucket.objects
+    await stage.write()
+    await stage.complete_archive()
+    archive = world.stores.archive_of(world.machines.cluster)
+    while (base := draft_restore(archive).pasts[FIRST].base) is None or not base.end.packs:
+        await stage.write([KEY])
+        await stage.housekeep()
+    copy = dict(objects)
+    _delete(stage, PACKS)
+    with suppress(ArchiveDamaged):
+        plan_restore(archive)
+        raise Violation("archives", "the dry run of a restore passes, although the archive lacks its packs")
+    objects |= copy
 
 
 async def archive_emptied_slowly(stage: Stage) -> None:
@@ -80,8 +142,35 @@ async def file_named_again(stage: Stage) -> None:
 
 async def restore_after_heal(stage: Stage) -> None:
     """A replica is outvoted and healed. Then everything is lost, and the new machine behaves like that replica."""
+    world = stage.world
+    await _diverge(stage, N3, *world.names[len(world.first_names) :])
+    await until(lambda: any(each.remedy is Remedy.HEALED for each in world.nodes[N3].pump.divergences.reports.all()))
+    await stage.ship()
+    world.archives.exchanged(emptied=False)
+    await stage.complete_archive()
+    stage.destroy_all()
+    await _check_healed(stage)
+
+
+async def outvoted_survivor(stage: Stage) -> None:
+    """A replica is outvoted, and cut off before it is repaired. Then the majority is lost."""
+    await _diverge(stage, N3)
+    leader = stage.world.nodes[N1].pump
+    while not leader.divergences.reports.all():  # noqa: ASYNC110
+        await asyncio.sleep(INSTANT_S)
+    stage.partition(N3)
+    await stage.write()
+    await stage.ship()
+    await stage.housekeep()  # it begins the base that a heal calls for
+    await stage.ship()
+    stage.destroy(N1, N2)
+    await _check_healed(stage)
+
+
+async def _diverge(stage: Stage, *odd: NodeId) -> None:
+    """Send a command whose handler sees something else on these machines. N1 leads."""
     world, traffic, space = stage.world, stage.traffic, divergence.SPACE
-    for name in (N3, *world.names[len(world.first_names) :]):
+    for name in odd:
         world.nodes[name]._loader = LeakingLoader(divergence.MARKER, lambda: "another host", world.settings)
     stage.restart(N3)
     await stage.elect(FIRST, N1)
@@ -89,15 +178,14 @@ async def restore_after_heal(stage: Stage) -> None:
     await traffic.insist(Operation(0, Kind.CREATE, space, KEY, CLIENT, "", b"{}"))
     await stage.complete_archive()
     await _send(stage, space, "note", number=traffic.next_number(), seen=divergence.MARKER)
-    await until(lambda: any(each.remedy is Remedy.HEALED for each in world.nodes[N3].pump.divergences.reports.all()))
-    await stage.ship()
-    world.archives.exchanged(emptied=False)
-    await stage.complete_archive()
-    stage.destroy_all()
-    read = asyncio.ensure_future(traffic.insist(Operation(0, Kind.READ, space, KEY, CLIENT)))
+
+
+async def _check_healed(stage: Stage) -> None:
+    """Let the operator repair the cluster, and check that the document has the state of the majority."""
+    read = asyncio.ensure_future(stage.traffic.insist(Operation(0, Kind.READ, divergence.SPACE, KEY, CLIENT)))
     await stage.let_operator_work(read.done)
     if "another host" in msgspec.json.decode(read.result().payload)["sights"]:
-        raise Violation("archives", f"{space}/{KEY} is restored with the state that its replicas outvoted")
+        raise Violation("archives", f"{divergence.SPACE}/{KEY} continues with the state that its replicas outvoted")
 
 
 def _has_introduced(stage: Stage, name: NodeId) -> bool:
