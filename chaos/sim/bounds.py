@@ -50,7 +50,10 @@ ALWAYS: Final = (
     Bound("shard.reads.totals", "FORGOTTEN_AFTER", 3),
     # The archive is asked again soon.
     Bound(
-        "pump.archiving.uploads", "RETRY_MS", 20, ("pump.archiving.bases", "pump.archiving.files", "pump.archiving.identity")
+        "pump.archiving.uploads",
+        "RETRY_MS",
+        20,
+        ("pump.archiving.audit", "pump.archiving.bases", "pump.archiving.files", "pump.archiving.identity"),
     ),
     Bound("pump.archiving.uploads", "RETRY_MS_MAX", 200),
     Bound("pump.archiving.logs", "ROLL_CALL_MS", 5_000),

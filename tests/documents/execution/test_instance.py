@@ -469,7 +469,7 @@ class Stage(Document):
 
 @pytest.mark.parametrize("instead", ["[][1]", "sum(range(10**9))"])
 @pytest.mark.parametrize("place", ["gate", "handler", "view"])
-def test_a_fault_halts_even_if_a_finally_block_ends_with_something_else(
+def test_a_fault_stands_even_if_a_finally_block_ends_with_something_else(
     stage: Callable[..., Any], monkeypatch: pytest.MonkeyPatch, place: str, instead: str
 ) -> None:
     """The replica that had run out of memory denied the command, or ended it at its budget. The others ran it."""
@@ -479,5 +479,9 @@ def test_a_fault_halts_even_if_a_finally_block_ends_with_something_else(
 
     document = stage(RAISING_INSTEAD.replace("{instead}", instead))
     monkeypatch.setattr(Principal, "parse", breaks)
-    with pytest.raises(ApplyHalted):
-        document.view(place) if place == "view" else document.run("go", sender=place)
+    if place == "view":
+        document.view(place)
+        assert "limit of memory" in document.instance.read_failures()[0].error
+    else:
+        with pytest.raises(ApplyHalted):
+            document.run("go", sender=place)

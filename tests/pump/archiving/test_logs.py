@@ -144,7 +144,7 @@ def test_a_part_ends_where_the_log_does_not_go_on(change: dict[str, object], shi
     )
     hold = SimpleNamespace(archived=Archived())
     isolations = SimpleNamespace(for_archive=lambda run: run)
-    replica = SimpleNamespace(id=SHARD, archive=hold, serves=True, applied=5, raft=raft, isolations=isolations)
+    replica = SimpleNamespace(id=SHARD, archive=hold, serves=True, settled=5, raft=raft, isolations=isolations)
     uploads, arrived = Uploads(), []
     calls = (lambda parts, *_: arrived.extend(parts), lambda *_: None)
     directory = SimpleNamespace(cluster_id=b"", semantics=1)
