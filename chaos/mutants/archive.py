@@ -118,7 +118,7 @@ def uncommitted_entries_shipped(patch: Patch) -> None:
 
 @mutant("commands are shipped before the code that they name (once a bug of Moot)", ARCHIVES)
 def commands_shipped_before_their_code(patch: Patch) -> None:
-    patch.set(logs, "_codes_in", lambda runs: ())
+    patch.set(logs, "NEED_CODE", frozenset())
 
 
 @mutant("a shard that was recovered without a majority goes on in its old line", OUTLIVED_ARCHIVES)
@@ -163,13 +163,13 @@ def release_never_ends(patch: Patch) -> None:
 
 @mutant("the archive has a gap, and the base before it counts as before", ARCHIVES)
 def gap_forgotten(patch: Patch) -> None:
-    def arrived(archiver: Archiver, parts: list[LogPart], began_ms: float, now_ms: float) -> None:
-        for part in parts:
+    def arrived(archiver: Archiver, shipped: logs.LogObject, now_ms: float) -> None:
+        for part in shipped.parts:
             replica = archiver._context.replicas.get(part.shard)
             if replica is not None and replica.archive is not None:
                 archived = replica.archive.archived
                 replica.archive.archived = replace(archived, through=max(archived.through, part.first - 1))
-        original(archiver, parts, began_ms, now_ms)
+        original(archiver, shipped, now_ms)
 
     original = patch.set(Archiver, "_arrived", arrived)
 

@@ -39,16 +39,16 @@ def others_not_withdrawn(patch: Patch) -> None:
 
 @mutant("the results of several flows are kept in memory until all are there", FLOWS)
 def results_in_memory(patch: Patch) -> None:
-    def complete(flows: DocumentFlows, id: str, cause: str, value: Any) -> bool:
+    def complete(flows: DocumentFlows, ctx: Any, id: str, cause: str, value: Any) -> bool:
         flow = flows._flows[id]
         if flow.how != "list":
-            return bool(original(flows, id, cause, value))
+            return bool(original(flows, ctx, id, cause, value))
         known = found.setdefault((flows, id), {})
         known[cause] = value
         if len(known) + len(flow.results) < len(flow.waits):
             return False
         for each, one in known.items():
-            original(flows, id, each, one)
+            original(flows, ctx, id, each, one)
         del found[flows, id]
         return True
 
