@@ -23,8 +23,8 @@ pytest_plugins = [
     "tests.harness.workers",
 ]
 
-COMPUTE = "tests/chaos"
-"""The longest of the suites that keep a core busy."""
+COMPUTE = ("tests/documents/portability/", "tests/chaos/")
+"""The folders with the longest files among those that keep a core busy."""
 _WAIT = (
     "smoke",
     "end_to_end",
@@ -103,7 +103,9 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         files[item.nodeid.partition("::")[0]].append(item)
     waiting = sorted((name for name in files if suite_of(name) in WAIT), key=lambda name: WAIT.index(suite_of(name)))
-    computing = sorted(files.keys() - set(waiting), key=lambda name: (suite_of(name) != COMPUTE, -len(files[name]), name))
+    computing = sorted(
+        files.keys() - set(waiting), key=lambda name: ([not name.startswith(each) for each in COMPUTE], -len(files[name]), name)
+    )
     beside = chain.from_iterable(zip_longest(computing, waiting, fillvalue=""))
     items[:] = chain.from_iterable(files[name] for name in beside if name)
 

@@ -61,7 +61,11 @@ def guarded_method(value: Any, name: str) -> Any:
         if found is not None:
             return found
     if guards is not None:
+        if name == "fromhex" and kind is bytes and METER.semantics >= PORTABLE_SINCE:
+            return _uncharged_fromhex
         return getattr(value, name)
+    if kind is range and name == "index" and METER.semantics >= PORTABLE_SINCE:
+        return MethodType(search, value.index)
     if name == "__name__":
         return name_of(value)
     if name in AMBIENT_METHODS and (kind in _DATES or (kind is type and issubclass(value, _DATES))):
@@ -381,6 +385,10 @@ def _replace_fields(value: Any, /, **changes: Any) -> Any:
 
 def _fromhex(value: str, /) -> bytes:
     charge_items(len(value))
+    return _uncharged_fromhex(value)
+
+
+def _uncharged_fromhex(value: str, /) -> bytes:
     if not isinstance(value, str):  # Python 3.14 takes bytes
         raise TypeError(f"fromhex() argument must be str, not {name_of(type(value))}")
     return bytes.fromhex(value)
