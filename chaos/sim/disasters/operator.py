@@ -41,6 +41,7 @@ class Interrupted(Exception):
 class DisasterOperator:
     """repairs: how many repairs she has begun. healthy_ms: when the last look began that found the cluster healthy.
     trouble: what the last look found, and the last error of a command. present: whether she looks at all.
+    impatience: see `DisasterPlan`.
     """
 
     def __init__(self, world: DisasterWorld) -> None:
@@ -49,6 +50,7 @@ class DisasterOperator:
         self._source = world.streams.named("disasters/operator")
         self._lacks_copies = False
         self.present = True
+        self.impatience = world.plan.impatience
         self.repairs = 0
         self.healthy_ms = 0.0
         self.trouble = self._error = ""
@@ -145,7 +147,7 @@ class DisasterOperator:
 
     def _step_done(self, step: str) -> None:
         self._world.note("operator", "done", step)
-        if self._source.random() < self._world.plan.impatience:
+        if self._source.random() < self.impatience:
             raise Interrupted
 
     async def _restore(self) -> None:

@@ -64,11 +64,13 @@ class _Phases:
         world.note("episode", episode, "")
         world.marks["episodes"] += 1
         operator.present = traffic.changes = False
+        operator.impatience = 0.0  # a script waits for the end of a recovery, which an interrupted command may never report
         script = world.loop.begin(EPISODES[episode].script(Stage(world, traffic, operator)))
         if not await self._within(world.plan.repair_ms, script.done):
             what = f"the episode {episode} has not ended in {world.plan.repair_ms:.0f} ms: {operator.trouble}"
             raise world.owners.overlap() or Violation("repairs", what)
         operator.present = traffic.changes = True
+        operator.impatience = world.plan.impatience
 
     async def _repaired(self) -> None:
         """Wait until `moot status` calls the cluster healthy, and it takes commands for every document."""

@@ -407,7 +407,7 @@ async def _ask(
 async def ask_until_answered(addresses: PeerAddresses, introduce_at: Introduce, source: random.Random) -> JoinAnswer:
     """Ask one node after the other until one answers, with growing pauses. Raises the error of a node that refuses."""
     wait_s = ASK_AGAIN_S_MIN
-    rounds = 0
+    rounds, last = 0, "it knows no address"
     while True:
         for host, port in addresses:
             try:
