@@ -172,7 +172,10 @@ class Recovery:
     async def _load(self, order: ShardRecovery) -> None:
         archive = None if self._source is None else self._source.archive
         missing = None if self._source is None or order.archived is None else self._source.missing(order)
-        for method, fields in loading_calls(order, archive, missing):
+        isolations = (
+            self._source.inherited_isolations(order.shard, missing) if self._source and isinstance(missing, Past) else []
+        )
+        for method, fields in loading_calls(order, archive, missing, isolations):
             await ask_one(self._survivors[order.source], method, timeout_s=STEP_TIMEOUT_S, **fields)
         what = "an empty replica" if order.archived is None else f"the archive's entries up to {order.archived.last_index}"
         self._on_step(f"{order.source} has {what} of shard {order.shard}")
@@ -201,4 +204,4 @@ def _cautioned(order: ShardRecovery, source: Past | list[Stretch] | None) -> Sha
     if not (isinstance(source, Past) and source.is_torn):
         return order
     torn = "its base was read while commands ran, and the archived log lacks some of them: its documents may disagree"
-    return replace(order, caution="; ".join(filter(None, [order.caution, torn])))
+    return order.warned(torn)

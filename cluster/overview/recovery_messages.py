@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import asdict
 from typing import Any
 
@@ -10,9 +10,11 @@ from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.placement.recovery_plan import RecoveryPlan, ShardRecovery
 from cluster.placement.surveys import Ceilings, DocumentEntry, LoggedSplit, ShardStart, Survey, SurvivingReplica
 from cluster.raft.lineage import UNFORKED, Lineage
+from cluster.restore.abandoned import carrying
 from cluster.restore.catalog import Archive
 from cluster.restore.past import Past, Stretch
 from cluster.restore.survivors import portions, record_portions
+from cluster.shard.model.entries import Isolation
 
 Fields = dict[str, Any]
 
@@ -92,9 +94,10 @@ def record_fields(plan: RecoveryPlan, reason: str) -> Fields:
 
 
 def loading_calls(
-    order: ShardRecovery, archive: Archive | None, missing: Past | list[Stretch] | None
+    order: ShardRecovery, archive: Archive | None, missing: Past | list[Stretch] | None, isolations: Sequence[Isolation] = ()
 ) -> Iterator[tuple[str, Fields]]:
     """The calls that give the source of a shard what it lacks. missing: None for a shard that begins empty.
+    isolations: those that the entries of a past must carry.
 
     Raises ArchiveDamaged and Unavailable.
     """
@@ -105,7 +108,7 @@ def loading_calls(
         for records in record_portions(archive, missing, order):
             yield "InstallArchived", {**_installing(order), "records": [{"name": name, "body": body} for name, body in records]}
         yield "InstallArchived", {**_installing(order), "base": _base(missing)}
-        yield from _appending(order, archive, missing.entries, missing.lineage)
+        yield from _appending(order, archive, missing.entries, missing.lineage, isolations)
     else:
         yield from _appending(
             order, archive, missing, Lineage((order.recovered,)) if order.recovered else UNFORKED, forks=False
@@ -125,12 +128,18 @@ def _base(past: Past) -> Fields:
 
 
 def _appending(
-    order: ShardRecovery, archive: Archive, stretches: list[Stretch], lineage: Lineage, *, forks: bool = True
+    order: ShardRecovery,
+    archive: Archive,
+    stretches: list[Stretch],
+    lineage: Lineage,
+    isolations: Sequence[Isolation] = (),
+    *,
+    forks: bool = True,
 ) -> Iterator[tuple[str, Fields]]:
     """forks: whether the source lacks the forks among these entries. The archive has empty entries in their places."""
     lines = dict(zip(lineage.forks, lineage.numbers, strict=True)) if forks else {}
     for run in portions(archive, stretches, lines):
         fork = lineage.until(run.first_index - 1).fork if forks else lineage.fork
-        entries = {"first_index": run.first_index, "term": run.term, "payloads": run.payloads}
+        entries = {"first_index": run.first_index, "term": run.term, "payloads": carrying(run, isolations).payloads}
         line = lines.get(run.first_index, 0)
         yield "AppendArchived", {"shard_id": order.shard, "recovered": fork, "vacated": order.vacated, "line": line, **entries}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 
 from cluster.errors import NothingSurvives, StaleConfiguration
@@ -105,6 +105,10 @@ class ShardRecovery:
     def needs_loading(self) -> bool:
         """Whether the source must be given a state or entries first."""
         return self.archived is not None or self.origin is Origin.NOTHING
+
+    def warned(self, caution: str) -> ShardRecovery:
+        """The same with one more caution."""
+        return replace(self, caution="; ".join(filter(None, [self.caution, caution])))
 
 
 @dataclass(frozen=True, slots=True)

@@ -190,6 +190,9 @@ class _Walk:
             found = replace(
                 parent, shard=shard, origin=Origin.PARENT, start=at, end=self._reaching[-1][1], cessions=(), rebuilt=()
             )
+            ends = [(each.line, each.last_index) for each in sources.archived.get(shard, ()) if each.start == at]
+            if ends and max(ends) > found.kept:
+                found = found.warned(f"the archive has entries up to {max(ends)[1]}, but they cannot be used")
         if found is None:
             found = replace(sources.empty(shard, at), end=min(limit, _next(self._archived, at)))
         owned_until, owner = self._furthest

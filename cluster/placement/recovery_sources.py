@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Generic, TypeVar
 
 from cluster.errors import LossIncomplete, NothingSurvives
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.placement.recovery_plan import Origin, ShardRecovery
-from cluster.placement.surveys import ArchivedHistory, Ceilings, DocumentEntry, Survey, SurvivingReplica
+from cluster.placement.surveys import ArchivedHistory, Ceilings, DocumentEntry, Survey, SurvivingReplica, UnsafeIsolation
 from cluster.raft.lineage import next_line
 
 IDS_SKIPPED = 1_000_000
@@ -79,6 +79,7 @@ class Sources:
         self.archived: dict[ShardId, list[ArchivedHistory]] = {}
         for history in archived:
             self.archived.setdefault(history.shard, []).append(history)
+        self._isolations = {(each.shard, each.line, isolation) for each in archived for isolation in each.isolations}
         lines = [each.line for each in archived] + [replica.line for survey in survivors for replica in survey.replicas]
         self._line = 0 if self.ceilings is None else line or next_line(max(lines, default=0), wall_ms)
 
@@ -157,38 +158,64 @@ class Sources:
                         "to give up that copy, stop the node and name it as lost",
                         shards=shard,
                     )
-            return _loaded(replace(self.empty(shard, start), caution=self._caution(shard, history, newer)), history)
+            return self._replacing(replace(self.empty(shard, start), caution=self._caution(shard, history, newer)), history)
         if replicas:
             what = "; ".join(f"{node}: {replica.unwell}" for node, replica in replicas.items())
             raise NothingSurvives(f"no survivor of shard {shard} could serve ({what})", shards=shard)
         return None
 
     def _with_majority_state(self, found: ShardRecovery, *, loads: bool) -> ShardRecovery:
-        """Replace a survivor that may have an outvoted state by a base from after the heal, if that loses no entry. Otherwise
-        add a caution. The survivor may refuse any heal that it has yet to apply.
+        """Replace a survivor that may have an outvoted state, or have run an isolated command, by a history without that
+        fault, if that loses no entry. Otherwise add a caution. The survivor may refuse any heal that it has yet to apply.
         """
         survivor = self.replicas(found.shard)[found.source]
         own = [each for each in self.archived.get(found.shard, ()) if (each.start, each.line) == (found.start, survivor.line)]
         unapplied = [heal for each in own for heal in each.heals if survivor.applied < heal.index <= found.kept[1]]
-        doubts = {*survivor.outvoted, *unapplied}
-        if not doubts:
+        overruled = [] if self._is_loaded(survivor) else list(self._overruled(found.source, found.start, survivor.end))
+        doubts = {*survivor.outvoted, *unapplied, *[each.command for shard, each in overruled if shard == found.shard]}
+        inherited = {each.command for shard, each in overruled if shard != found.shard}  # every complete history obeys these
+        if not doubts and not inherited:
             return found
         whole = [each for each in own if loads and each.complete and each.last_index >= found.kept[1]]
         history = max([each for each in whole if all(map(each.repairs, doubts))], key=lambda each: each.newness, default=None)
         if history is None:
-            return _warned_of_outvoted(found, doubts)
+            return _warned_of_outvoted(found, doubts | inherited)
         # On the same node, or the next plan could prefer the survivor again.
         order = replace(self._order(found.shard, found.source), start=found.start)
-        return _loaded(replace(order, caution="" if found.halted_at else found.caution), history)
+        return self._replacing(replace(order, caution=found.caution), history)
+
+    def _overruled(self, node: NodeId, start: int, end: int) -> Iterator[tuple[ShardId, UnsafeIsolation]]:
+        """The isolated commands that a node may have run on documents of this range, each with the shard that logged it."""
+        for shard, line, isolation in self._isolations:
+            replica = self.replicas(shard).get(node)
+            if replica is None or replica.line != line or self._is_loaded(replica):
+                continue
+            if start <= isolation.hash < end and replica.may_have_run(isolation):
+                yield shard, isolation
 
     def _histories(self, shard: ShardId, start: int) -> list[ArchivedHistory]:
         """The archived histories of a shard. Without a complete one and a survivor, also the newest of an ancestor."""
         own = [each for each in self.archived.get(shard, ()) if each.start == start]
-        # An interrupted recovery leaves a base whose only voter is lost. It may still lack the ancestor's entries.
-        survives = any(len(each.voters) > 1 or each.voters[0] not in self._lost for each in self.replicas(shard).values())
-        if shard == SYSTEM_SHARD or survives or any(each.complete for each in own):
+        # A loaded base may still lack the ancestor's entries.
+        if shard == SYSTEM_SHARD or self._survives(shard) or any(each.complete for each in own):
             return own
         return own + sorted(self.archived_at[start], key=lambda each: each.recency)[-1:]
+
+    def _is_loaded(self, replica: SurvivingReplica) -> bool:
+        """Whether a replica is a base that an unfinished recovery has loaded. The only voter of such a replica is lost."""
+        return len(replica.voters) == 1 and replica.voters[0] in self._lost
+
+    def _survives(self, shard: ShardId) -> bool:
+        return not all(map(self._is_loaded, self.replicas(shard).values()))
+
+    def _replacing(self, order: ShardRecovery, history: ArchivedHistory) -> ShardRecovery:
+        """The order with a complete history as its source, in place of all replicas."""
+        order = replace(order, origin=Origin.ARCHIVE, end=history.end, log_start=history.start, archived=history)
+        order = _warned_of_outvoted(order, [each for each in history.heals if each.index > history.point])
+        if order.shard == SYSTEM_SHARD or not self._survives(order.shard):
+            return order
+        nodes = ", ".join(self.replicas(order.shard))
+        return order.warned(f"the command history on {nodes} is deleted: `moot doc log` will begin after entry {history.point}")
 
     def _caution(self, shard: ShardId, chosen: ArchivedHistory, others: Sequence[ArchivedHistory]) -> str:
         """Names later entries that a history from the archive lacks; empty if there is no sign of any."""
@@ -254,16 +281,10 @@ class Sources:
         )
 
 
-def _loaded(order: ShardRecovery, history: ArchivedHistory) -> ShardRecovery:
-    """The order with a complete history as its source."""
-    order = replace(order, origin=Origin.ARCHIVE, end=history.end, log_start=history.start, archived=history)
-    return _warned_of_outvoted(order, [each for each in history.heals if each.index > history.point])
-
-
 def _warned_of_outvoted(order: ShardRecovery, doubts: Iterable[DocumentEntry]) -> ShardRecovery:
     documents = ", ".join(sorted({each.document for each in doubts}))
-    caution = f"{documents} may continue with a state that the majority has outvoted: check with `moot doc inspect`"
-    return replace(order, caution="; ".join(filter(None, [order.caution, caution]))) if documents else order
+    caution = f"{documents} may continue with a state that the majority has outvoted or undone: check with `moot doc inspect`"
+    return order.warned(caution) if documents else order
 
 
 def _best_survivor(replicas: Mapping[NodeId, SurvivingReplica]) -> NodeId | None:

@@ -36,6 +36,15 @@ class DocumentEntry:
 
 
 @dataclass(frozen=True, slots=True)
+class UnsafeIsolation:
+    """The isolation of a command that a replica may have run. hash: of its document. logged_at: the entry that isolates it."""
+
+    command: DocumentEntry
+    hash: int
+    logged_at: LogIndex
+
+
+@dataclass(frozen=True, slots=True)
 class SurvivingReplica:
     """A replica on a node that answers.
 
@@ -50,7 +59,8 @@ class SurvivingReplica:
     electing: whether it is the only voter, and is about to lead.
     splits: those in its log that it has not applied. If it has not read the whole log, the last one is at hash 0.
     applied: the last entry that its state contains.
-    outvoted: the documents in which it is not known to be repaired, each with the entry from which it differs.
+    outvoted: the documents in which it is not known to be repaired, each with the entry from which it differs. That
+        includes those of which it has run a command that its log isolates.
     """
 
     shard: ShardId
@@ -75,6 +85,13 @@ class SurvivingReplica:
     @property
     def newness(self) -> Newness:
         return self.line, self.last_term, self.last_index
+
+    def may_have_run(self, isolation: UnsafeIsolation) -> bool:
+        """Whether it may have run a command that was isolated in its line. After a restart, records can be newer than
+        `applied`. A replica that has applied the isolation has checked itself.
+        """
+        reached = self.halted_at - 1 if self.halted_at else self.last_index
+        return isolation.command.index <= reached and self.applied < isolation.logged_at
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,6 +147,7 @@ class ArchivedHistory:
     time_ms: of the last entry, in Unix milliseconds. complete: whether the archive alone can rebuild the shard. Otherwise the
     entries can only continue a survivor's log. splits: those among these entries.
     point: its base contains the entries up to here. heals: those among its entries, and those of its line in its base.
+    isolations: the unsafe ones in its line. No base contains the effects of these commands.
     """
 
     shard: ShardId
@@ -144,6 +162,7 @@ class ArchivedHistory:
     splits: tuple[LoggedSplit, ...] = ()
     point: LogIndex = NOWHERE
     heals: tuple[DocumentEntry, ...] = ()
+    isolations: tuple[UnsafeIsolation, ...] = ()
 
     @property
     def newness(self) -> Newness:
@@ -158,9 +177,11 @@ class ArchivedHistory:
         return self.newness > replica.newness and (self.line, self.last_index) > (replica.line, replica.commit_index)
 
     def repairs(self, outvoted: DocumentEntry) -> bool:
-        """Whether its base has the majority's state of a document that differs from this entry on. A replay cannot give that,
-        because a heal carries no record.
+        """Whether it gives the majority's state of a document that differs from this entry on. A replay obeys an isolation.
+        But only a base can follow a heal, because a heal carries no record.
         """
+        if any(each.command == outvoted and each.logged_at <= self.last_index for each in self.isolations):
+            return True
         healed = [each.index for each in self.heals if each.document == outvoted.document]
         return bool(healed) and outvoted.index <= max(healed) <= self.point
 

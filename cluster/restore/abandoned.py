@@ -6,36 +6,46 @@ Objects never change, so their readers allow for that.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from msgspec.structs import astuple
+from msgspec.structs import astuple, replace
 
 from cluster.archive.bases import BaseEnd
 from cluster.archive.logs import LogPart
 from cluster.archive.names import BaseName
 from cluster.ids import LogIndex, ShardId
 from cluster.raft.messages import Run
-from cluster.shard.model.entries import ISOLATING_MARK, SPLIT_MARK, Entry, decode_entry, entry_time_ms, isolations_in
+from cluster.shard.model.entries import (
+    ISOLATING_MARK,
+    SPLIT_MARK,
+    Entry,
+    Isolation,
+    decode_entry,
+    entry_time_ms,
+    isolations_in,
+    with_isolations,
+)
 
 _MARK = bytes((ISOLATING_MARK,))
 
 
 class AbandonedRun(NamedTuple):
-    """The entries of a shard from an isolated command (`first`) to its unsafe isolation (`until`, in this line).
+    """The entries of a shard from an isolated command to its unsafe isolation (`until`, in this line).
 
     time_ms: the time of the isolation's entry.
     """
 
     shard: ShardId
     line: int
-    first: LogIndex
+    isolation: Isolation
     until: LogIndex
     time_ms: int
 
     def taints(self, name: BaseName, end: BaseEnd) -> bool:
         """Whether a base may contain effects of the command."""
-        return name.shard == self.shard and end.through >= self.first and (name.line, name.point) < (self.line, self.until)
+        is_before_isolation = (name.line, name.point) < (self.line, self.until)
+        return name.shard == self.shard and end.through >= self.isolation.index and is_before_isolation
 
 
 def abandoned_runs(part: LogPart, run: Run) -> Iterator[AbandonedRun]:
@@ -45,7 +55,17 @@ def abandoned_runs(part: LogPart, run: Run) -> Iterator[AbandonedRun]:
             for isolation in isolations_in(payload):
                 if isolation.epoch and isolation.index < index:
                     line = part.lineage.until(LogIndex(index)).line
-                    yield AbandonedRun(part.shard, line, isolation.index, LogIndex(index), entry_time_ms(payload))
+                    yield AbandonedRun(part.shard, line, isolation, LogIndex(index), entry_time_ms(payload))
+
+
+def carrying(run: Run, isolations: Iterable[Isolation]) -> Run:
+    """These entries, each with those of the isolations that concern its commands. Raises StorageDamaged."""
+    for isolation in isolations:
+        if run.first_index <= isolation.index <= run.last_index:
+            payloads, place = list(run.payloads), isolation.index - run.first_index
+            payloads[place] = with_isolations(payloads[place], isolation)
+            run = replace(run, payloads=payloads)
+    return run
 
 
 def is_same_entry(one: bytes, other: bytes) -> bool:

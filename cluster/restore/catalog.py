@@ -31,11 +31,11 @@ from cluster.errors import ArchiveDamaged
 from cluster.ids import LogIndex, ShardId
 from cluster.raft.lineage import Lineage
 from cluster.raft.messages import Run
-from cluster.restore.abandoned import abandoned_runs, is_same_entry
-from cluster.restore.past import Base, Division, Lines, Past, Stretch, has_happened, past_of
+from cluster.restore.abandoned import AbandonedRun, abandoned_runs, is_same_entry
+from cluster.restore.past import Base, Division, Lines, Past, Stretch, has_happened, lineage_at, past_of
 from cluster.restore.replayed import Heal, heals_in
 from cluster.shard.model.causes import causes_in, newest
-from cluster.shard.model.entries import SEMANTICS, SPLIT_MARK, decode_split, entry_time_ms
+from cluster.shard.model.entries import SEMANTICS, SPLIT_MARK, Isolation, decode_split, entry_time_ms
 from cluster.storage.bundles import bundle_hash
 
 Mapped = Callable[[Callable[[str], Any], Iterable[str]], Iterable[Any]]
@@ -178,6 +178,8 @@ class Catalog:
     """How many files the replayed commands bring that the archive lacks, if all objects were read."""
     heals: dict[tuple[ShardId, int], set[Heal]] = field(default_factory=dict)
     """By shard and line."""
+    abandoned: dict[ShardId, list[AbandonedRun]] = field(default_factory=dict)
+    """By shard, the runs that were abandoned until `at_ms`."""
 
     @property
     def shards(self) -> Sequence[int]:
@@ -243,6 +245,20 @@ class Catalog:
             for base in sorted(line.bases):
                 bases.setdefault(base.name.shard, []).append(base)
         return max([_reached_ms(each) for each in bases.values()], default=0)
+
+    def inherited_isolations(self, shard: ShardId, past: Past) -> list[Isolation]:
+        """The unsafe isolations of commands that a shard's past has from its ancestors. An ancestor may have logged them after
+        the split. Those that a recovery of the ancestor has lost do not count.
+        """
+        found = []
+        for stretch in past.entries:
+            for each in self.abandoned.get(stretch.shard, ()) if stretch.shard != shard else ():
+                index, kept = each.isolation.index, lineage_at(self.lines, self.divisions, each.shard, self.cuts)
+                if stretch.first <= index <= stretch.last and kept is not None and kept.includes(each.line, each.until):
+                    logged_in = self.lines[stretch.shard, stretch.line].lineage.until(index).line
+                    if kept.includes(logged_in, index):
+                        found.append(each.isolation)
+        return found
 
     def note_later_recovery(self, shard: ShardId, last: LogIndex) -> None:
         """After the moment that is restored, a shard went on from a log that ended with `last`. If the line before has more
@@ -399,15 +415,17 @@ def _note_log(catalog: Catalog, name: str, pieces: list[Piece]) -> None:
         line.newest_ms = max(line.newest_ms, time_ms)
         for run in runs:
             _note_divisions(catalog, part, run)
-            _drop_tainted_bases(catalog, part, run)
+            _note_abandoned(catalog, part, run)
             for heal in heals_in(run):
                 catalog.heals.setdefault((part.shard, part.line), set()).add(heal)
 
 
-def _drop_tainted_bases(catalog: Catalog, part: LogPart, run: Run) -> None:
+def _note_abandoned(catalog: Catalog, part: LogPart, run: Run) -> None:
     for abandoned in abandoned_runs(part, run):
-        for line in catalog.lines.values() if abandoned.time_ms <= catalog.at_ms else ():
-            line.bases = [base for base in line.bases if not abandoned.taints(*base)]
+        if abandoned.time_ms <= catalog.at_ms:
+            catalog.abandoned.setdefault(part.shard, []).append(abandoned)
+            for line in catalog.lines.values():
+                line.bases = [base for base in line.bases if not abandoned.taints(*base)]
 
 
 def _time_ms(runs: list[Run]) -> int:

@@ -32,6 +32,7 @@ from cluster.pump import node_metadata
 from cluster.raft.configuration import encode
 from cluster.raft.lineage import restored_line
 from cluster.raft.messages import Configuration, HardState, Run, SnapshotMeta
+from cluster.restore.abandoned import carrying
 from cluster.restore.catalog import Archive, Catalog, read_catalog, sound
 from cluster.restore.code import check_sources
 from cluster.restore.consistency import LeftOut, end_at_cut, end_at_latest, newest_restored_ms
@@ -318,6 +319,7 @@ class Restore:
 
     def _write_entries(self, logs: list[_Log]) -> Iterator[str]:
         """Read each object once, and give every shard what it needs of it. They come in any order."""
+        inherited = {log.shard: self._plan.catalog.inherited_isolations(log.shard, log.past) for log in logs}
         wanted: dict[str, list[tuple[_Log, Stretch]]] = {}
         for log in logs:
             for stretch in log.past.entries:
@@ -325,8 +327,8 @@ class Restore:
         for name, pieces in sound(self._archive.logs(self._plan.logs)):
             batch = Batch()
             for log, stretch in wanted[name]:
-                for run in map(self._plan.erased.without, stretch.cut(pieces)):
-                    log.add(run, batch)
+                for run in stretch.cut(pieces):
+                    log.add(self._plan.erased.without(carrying(run, inherited[log.shard])), batch)
             self._write(batch)
             yield name
 
@@ -356,7 +358,7 @@ class _Log:
     def __init__(self, shard: ShardId, past: Past, line: int, node: NodeId, engine: Engine) -> None:
         self.past = past
         self.lineage = past.restored(line)
-        self._shard = shard
+        self.shard = shard
         self._node = node
         self._engine = engine
         self._terms: dict[LogIndex, Term] = {}
@@ -367,7 +369,7 @@ class _Log:
         """Store some entries."""
         self._terms[run.first_index] = run.term
         self._isolations += logged_in(run)
-        put_entries(self._shard, run, batch)
+        put_entries(self.shard, run, batch)
 
     def end(self, batch: Batch) -> None:
         """All entries have come. Append the one that makes the replica here the only voter, and make a log of them.
@@ -383,8 +385,8 @@ class _Log:
         for index in self.lineage.forks:
             if index > past.point:
                 term = next(term for first, term in reversed(starts) if first <= index)
-                put_entries(self._shard, Run(index, term, [encode(self._configuration(index))]), batch)
-        store_note(RecordStore(self._engine, self._shard), IsolationNote(tuple(self._isolations)), batch)
+                put_entries(self.shard, Run(index, term, [encode(self._configuration(index))]), batch)
+        store_note(RecordStore(self._engine, self.shard), IsolationNote(tuple(self._isolations)), batch)
         self.found(past.point, begun[0], starts, begun[1], batch)
 
     def found(self, point: LogIndex, term: Term, starts: list[tuple[LogIndex, Term]], now_ms: int, batch: Batch) -> None:
@@ -399,8 +401,8 @@ class _Log:
             configuration = self._configuration(point)
             snapshot = SnapshotMeta(point, term, configuration, configuration.lineage.fork)
         newest = changes[-1][1] if changes else term
-        found_log(self._shard, HardState(newest, NO_HARD_STATE.vote, configured), snapshot, batch, changes)
-        RecordStore(self._engine, self._shard).put_metadata(batch, msgspec.msgpack.encode(ShardMetadata(now_ms)))
+        found_log(self.shard, HardState(newest, NO_HARD_STATE.vote, configured), snapshot, batch, changes)
+        RecordStore(self._engine, self.shard).put_metadata(batch, msgspec.msgpack.encode(ShardMetadata(now_ms)))
 
     def _configuration(self, index: LogIndex) -> Configuration:
         """The one at this entry: the new node, and what happened before."""

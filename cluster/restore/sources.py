@@ -7,12 +7,13 @@ entries, and not from the shard map.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
 
-from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId, Term
-from cluster.placement.surveys import ArchivedHistory, DocumentEntry, LoggedSplit
+from cluster.ids import SYSTEM_SHARD, DocumentId, LogIndex, ShardId, Term
+from cluster.placement.surveys import ArchivedHistory, DocumentEntry, LoggedSplit, UnsafeIsolation
 from cluster.restore.catalog import Catalog
 from cluster.restore.past import Division, Past, Stretch, earlier_pasts
-from cluster.shardmap.hashing import HASH_SPACE, Interval
+from cluster.shardmap.hashing import HASH_SPACE, Interval, key_hash
 
 NEVER = LogIndex(1 << 62)
 """The first index of a history that cannot be appended to a survivor's log."""
@@ -47,7 +48,8 @@ class ArchivedRanges:
         last = past.entries[-1].last if past.entries else past.point
         line = past.lineage.line
         heals = self.heals_in([Stretch(LogIndex(1), past.point, "", shard, line), *past.entries])
-        return ArchivedHistory(shard, start, end, line, NEVER, Term(0), last, past.time_ms, True, point=past.point, heals=heals)
+        history = ArchivedHistory(shard, start, end, line, NEVER, Term(0), last, past.time_ms, True, point=past.point)
+        return replace(history, heals=heals, isolations=self.isolations_of(shard, line))
 
     def _end(self, start: int, past: Past) -> int:
         """Up to which hash a past has the documents from `start` on."""
@@ -72,6 +74,16 @@ class ArchivedRanges:
             for heal in sorted(self._catalog.heals.get((stretch.shard, stretch.line), ()))
             if stretch.first <= heal.entry <= stretch.last
         )
+
+    def isolations_of(self, shard: ShardId, line: int) -> tuple[UnsafeIsolation, ...]:
+        """The unsafe isolations in one line of a shard."""
+        found = []
+        for run in self._catalog.abandoned.get(shard, ()):
+            if run.line == line:
+                name = run.isolation.space, run.isolation.key
+                command = DocumentEntry(str(DocumentId(*name)), run.isolation.index)
+                found.append(UnsafeIsolation(command, key_hash(*name), run.until))
+        return tuple(found)
 
     def histories(self, shard: ShardId, newest: Past | None, *, earlier: bool) -> Iterator[tuple[ArchivedHistory, Past]]:
         """The complete histories of a shard, the newest first. earlier: include those that end before the newest one."""

@@ -22,7 +22,7 @@ from cluster.restore.erased import lost_erasures
 from cluster.restore.past import Base, Past, Stretch, past_of
 from cluster.restore.sources import ArchivedRanges
 from cluster.restore.unreadable import hiding_objects
-from cluster.shard.model.entries import SPLIT_MARK, CommandKind, decode_entry
+from cluster.shard.model.entries import SPLIT_MARK, CommandKind, Isolation, decode_entry
 from cluster.shardmap.hashing import HASH_SPACE, Interval, key_hash
 from cluster.storage.keys import document_of
 
@@ -55,7 +55,8 @@ class ArchiveSource:
                 term, time_ms = _last_term(archive, line.bases, there[-1]), max(each.time_ms for each in there)
                 owned, first, last = ranges.newest[shard], there[0].first, there[-1].last
                 history = ArchivedHistory(shard, *owned, number, first, term, last, time_ms, complete=False)
-                self.histories.append(replace(history, splits=tuple(ranges.splits_in(there)), heals=ranges.heals_in(there)))
+                history = replace(history, splits=tuple(ranges.splits_in(there)), heals=ranges.heals_in(there))
+                self.histories.append(replace(history, isolations=ranges.isolations_of(shard, number)))
         self._pasts = {
             replace(history, last_term=_term_of(archive, past)): past
             for shard in ranges.newest
@@ -97,6 +98,10 @@ class ArchiveSource:
             return list(lost_erasures(self.archive, is_kept))
         except ArchiveDamaged:  # a damaged note must not prevent a recovery, and its name is enough for a warning
             return [note for note in map(parse_erased_name, self.archive.names(ERASED)) if note and not is_kept(note)]
+
+    def inherited_isolations(self, shard: ShardId, past: Past) -> list[Isolation]:
+        """See `Catalog.inherited_isolations`."""
+        return self._catalog.inherited_isolations(shard, past)
 
     def missing(self, order: ShardRecovery) -> Past | list[Stretch]:
         """What the source of a shard must be sent: the entries that continue its log, or else a whole past.

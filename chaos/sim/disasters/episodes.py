@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from chaos.checkers.violation import Violation
-from chaos.sim.disasters import archive_episodes, split_episodes
+from chaos.sim.disasters import archive_episodes, isolation_episodes, split_episodes
 from chaos.sim.disasters.plan import BACKLOG_BYTES, BACKLOG_COMMANDS
 from chaos.sim.disasters.traffic import KEYS
 from cluster.archive.names import BASES
@@ -89,6 +89,10 @@ async def halt_within_entry(stage: Stage) -> None:
     await stage.write(times=2)  # the second command is not saved yet
     stage.remove_cause(await stage.halt(FIRST))
     stage.restart(N1, N2, N3)
+
+
+_episode(archive=PROMPT)(isolation_episodes.overruled_survivor)
+_episode(archive=PROMPT)(isolation_episodes.split_before_isolation)
 
 
 # -- runaways ----------------------------------------------------------------------------------------------------------------

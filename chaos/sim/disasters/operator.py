@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Container
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
@@ -56,7 +56,7 @@ class DisasterOperator:
         self.trouble = self._error = ""
         self._remedies: dict[str, Remedy] = {
             r"moot shards recover --lost (\S+)": self._recover_anyway,
-            r"moot shards isolate (\d+) (\d+) (\d+)": self._isolate,
+            r"moot shards isolate (\d+) (\d+) (\d+)": self.isolate,
             r"^restart (\w+)": self._restart,
             r"moot backup release": self._release,
             r"moot node invite": self._add_node,
@@ -179,11 +179,15 @@ class DisasterOperator:
                     return plan_restore(archive, archives.complete_wall_ms - earlier_ms)
             raise
 
-    async def _isolate(self, *place: str) -> bool:
+    async def isolate(self, *place: str, avoided: Container[NodeId] = ()) -> bool:
+        """Run `moot shards isolate`, with `--unsafe` if it needs that. avoided: nodes that she cannot reach."""
+        places = [
+            each for node, each in zip(self._machines.existing, self._machines.places, strict=True) if node.name not in avoided
+        ]
         world, (shard, index, offset) = self._world, map(int, place)
         self._types(f"moot shards isolate {shard} {index} {offset}")
         try:
-            await isolate(self._machines.places, shard, index, offset, REASON)
+            await isolate(places, shard, index, offset, REASON)
         except IsolationUnsafe as error:
             absent = set(map(NodeId, error.details["nodes"].split(","))) - self._machines.destroyed
             if not all(world.nodes[name].up for name in absent):
@@ -194,7 +198,7 @@ class DisasterOperator:
                         replica.cache.interval, (replica.raft.configuration.lineage.until(index).line, index - 1)
                     )
             world.journals.excuse_payments()
-            await isolate(self._machines.places, shard, index, offset, REASON, unsafe=True)
+            await isolate(places, shard, index, offset, REASON, unsafe=True)
             world.marks["isolations_unsafe"] += 1
         world.marks["isolations"] += 1
         return True

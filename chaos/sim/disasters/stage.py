@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING
 
 from chaos.sim.disasters.operator import DisasterOperator, Interrupted
@@ -100,6 +101,11 @@ class Stage:
         inbox = self.world.nodes[name].pump._inbox
         inbox.rows = {**inbox.rows, AbortQuery: inbox.rows[AbortQuery]._replace(handle=lambda *_: None)}
 
+    def postpone_rebuilds(self, *names: NodeId) -> None:
+        """Until they restart, these nodes do not ask for the state of a replica that has applied what halts their own."""
+        for name in names:
+            setattr(self.world.nodes[name].pump._transfers._receiving, "look_after", lambda *_: None)  # noqa: B010
+
     def remove_cause(self, number: int) -> None:
         """The command with this number halts no replica any more."""
         self.world.halts[number] = Halt(frozenset(), crashes=False)
@@ -132,6 +138,13 @@ class Stage:
             if child := next((each.shard for each in shards if each.start == at), None):
                 await self.leader(child)
                 return child
+
+    async def begin_split(self, shard: ShardId, at: int) -> None:
+        """Split a shard at a hash, and return when its leader has applied that. The new shard may have no leader."""
+        while (await self.leader(shard)).pump.replicas[shard].cache.interval[1] > at:
+            with suppress(ClusterError):
+                await self.traffic.split(self._place, shard, at)
+            await asyncio.sleep(2 * LOOK_S)
 
     async def move(self, shard: ShardId, leaving: NodeId, joining: NodeId) -> None:
         """Move a replica."""
@@ -235,6 +248,17 @@ class Stage:
     async def complete_archive(self) -> None:
         """Wait until `moot status` calls the archive complete."""
         await self.let_operator_work(lambda: self.world.archives.was_complete)
+
+    async def isolate(self, shard: ShardId, *, on: NodeId) -> None:
+        """The operator isolates the command that has halted the replica on a node. Partitioned nodes do not answer her."""
+        replica = self.world.nodes[on].pump.replicas[shard]
+        command = map(str, (shard, replica.next_index, replica.health.suspected_offset))
+        isolate = partial(self._operator.isolate, *command, avoided=self.traffic.avoided)
+        while replica.health.halted:
+            with suppress(ClusterError):
+                await isolate()
+            await asyncio.sleep(RETRY_S)
+        await self.leader(shard)
 
     async def recover(self) -> None:
         """Wait until the operator has recovered the shards without a majority."""

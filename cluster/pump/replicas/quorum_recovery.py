@@ -31,7 +31,7 @@ from cluster.errors import (
     StaleConfiguration,
     StorageDamaged,
 )
-from cluster.ids import DocumentId, LogIndex, NodeId, ReplicaId, ShardId, Term
+from cluster.ids import SYSTEM_SHARD, DocumentId, LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.placement.recovery_plan import ShardRecovery
 from cluster.placement.recovery_sources import has_quorum
 from cluster.placement.surveys import Ceilings, DocumentEntry, LoggedSplit, ShardStart, Survey, SurvivingReplica
@@ -48,6 +48,7 @@ from cluster.shard.messages.divergence import Divergence
 from cluster.shard.model.document import decode_head
 from cluster.shard.model.entries import SEMANTICS_MIN, SPLIT_MARK, SplitEntry, decode_split, encode_split
 from cluster.shard.replica import ShardReplica
+from cluster.shardmap.hashing import key_hash
 from cluster.shardmap.map import Split
 
 NOBODY = ReplicaId(0)
@@ -115,13 +116,13 @@ class QuorumRecovery:
         outvoted = [
             DocumentEntry(str(DocumentId(*each.name)), LogIndex(each.log_index))
             for each in self._reports.open.values()
-            if each.shard == replica.id and each.right and self._node in each.wrong and not _has_left_epoch(replica, each)
+            if each.right and self._node in each.wrong and _has_document(replica, each) and not _has_left_epoch(replica, each)
         ]
         return dataclasses.replace(
             surviving(replica),
             splits=tuple(_unapplied_splits(replica)),
             applied=max(replica.applied, replica.raft.snapshot.index),
-            outvoted=tuple(outvoted),
+            outvoted=(*outvoted, *_overruled_commands(replica)),
         )
 
     def _ceilings(self) -> Ceilings:
@@ -252,6 +253,21 @@ def _cessions(order: ShardRecovery, configuration: Configuration, end: int) -> I
         first = configuration if each.creates else Configuration(())
         yield encode_split(SplitEntry(SEMANTICS_MIN, Split(order.shard, each.at, each.child), end, first))
         end = each.at
+
+
+def _has_document(replica: ShardReplica, report: Divergence) -> bool:
+    """Whether a replica has the document of a report. A split may have moved it since."""
+    start, end = replica.cache.interval
+    return report.shard == replica.id or (report.shard != SYSTEM_SHARD and start <= key_hash(*report.name) < end)
+
+
+def _overruled_commands(replica: ShardReplica) -> Iterator[DocumentEntry]:
+    """The commands that a replica has run, although its log has an isolation of them that is not committed here."""
+    for each in replica.isolations.logged:
+        isolation, name = each.isolation, (each.isolation.space, each.isolation.key)
+        has_passed = isolation.index <= replica.applied and name not in replica.cache.parked
+        if isolation.epoch and has_passed and each.index > replica.raft.commit_index:
+            yield DocumentEntry(str(DocumentId(*name)), isolation.index)
 
 
 def _has_left_epoch(replica: ShardReplica, report: Divergence) -> bool:

@@ -85,6 +85,20 @@ def test_the_index_of_a_child_is_not_compared_with_that_of_its_parent():
     assert (child.origin, child.kept) == (Origin.ARCHIVE, (0, 170))
 
 
+def test_a_child_that_is_split_off_again_has_a_caution_if_the_archive_has_later_entries_of_it():
+    parent = replica(1, 20, ("n1", "n2", "n3"), HASH_SPACE)
+    after_gap = ArchivedHistory(2, HALF, HASH_SPACE, 0, 31, 1, 500, 0, False)
+    child = plan_recovery([survey(parent)], LOST, archived=[after_gap]).shards[1]
+    assert (child.origin, child.caution) == (Origin.PARENT, "the archive has entries up to 500, but they cannot be used")
+
+
+def test_the_plan_says_that_the_archive_replaces_the_history_of_a_survivor():
+    outdated = replica(1, 20, ("n1", "n2", "n3"), HALF)
+    replaced, loaded = plan_recovery([survey(outdated)], LOST, archived=WHOLE_IN_ARCHIVE).shards
+    assert "the command history on n1 is deleted" in replaced.caution
+    assert "command history" not in loaded.caution
+
+
 def test_a_later_plan_may_keep_a_lower_index_of_a_child_but_not_of_the_same_log():
     voters = ("n1", "n2", "n3")
     agreed = plan_recovery([survey(replica(1, 200, voters, HASH_SPACE))], LOST)

@@ -38,7 +38,8 @@ def test_a_base_from_after_the_heal_replaces_the_survivor(outvoted):
     world, store, odd, lost, majority = outvoted
     order = recover(world, *lost, store=store).shards[1]
     store.run(2_000)
-    assert (order.origin, order.caution, state(odd)) == (Origin.ARCHIVE, "", majority)
+    assert (order.origin, state(odd)) == (Origin.ARCHIVE, majority)
+    assert order.caution.startswith(f"the command history on {odd.name} is deleted")
     assert claim(world.client(odd.name), 3, "carol").failure is None
 
 
