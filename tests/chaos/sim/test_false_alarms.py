@@ -191,9 +191,9 @@ def test_a_survivor_that_gave_up_log_is_lost_only_when_it_has_a_base_behind_the_
         if what == "the archive lacks something":
             replica = node.pump.replicas[SHARD]
             assert replica.archive is not None
-            replica.archive.release()
             stream, begun = node.driver.open_stream(lambda events: None), replica.applied
             for number in range(1, 21):
+                replica.archive.release()  # each object that arrives makes the log wait for the archive again
                 create = Operation(number, Kind.CREATE, "ledger", f"k{number}", "alice@acme", "", b'{"first":0}')
                 node.driver.submit(stream, [create], [])
                 node.run(1)
