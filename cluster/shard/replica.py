@@ -153,8 +153,8 @@ class ShardReplica:
         """Exists when this replica has led and could not serve."""
         self.announced_leader: NodeId | None = None
         """The leader's node as the pump last announced it."""
-        self.recent_leaders: tuple[tuple[Term, ReplicaId], ...] = ()
-        """Who has led the last terms, as far as this process has seen."""
+        self.recent_leaders: tuple[int, ...] = ()
+        """The last terms that this process has seen, each followed by its leader. Pairs would take more memory."""
         self.malformed_messages = 0
         self.resting = False
         """Whether it was at rest when the pump last looked at it, and has had the same role, term and leader since."""
@@ -525,7 +525,7 @@ class ShardReplica:
     def note_leader(self) -> None:
         """Remember who leads the present term. Only leaders answer clients, so only they can have acknowledged a command."""
         if self.raft.leader is not None:
-            self.recent_leaders = (*self.recent_leaders[1 - LEADERS_KEPT :], (self.raft.term, self.raft.leader))
+            self.recent_leaders = (*self.recent_leaders[2 - 2 * LEADERS_KEPT :], self.raft.term, self.raft.leader)
 
     def hand_over(self, now_ms: float, turn: Turn, wrong_clocks: Collection[ReplicaId]) -> None:
         """Transfer leadership, because this leader may not serve. wrong_clocks: the voters whose clocks are wrong."""

@@ -192,7 +192,8 @@ def _leaders_since(replica: ShardReplica, query: HaltQuery) -> set[ReplicaId]:
     """The replicas that may have told a client the outcome of a command: the leaders of its term and of later terms in the log.
     All members, if this replica has not seen who led one of them.
     """
-    raft, seen = replica.raft, dict(replica.recent_leaders)
+    raft, recent = replica.raft, replica.recent_leaders
+    seen = dict(zip(recent[::2], map(ReplicaId, recent[1::2]), strict=True))
     leaders, index = set(), query.index
     while index <= raft.last_index:
         term = raft.term_of(index)
