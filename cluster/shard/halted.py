@@ -66,7 +66,9 @@ def progress_of(replica: ShardReplica, query: HaltQuery) -> Progress:
         if promised:
             return Progress.PROMISED
         forgotten = replica.amnesia is not None and replica.amnesia.may_have_applied(query.index)
-        return Progress.UNUSABLE if forgotten else Progress.NOT_APPLIED
+        # Before a fork, lost replicas may have acknowledged the command, and a restored log does not even name them.
+        inherited = query.index < replica.raft.configuration.lineage.fork
+        return Progress.UNUSABLE if forgotten or inherited else Progress.NOT_APPLIED
     # A replica that has halted at a later command leads again once that one is isolated.
     halted_later = health.suspected_offset is not None and health.may_replay and replica.next_index > query.index
     votes = replica.replica in replica.raft.configuration.voters

@@ -30,7 +30,7 @@ def restored(store: Store, number: int = 1, at_ms: float = math.inf, *, latest: 
     world.now_ms = store.world.now_ms
     world.first = []
     node = world.nodes[NODE]
-    node.crash()
+    node.crash(lose_unsynced=False)  # a restored directory has had no power loss
     node.engine = engine.crash()  # everything was synced
     node.boot()
     world.run_until(lambda: all(each.serves and each.applied == each.raft.last_index for each in node.pump.replicas.values()))

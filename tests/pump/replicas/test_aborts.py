@@ -5,6 +5,7 @@ stand.
 import math
 import random
 from collections import Counter
+from unittest import mock
 
 import pytest
 
@@ -14,8 +15,10 @@ from cluster.ids import DocumentId, ShardId
 from cluster.session.operations import Consistency, Kind
 from cluster.shard.apply.aborts import ABORTS_KEPT_MS, ABORTS_TO_FREEZE
 from cluster.shardmap.hashing import key_hash
-from tests.pump.tally import TallyLoader, session_id
+from tests.pump.archiving.store import started
+from tests.pump.tally import TallyInstance, TallyLoader, session_id
 from tests.pump.world import SHORT_LOGS, failure_of, tallies
+from tests.restore.restored import restored
 from tests.seeds import seeds
 
 SHARD = ShardId(1)
@@ -267,3 +270,25 @@ def test_no_acknowledged_command_is_aborted_whatever_fails_during_the_decision(s
         assert cluster.settle() == [0, *added]
         if sum(told) == ABORTS_TO_FREEZE:
             break
+
+
+@pytest.mark.parametrize("needs", [3, math.inf])
+def test_a_restored_cluster_does_not_abort_what_the_lost_one_has_acknowledged(needs):
+    world, store, client = started()
+    client.decide("require", protocol=4)
+    store.run(1_000)
+    assert client.insist(Kind.SEND, "a", "halt").failure is None
+    store.run(1_000)
+
+    def spin(instance, invocation):
+        if invocation.channel == "halt" and 0 < METER.patience < needs:
+            raise Runaway("time", "tally.py:7")
+        return run(instance, invocation)
+
+    run = TallyInstance.run
+    with mock.patch.object(TallyInstance, "run", spin):
+        after = restored(store)
+        after.run(5_000)
+    (node,) = after.holders(shard := world.shard_of("a"))
+    assert not node.failures
+    assert list(node.pump.replicas[shard].cache.parked) == ([A] if needs == math.inf else [])
