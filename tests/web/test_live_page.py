@@ -152,12 +152,15 @@ async def _write_together(ann: Tab, ben: Tab) -> None:
     for tab in (ann, ben):
         await tab.run(f"window.card = notes.text(['cards', 'rows', '{card}', 'body'], {options})")
         await tab.until("card.text === ''")
+    # Concurrent insertions at one position are ordered by arrival, so each author gets one side of a separator.
+    await ann.run("card.splice(0, 0, '|')")
+    await ben.until("card.text === '|'")
     await asyncio.gather(
         ann.run("for (const letter of 'a'.repeat(300)) card.splice(card.text.length, 0, letter)"),
         ben.run("for (const letter of 'b'.repeat(300)) card.splice(0, 0, letter)"),
     )
     for tab in (ann, ben):
-        await tab.until("card.text === 'b'.repeat(300) + 'a'.repeat(300)")
+        await tab.until("card.text === 'b'.repeat(300) + '|' + 'a'.repeat(300)")
         await tab.run("card.settled()")
 
     # Own stars are there at once, never twice, and go when they are refused.
