@@ -100,8 +100,8 @@ class LoneNode:
         """Take one turn."""
         self.driver.turn()
         if self.pump.archiver is not None:
-            replicas = self.pump.replicas
-            self.given_up.update([shard for shard in self.pump.archiver.cut if replicas[shard].raft.configuration.recovered])
+            released = [each for each in self.pump.replicas.values() if each.archive is not None and each.archive.released]
+            self.given_up.update([each.id for each in released if each.raft.configuration.recovered])
             self._world.archiving.store_at_once(self.pump.archiver, self.now_ms, takes=self._takes)
 
     def serves(self, shard: ShardId) -> bool:

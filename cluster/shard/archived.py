@@ -31,7 +31,8 @@ class Archived(Struct, frozen=True, array_like=True, order=True):
 
     base_folder, logs: the objects that an audit looks for (`cluster.pump.archiving.audit`). The logs are the newest object with
     entries after the base, an earlier one, and those between them that a rollback may have removed unnoticed.
-    healed: the last archived entry with a heal; no earlier base counts.
+    healed: the last archived entry with a heal; no earlier base counts. gap: the archive lacks entries, and has no base after
+    them yet.
     """
 
     line: int = 0
@@ -45,6 +46,7 @@ class Archived(Struct, frozen=True, array_like=True, order=True):
     base_folder: str = ""
     logs: tuple[str, ...] = ()
     healed: LogIndex = LogIndex(0)
+    gap: bool = False
 
     def continues(self, other: Archived) -> bool:
         """Whether no leader has started over between `other` and this."""

@@ -121,7 +121,7 @@ class Archiver:
         lineage, before = replica.raft.configuration.lineage, hold.archived
         hold.fork = lineage.fork
         if before.line < lineage.line:
-            anew = Archived(lineage.line, archive=before.archive, files_checked=before.files_checked)
+            anew = Archived(lineage.line, archive=before.archive, files_checked=before.files_checked, gap=before.gap)
             hold.arrived(anew, replica.applied, now_ms)
         if 0 < hold.archived.base < replica.isolations.unsafe_at:
             self._note(replica, hold, hold.archived, math.inf)
@@ -290,8 +290,11 @@ class Archiver:
 
     @property
     def cut(self) -> list[ShardId]:
-        """Shards whose log may be cut here although the archive lacks some of it."""
-        return [replica.id for replica in self._context.replicas.values() if replica.archive and replica.archive.released]
+        """Shards whose log may be cut here although the archive lacks some of it, and those led here that need a base after
+        a gap.
+        """
+        replicas = self._context.replicas.values()
+        return [each.id for each in replicas if each.archive and (each.archive.released or self._has_gap(each, each.archive))]
 
     @property
     def without_base(self) -> list[ShardId]:
@@ -321,6 +324,12 @@ class Archiver:
         """Why the store did not take or give the last object; empty if it did."""
         return self.uploads.trouble or self.identity.trouble or self._auditor.trouble
 
+    def _has_gap(self, replica: ShardReplica, hold: LogHold) -> bool:
+        """Whether a shard is led here, and has a gap in this archive or will get one with its next entries."""
+        archived = hold.archived
+        is_cut = 0 < max(archived.through, archived.base) < replica.raft.snapshot.index
+        return replica.serves and archived.archive == self.identity.id and (archived.gap or is_cut)
+
     def _has_base(self, replica: ShardReplica) -> bool:
         """Whether a shard has a base in this archive, and its log still has all entries that are to follow there."""
         if replica.archive is None:
@@ -342,15 +351,17 @@ class Archiver:
             if part.first > part.last and part.last <= before.through:  # the shard is idle
                 continue
             self.gaps += 0 < before.through < part.first - 1
-            base = before.base
+            base, gap = before.base, before.gap
             if part.first > max(before.through, base) + 1:
+                # The log in a new archive begins anywhere. That of a new line continues the parent line up to the fork.
+                gap |= bool(before.through or base) or (not before.refills and part.first > replica.archive.fork)
                 base = LogIndex(0)
                 self._bases.gap(part.shard, part.first)
             self._bases.log_arrived(shipped.name, part)
             has_entries = part.last >= max(part.first, base + 1)
             logs = self._auditor.to_audit(before.logs, shipped.name) if has_entries else before.logs
             healed = max(before.healed, shipped.healed.get(part.shard, before.healed))
-            archived = replace(before, through=max(before.through, part.last), base=base, logs=logs, healed=healed)
+            archived = replace(before, through=max(before.through, part.last), base=base, logs=logs, healed=healed, gap=gap)
             self._note(replica, replica.archive, archived, shipped.began_ms)
             self.look_at(replica, now_ms)
         self.tell(told)
@@ -378,7 +389,7 @@ class Archiver:
         before = replica.archive.archived
         logs = tuple(filter(base.logs.__contains__, before.logs))  # retention may delete the others
         archived = replace(before, base=point, based_ms=base.began_ms, marks=marks, base_folder=base.name.folder, logs=logs)
-        self._note(replica, replica.archive, archived, now_ms)
+        self._note(replica, replica.archive, replace(archived, gap=False), now_ms)
         replica.archive.commands_based = base.commands
         if not archived.files_checked:
             self.files.look_again(replica.id)

@@ -194,6 +194,22 @@ def test_no_base_is_written_while_a_document_is_doubted() -> None:
     assert len(store.bases(shard)) > count
 
 
+@pytest.mark.slow
+def test_a_gap_is_reported_until_a_base_follows_it() -> None:
+    world, store, client = started(ArchiveConfig(every_ms=100, backlog_bytes=2_000))
+    shard = shard_of(world)
+    store.run(500)
+    store.away = True
+    add(client, store, 100)
+    store.away, store.refuses = False, lambda name: name.startswith(BASES)
+    store.run(3_000)
+    leader = leader_of(world, shard)
+    assert (leader.pump.replicas[shard].archive.released, leader.pump.archiver.cut) == (False, [shard])
+    store.refuses = lambda name: False
+    store.run(5_000)
+    assert leader.pump.archiver.cut == []
+
+
 @pytest.mark.parametrize("based", [True, False], ids=["behind a base", "behind one that is being written"])
 def test_a_gap_costs_a_new_base(based: bool) -> None:
     world, store, client = started(ArchiveConfig(every_ms=100, backlog_bytes=2_000))
