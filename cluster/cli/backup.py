@@ -126,6 +126,10 @@ def restore(
         bool,
         typer.Option("--latest", help="Restore all that each shard has. Messages between documents may be lost or repeated."),
     ] = False,
+    before_gaps: Annotated[
+        bool,
+        typer.Option("--before-gaps", help="End a shard whose log lacks entries before them, and lose its later commands."),
+    ] = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Print the plan, and write nothing.")] = False,
     node_id: Annotated[str, typer.Option("--node-id", help="The name of the node that will have it.")] = "n1",
     cluster: ClusterId = "",
@@ -161,7 +165,7 @@ def restore(
     cluster = place.chosen(cluster)
     with progress("reading", None) as advance:
         try:
-            plan = plan_restore(place.archive(cluster, advance), at_ms, latest=latest)
+            plan = plan_restore(place.archive(cluster, advance), at_ms, latest=latest, before_gaps=before_gaps)
         except InvalidRequest as error:
             raise WrongUsage(error.message, next_step="name a later moment with --at") from None
     row = _row(cluster, plan.catalog, plan) | {"directory": str(directory), "plan": shard_rows(plan), "dry_run": dry_run}

@@ -36,11 +36,12 @@ def shard_rows(plan: Plan) -> list[dict[str, Any]]:
 
 def cut_fields(plan: Plan | None) -> dict[str, Any]:
     """left_out, unverified, healed: see `Plan`. erased: how many documents are omitted because of a later erasure.
-    erased_histories: how many of those still existed.
+    erased_histories: how many of those still existed. before_gaps: see `Catalog`.
     """
     if plan is None:
-        return {"left_out": [], "unverified": [], "erased": 0, "erased_histories": 0, "healed": []}
+        return {"before_gaps": [], "left_out": [], "unverified": [], "erased": 0, "erased_histories": 0, "healed": []}
     return {
+        "before_gaps": [{"shard": shard, "until_ms": ms} for shard, ms in sorted(plan.catalog.before_gaps.items())],
         "left_out": [row._asdict() for row in plan.left_out],
         "unverified": plan.unverified,
         "erased": len(plan.erased),
@@ -62,6 +63,9 @@ def say_shards(rows: list[dict[str, Any]]) -> None:
 
 def say_cut(row: dict[str, Any], prefix: str = "") -> None:
     """Print `cut_fields`."""
+    for each in row["before_gaps"]:
+        lost = f"its commands after {moment(each['until_ms'], seconds=True)} UTC" if each["until_ms"] else "all its commands"
+        say(f"{prefix}shard {each['shard']} ends before a gap, and loses {lost}", "yellow")
     for in_latest, heading in _LEFT_OUT.items():
         if shards := [each for each in row["left_out"] if each["in_latest"] == in_latest]:
             say(f"{prefix}{heading}:")

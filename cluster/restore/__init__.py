@@ -4,6 +4,7 @@ catalog     what an archive has of each shard, and which objects are wrong
 past        what one shard is restored from: a base, and the entries behind it
 sources     which hashes each past has documents for
 layout      the shards of a restored cluster, by the planner of a recovery
+gaps        ends shards before their gaps, if the operator asks for that
 cut         the newest consistent cut through the logs of all shards
 orphans     shards whose split the archive lacks
 consistency ends a restore at that cut, and reports what it omits

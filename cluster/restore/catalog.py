@@ -180,6 +180,8 @@ class Catalog:
     """By shard and line."""
     abandoned: dict[ShardId, list[AbandonedRun]] = field(default_factory=dict)
     """By shard, the runs that were abandoned until `at_ms`."""
+    before_gaps: dict[ShardId, int] = field(default_factory=dict)
+    """The shards that end earlier because of a gap (`cluster.restore.gaps`), each with the time of its last command."""
 
     @property
     def shards(self) -> Sequence[int]:
@@ -259,6 +261,17 @@ class Catalog:
                     if kept.includes(logged_in, index):
                         found.append(each.isolation)
         return found
+
+    def cuts_to_end(self, shard: ShardId, lineage: Lineage, end: LogIndex) -> dict[tuple[ShardId, int], LogIndex]:
+        """The cuts that make a shard end with this entry of this history, unless it already ends earlier."""
+        cuts, first = {}, lineage.until(end).line
+        for number, line in self.lines.of(shard).items():
+            if number >= first:
+                abandoned = number not in (0, *lineage.numbers)
+                archived = max([each.last for each in line.stretches], default=end)
+                cut = LogIndex(0) if abandoned else min(end, archived)
+                cuts[shard, number] = min(cut, self.cuts.get((shard, number), cut))
+        return cuts
 
     def note_later_recovery(self, shard: ShardId, last: LogIndex) -> None:
         """After the moment that is restored, a shard went on from a log that ended with `last`. If the line before has more

@@ -115,7 +115,7 @@ def _narrowed(archive: Archive, catalog: Catalog, arrange: Arrange, layout: Layo
                 return layout, list(_forced(cut, needed))
             before = dict(catalog.cuts)
             for shard, end in lowered.items():
-                _lower(catalog, layout.sources[shard].shard, layout.pasts[shard], end)
+                catalog.cuts |= catalog.cuts_to_end(layout.sources[shard].shard, layout.pasts[shard].lineage, end)
             if catalog.cuts == before:
                 raise ArchiveDamaged(f"shard {min(lowered)} cannot end earlier", object=f"shard {min(lowered)}")
         layout = arrange(undone)
@@ -161,17 +161,6 @@ def _log_of(shard: Shard, past: Past, trail: Trail) -> Log:
     if trail.floor > trail.last:
         return Log(shard.shard, shard.start, past.lineage, trail.entries, past.last, past.last)
     return Log(shard.shard, shard.start, past.lineage, trail.entries, trail.floor, trail.last)
-
-
-def _lower(catalog: Catalog, shard: ShardId, past: Past, end: LogIndex) -> None:
-    """Make a shard end with an earlier entry of the same history."""
-    first = past.lineage.until(end).line
-    for number, line in catalog.lines.of(shard).items():
-        if number >= first:
-            abandoned = number not in (0, *past.lineage.numbers)
-            archived = max([each.last for each in line.stretches], default=end)
-            cut = LogIndex(0) if abandoned else min(end, archived)
-            catalog.cuts[shard, number] = min(cut, catalog.cuts.get((shard, number), cut))
 
 
 def _commands_of(archive: Archive, stretch: Stretch) -> Iterator[tuple[LogIndex, bytes]]:
@@ -276,6 +265,7 @@ def _complete_ms(catalog: Catalog, layout: Layout, left_out: Collection[LeftOut]
         if row.shard in known:
             known[row.shard] = min(known[row.shard], row.since_ms) if row.commands else 0
     for shard in known:
+        known[shard] = min(known[shard], catalog.before_gaps.get(layout.sources[shard].shard, known[shard]))
         if (base := layout.pasts[shard].base) is not None and base.end.began_ms:
             # No allowance for skew here: the shards of a refilled archive begin their bases right after its oldest entries.
             known[shard] = max(known[shard], base.end.began_ms + CLOCK_SKEW_MS)

@@ -3,13 +3,14 @@
 The logs say how shards were split. The system shard hears of a split a little later, and logs and bases reach the archive in
 any order. So the archived map may lack a split, or have one of which the archive has nothing else.
 
-A restore differs from a recovery in two ways. It accepts no source that ends before a gap, and no empty range. And it undoes a
-split whose child comes from the parent's history, because no running node knows that child.
+A restore differs from a recovery in two ways. It accepts no empty range, and no source that ends before a gap unless
+`cluster.restore.gaps` has cut it there. And it undoes a split whose child comes from the parent's history, because no running
+node knows that child.
 """
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator
+from collections.abc import Container, Iterator, Mapping
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -22,6 +23,7 @@ from cluster.restore.catalog import Catalog
 from cluster.restore.decisions import SystemDocument
 from cluster.restore.past import Past
 from cluster.restore.sources import ArchivedRanges
+from cluster.shard.model.directory import Decisions
 from cluster.shardmap.map import MapState, Shard
 
 
@@ -46,7 +48,7 @@ def arrange(catalog: Catalog, system: SystemDocument, undone: Container[ShardId]
     assert decided is not None, "replay_decisions has found one"
     newest, missing = catalog.pasts()
     newest = {shard: past for shard, past in newest.items() if shard not in undone}
-    starts = _starts(catalog, decided)
+    starts = starts_of(catalog, system.decisions, newest)
     abandoned = catalog.divisions.keys() - starts.keys()  # a recovery has lost their splits
     ranges = ArchivedRanges(catalog, system.ranges)
     pasts = dict(
@@ -67,21 +69,34 @@ def arrange(catalog: Catalog, system: SystemDocument, undone: Container[ShardId]
     return Layout(_map_of(decided, shards), newest | chosen, sources)
 
 
-def _starts(catalog: Catalog, decided: MapState) -> dict[ShardId, int]:
-    """The first hash of each shard that the map or a split in the logs shows. Raises ArchiveDamaged if they disagree.
+def starts_of(catalog: Catalog, decisions: Decisions, pasts: Mapping[ShardId, Past]) -> dict[ShardId, int]:
+    """The first hash of each shard that the map, a split in the logs, or its own base shows. pasts: of the usable shards.
 
-    A split does not count if the map lacks its parent, because a recovery has lost that one too.
+    A split does not count if the map lacks its parent, because a recovery has lost that one too. Raises ArchiveDamaged if the
+    map and the logs disagree.
     """
-    starts = {each.shard: each.start for each in decided.shards}
-    owners = {each.start: each.shard for each in decided.shards}
-    for child, division in sorted(catalog.splits.items()):
-        if child not in starts and division.shard in starts:
-            owner = owners.setdefault(division.split.at, child)
+    assert decisions.shard_map is not None, "replay_decisions has found one"
+    starts = {each.shard: each.start for each in decisions.shard_map.shards}
+    owners = {each.start: each.shard for each in decisions.shard_map.shards}
+    splits = catalog.splits
+    for child in sorted({*splits, *pasts} - starts.keys()):
+        if child in splits and splits[child].shard in starts:
+            owner = owners.setdefault(splits[child].split.at, child)
             if owner != child:
                 what = f"shards {owner} and {child} begin at the same hash: the archive lacks the end of a recovery"
                 raise ArchiveDamaged(what, object=f"shard {child}")
-            starts[child] = division.split.at
+            starts[child] = splits[child].split.at
+        elif child not in catalog.divisions and (base := pasts[child].base) is not None and base.end.start not in owners:
+            parent = owners[max(start for start in owners if start < base.end.start)]
+            if not _may_be_abandoned(catalog, decisions, pasts[child], parent):
+                starts[child], owners[base.end.start] = base.end.start, child
     return starts
+
+
+def _may_be_abandoned(catalog: Catalog, decisions: Decisions, child: Past, parent: ShardId) -> bool:
+    """Whether a recovery may have lost the split of a child that no archived log announces."""
+    is_older = child.time_ms <= max([each.at_ms for each in decisions.recoveries], default=-1)
+    return is_older or child.lineage.line < max(catalog.lines.of(parent), default=0)
 
 
 def _without_gap(

@@ -38,8 +38,9 @@ from cluster.restore.code import check_sources
 from cluster.restore.consistency import LeftOut, end_at_cut, end_at_latest, newest_restored_ms
 from cluster.restore.decisions import REPLICA, SystemDocument, replay_decisions, restored_decisions
 from cluster.restore.erased import Erased, erased_later
+from cluster.restore.gaps import end_ranges_before_gaps, end_system_before_gap
 from cluster.restore.layout import arrange
-from cluster.restore.past import Base, Past, Stretch, earlier_pasts, past_of
+from cluster.restore.past import Base, Past, Stretch, past_of
 from cluster.shard.apply.shelving import whole_record
 from cluster.shard.isolations import IsolationNote, LoggedIsolation, logged_in, store_note
 from cluster.shard.model.directory import Decisions
@@ -111,18 +112,18 @@ class Plan:
         return shard.start <= key_hash(document.space, document.key) < shard.end and document not in self.erased
 
 
-def plan_restore(archive: Archive, at_ms: float = math.inf, *, latest: bool = False) -> Plan:
+def plan_restore(archive: Archive, at_ms: float = math.inf, *, latest: bool = False, before_gaps: bool = False) -> Plan:
     """The checked plan to restore the newest moment, or the one at `at_ms`, Unix milliseconds. latest: each shard ends with
-    all that it has until then, not at a consistent cut.
+    all that it has until then, not at a consistent cut. before_gaps: see `cluster.restore.gaps`.
 
     Raises InvalidRequest if the archive does not reach back so far, and ArchiveDamaged if something else is missing.
     """
-    plan = draft_restore(archive, at_ms, latest=latest)
+    plan = draft_restore(archive, at_ms, latest=latest, before_gaps=before_gaps)
     check_plan(archive, plan)
     return plan
 
 
-def draft_restore(archive: Archive, at_ms: float = math.inf, *, latest: bool = False) -> Plan:
+def draft_restore(archive: Archive, at_ms: float = math.inf, *, latest: bool = False, before_gaps: bool = False) -> Plan:
     """The same without `check_plan`, which reads every base."""
     catalog = read_catalog(archive, at_ms=at_ms)
     if not catalog.whole:
@@ -131,40 +132,41 @@ def draft_restore(archive: Archive, at_ms: float = math.inf, *, latest: bool = F
             if latest or not plan.unverified:  # otherwise older days may lead back to an older base
                 return plan
         catalog = read_catalog(archive, whole=True, at_ms=at_ms)  # a shard may have been idle since older days
+    unplanned = dataclasses.replace(catalog, cuts=dict(catalog.cuts), before_gaps={})
     try:
-        return planned(archive, catalog, latest=latest)
+        return planned(archive, catalog, latest=latest, before_gaps=before_gaps)
     except ArchiveDamaged as error:
-        if at_ms == math.inf and (moment := _moment_before_gaps(archive, catalog, latest=latest)):
-            raise ArchiveDamaged(
-                f"{error.message}; --at '{moment}' ends before that", object=error.details.get("object", "")
-            ) from error
+        if not before_gaps and _has_past_before_gaps(archive, unplanned):
+            what = f"{error.message}; a restore with --before-gaps ends before that"
+            raise ArchiveDamaged(what, object=error.details.get("object", "")) from error
         if at_ms >= catalog.begins_ms:
             raise
         begins = datetime.fromtimestamp(catalog.begins_ms / 1000, UTC) + timedelta(minutes=1)
         raise InvalidRequest(f"the archive reaches back to {begins:%Y-%m-%d %H:%M} UTC: {error.message}") from error
 
 
-def _moment_before_gaps(archive: Archive, catalog: Catalog, *, latest: bool) -> str:
-    """The last whole second before any shard lacks entries, for `--at`. Empty if none does, or that cannot be restored."""
-    pasts = [earlier_pasts(catalog.lines, catalog.divisions, shard) for shard in catalog.pasts()[1]]
-    second = min([max([past.time_ms for past in each], default=0) for each in pasts], default=0) // 1000
-    if second:
-        with suppress(ArchiveDamaged):
-            planned(archive, read_catalog(archive, whole=True, at_ms=second * 1000), latest=latest)
-            return f"{datetime.fromtimestamp(second, UTC):%Y-%m-%d %H:%M:%S}"
-    return ""
+def _has_past_before_gaps(archive: Archive, catalog: Catalog) -> bool:
+    try:
+        planned(archive, catalog, latest=True, before_gaps=True)
+    except ArchiveDamaged:
+        return False
+    return bool(catalog.before_gaps)
 
 
-def planned(archive: Archive, catalog: Catalog, *, latest: bool = False) -> Plan:
+def planned(archive: Archive, catalog: Catalog, *, latest: bool = False, before_gaps: bool = False) -> Plan:
     """The plan that follows from a catalog, which learns which shards there are and where they end. Raises ArchiveDamaged."""
     newest = _newest_decisions(archive, catalog)
     for recovery in () if newest is None else newest.recoveries:
         for row in recovery.shards if recovery.at_ms > catalog.at_ms else ():
             catalog.note_later_recovery(row.shard, row.last_index)
+    if before_gaps:
+        end_system_before_gap(catalog)
     pasts, missing = catalog.pasts()
     if SYSTEM_SHARD not in pasts:
         raise ArchiveDamaged(missing.get(SYSTEM_SHARD, "the archive is empty"), object=f"shard {SYSTEM_SHARD}")
     system = replay_decisions(archive, pasts[SYSTEM_SHARD])
+    if before_gaps:
+        end_ranges_before_gaps(catalog, system)
     arranged = partial(arrange, catalog, system)
     ending = (end_at_latest if latest else end_at_cut)(archive, catalog, arranged, system.decisions)
     shard_map, pasts = ending.layout.shard_map, ending.layout.pasts
@@ -176,7 +178,7 @@ def planned(archive: Archive, catalog: Catalog, *, latest: bool = False) -> Plan
     catalog.mapped = sorted([each.shard for each in shard_map.shards])
     erased, files = erased_later(archive, catalog.lines, restored), any(True for _ in archive.names(FILES))
     newest_ms = catalog.newest_ms
-    if ending.left_out:
+    if ending.left_out or catalog.before_gaps:
         newest_ms = max([newest_restored_ms(archive, pasts[shard]) for shard in catalog.mapped])
     return Plan(catalog, system, decisions, shard_map, pasts, erased, files, newest_ms, ending.left_out, ending.unverified)
 

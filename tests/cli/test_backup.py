@@ -117,6 +117,21 @@ def test_a_dry_run_prints_the_plan_and_writes_nothing(archive: Path, tmp_path: P
     assert (row["left_out"], row["unverified"], sorted(tmp_path.rglob("*"))) == ([], [], before)
 
 
+@pytest.mark.slow
+def test_a_restore_ends_before_a_gap_only_if_it_is_told_to(tmp_path: Path) -> None:
+    bank = Bank(cluster_id=bytes.fromhex(CLUSTER))
+    shard = bank.open(bank.a).shard_of(bank.a)
+    for _ in range(2):
+        bank.pay(bank.a, bank.a)
+        bank.store.run(500)
+    del bank.store.objects[read_catalog(Archive(bank.store, CLUSTER)).lines[shard, 0].chain(None)[-2].name]
+    folder = saved(bank.store, tmp_path / "archive")
+    refused = moot("restore", folder, tmp_path / "n1")
+    assert (refused.exit_code, "--before-gaps" in refused.output) == (6, True)
+    done = moot("restore", folder, tmp_path / "n1", "--before-gaps")
+    assert (done.exit_code, f"shard {shard} ends before a gap, and loses its commands after" in done.output) == (0, True)
+
+
 def test_all_commands_report_what_the_consistent_cut_leaves_out(tmp_path: Path) -> None:
     bank = Bank(cluster_id=bytes.fromhex(CLUSTER))
     bank.open(bank.a, bank.b)

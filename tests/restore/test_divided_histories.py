@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
-from datetime import datetime
 
 import pytest
 from msgspec.structs import replace
@@ -13,7 +11,6 @@ from chaos.sim.bare_admin import run_command
 from cluster.archive.bases import encode_end
 from cluster.archive.logs import decode_log, encode_log
 from cluster.archive.names import BASES, ERASED, LOGS
-from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, ShardId
 from cluster.placement.recovery_plan import Origin
 from cluster.pump.archiving.config import ArchiveConfig
@@ -46,8 +43,8 @@ def _one_release_and_no_old_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
 class Cluster:
     """One shard with an archive. Both documents have the number 7."""
 
-    def __init__(self, nodes: int = 3) -> None:
-        pump = PumpConfig(archive=ArchiveConfig(every_ms=100))
+    def __init__(self, nodes: int = 3, base_commands: int = 1_000_000) -> None:
+        pump = PumpConfig(archive=ArchiveConfig(every_ms=100, base_commands=base_commands))
         self.world, _ = tallies(*KEYS, nodes=nodes, shards=1, registry=True, pump=pump)
         self.store = Store(self.world)
         self.store.run(1_200)
@@ -169,8 +166,20 @@ def test_the_commands_of_a_shard_that_no_archived_log_announces_are_reported(*, 
     cluster.add(8, HIGH, HIGH)
     for shard, last in ends.items():
         cluster.lose_after(shard, last)
+    forget_bases(cluster.store, CHILD)
     assert cluster.restored(latest=latest) == [[7], [7]]
     assert [(row.shard, row.commands, row.in_latest) for row in cluster.plan(latest=latest).left_out] == [(CHILD, 2, False)]
+
+
+def test_a_shard_that_only_its_base_announces_is_kept_if_it_has_erased_a_history() -> None:
+    cluster = Cluster()
+    ends = {shard: cluster.last(shard) for shard in (SYSTEM_SHARD, PARENT)}
+    cluster.split()
+    cluster.add(8, HIGH)
+    cluster.erase(HIGH)
+    for shard, last in ends.items():
+        cluster.lose_after(shard, last)
+    assert (cluster.restored(), len(cluster.plan().erased)) == ([[7], [7, 8]], 0)
 
 
 @pytest.mark.slow
@@ -249,21 +258,6 @@ def test_a_recovery_warns_of_the_erasures_that_it_loses() -> None:
     assert lost() == []
     cluster.lose_after(PARENT, before)
     assert lost() == [PARENT]
-
-
-def test_a_refusal_because_of_a_gap_names_a_moment_that_can_be_restored():
-    cluster = Cluster()
-    cluster.store.run(1_000)
-    cluster.add(8, LOW)
-    last = cluster.last()
-    cluster.store.run(2_000)
-    cluster.add(9, LOW)
-    cluster.add(10, LOW)
-    cluster.drop(lambda part: part.shard == PARENT and part.first == last + 1)
-    with pytest.raises(ArchiveDamaged, match="lacks the entries") as refusal:
-        cluster.plan()
-    moment = datetime.fromisoformat(re.search("--at '(.*)'", refusal.value.message)[1] + "Z")
-    assert cluster.restored(at_ms=moment.timestamp() * 1000) in ([[7], [7]], [[7, 8], [7]])
 
 
 @pytest.mark.slow

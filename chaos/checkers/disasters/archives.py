@@ -25,15 +25,14 @@ class Archives:
     """Restores the archive into memory when `moot status` begins to call it complete, and at intervals while it does.
 
     complete_cluster: the newest cluster whose archive in the configured bucket was called complete; empty if there is none.
-    exchanging: whether the nodes are being given another archive. complete_wall_ms: when it was last called complete.
-    has_gap: whether `moot status` has reported since then that a log was cut before the archive had it.
+    exchanging: whether the nodes are being given another archive.
+    has_gap: whether `moot status` has reported since it was last called complete that a log was cut before the archive had it.
     """
 
     def __init__(self, world: DisasterWorld) -> None:
         self._world = world
         self.complete_cluster = b""
         self.exchanging = False
-        self.complete_wall_ms = 0
         self.has_gap = False
         self._trusted_from_ms = 0.0
         self._checked_ms = -math.inf
@@ -59,7 +58,7 @@ class Archives:
             self._checked_ms = -math.inf
             self.has_gap |= any(row["shards_cut"] for row in status["archive"]["nodes"])
             return
-        self.complete_wall_ms, self.has_gap = world.true_wall_ms, False
+        self.has_gap = False
         if world.now_ms >= self._checked_ms + CHECK_EVERY_MS or cluster != self.complete_cluster:
             self._checked_ms, self.complete_cluster = world.now_ms, cluster
             archive = world.stores.archive_of(cluster)

@@ -9,11 +9,10 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Awaitable, Callable, Container
-from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from chaos.checkers.violation import Violation
-from cluster.errors import ArchiveDamaged, ClusterError, InvalidRequest, IsolationUnsafe, LossIncomplete, NothingSurvives
+from cluster.errors import ArchiveDamaged, ClusterError, IsolationUnsafe, LossIncomplete, NothingSurvives
 from cluster.ids import NodeId, ShardId
 from cluster.overview.calls import ask_one
 from cluster.overview.isolation import isolate
@@ -28,7 +27,6 @@ if TYPE_CHECKING:
 
 LOOK_S = 0.4
 JOIN_S = 3.0
-EARLIER_MS = (0, 100, 200, 400, 800, 1_600, 3_200)
 REASON = "a simulated disaster"
 Remedy = Callable[..., Awaitable[bool]]
 """Gets the groups of its pattern. Returns whether it applied."""
@@ -167,17 +165,15 @@ class DisasterOperator:
         world.marks["restores"] += 1
 
     def _plan_restore(self, archive: Archive) -> Plan:
-        """After a reported gap, the operator tries earlier moments, from the last at which the archive was complete."""
-        archives = self._world.archives
+        """The operator adds `--before-gaps` if the refusal recommends it, and `moot status` has warned of a gap."""
         try:
             return plan_restore(archive)
         except ArchiveDamaged as error:
             self._world.note("operator", "fails", error.message)
-            for earlier_ms in EARLIER_MS if archives.has_gap else ():
-                self._types(f"moot backup restore --at {archives.complete_wall_ms - earlier_ms}")
-                with suppress(ArchiveDamaged, InvalidRequest):
-                    return plan_restore(archive, archives.complete_wall_ms - earlier_ms)
-            raise
+            if "--before-gaps" not in error.message or not self._world.archives.has_gap:
+                raise
+        self._types("moot backup restore --before-gaps")
+        return plan_restore(archive, before_gaps=True)
 
     async def isolate(self, *place: str, avoided: Container[NodeId] = ()) -> bool:
         """Run `moot shards isolate`, with `--unsafe` if it needs that. avoided: nodes that she cannot reach."""

@@ -1,0 +1,63 @@
+"""Ends shards before the gaps that no base makes up for (`moot backup restore --before-gaps`).
+
+The entries after a gap arrive before the next base does. If the cluster is lost in between, they hide a state that could be
+restored a moment earlier. `--at` may not reach that state: shards have their gaps at different times.
+"""
+
+from __future__ import annotations
+
+from collections import ChainMap
+from collections.abc import Iterator
+from contextlib import suppress
+
+from cluster.errors import ArchiveDamaged
+from cluster.ids import SYSTEM_SHARD, ShardId
+from cluster.placement.recovery import plan_without_survivors
+from cluster.restore.catalog import Catalog
+from cluster.restore.decisions import SystemDocument
+from cluster.restore.layout import starts_of
+from cluster.restore.past import Past, earlier_pasts, past_of
+from cluster.restore.sources import ArchivedRanges
+
+
+def end_system_before_gap(catalog: Catalog) -> None:
+    """Lower the cuts of the system shard to its newest complete past, if it has a gap."""
+    if SYSTEM_SHARD not in catalog.pasts()[0]:
+        pasts = _earlier(catalog, SYSTEM_SHARD)
+        if (past := max(pasts, key=lambda each: (each.lineage.line, each.last), default=None)) is not None:
+            _end_with(catalog, SYSTEM_SHARD, past)
+
+
+def end_ranges_before_gaps(catalog: Catalog, system: SystemDocument) -> None:
+    """Lower the cuts until every hash has the newest complete source that a recovery would choose. Raises ArchiveDamaged.
+
+    A shard without a gap ends earlier too if only its past has the documents of a child. That undoes its later splits, so the
+    sources are chosen again.
+    """
+    cuts = None
+    while cuts != catalog.cuts:
+        cuts, newest = dict(catalog.cuts), catalog.pasts()[0]
+        starts, ranges = starts_of(catalog, system.decisions, newest), ArchivedRanges(catalog, system.ranges)
+        pasts = {
+            history: past
+            for shard in map(ShardId, catalog.shards)
+            if shard in starts or shard not in catalog.divisions
+            for past in [*_earlier(catalog, shard), newest.get(shard)]
+            if past is not None and (history := ranges.history(shard, past)) is not None
+        }
+        for each in plan_without_survivors(starts, list(pasts)):
+            if each.archived is not None and pasts[each.archived] is not newest.get(each.archived.shard):
+                _end_with(catalog, each.archived.shard, pasts[each.archived])
+
+
+def _earlier(catalog: Catalog, shard: ShardId) -> Iterator[Past]:
+    """The pasts that a shard has at lower cuts."""
+    for past in earlier_pasts(catalog.lines, catalog.divisions, shard):
+        cuts = ChainMap(catalog.cuts_to_end(shard, past.lineage, past.last), catalog.cuts)
+        with suppress(ArchiveDamaged):
+            yield past_of(catalog.lines, catalog.divisions, shard, cuts, catalog.at_ms)
+
+
+def _end_with(catalog: Catalog, shard: ShardId, past: Past) -> None:
+    catalog.cuts |= catalog.cuts_to_end(shard, past.lineage, past.last)
+    catalog.before_gaps[shard] = min(past.time_ms, catalog.before_gaps.get(shard, past.time_ms))

@@ -1,0 +1,92 @@
+"""Entries after a gap do not hide the state before it: `--before-gaps` restores that, and reports the loss."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.archive.logs import decode_log, encode_log
+from cluster.archive.names import LOGS
+from cluster.errors import ArchiveDamaged
+from cluster.ids import SYSTEM_SHARD, ShardId
+from cluster.restore.catalog import Archive, read_catalog
+from tests.pump.archiving.store import Store
+from tests.pump.clients.test_sends import FULL
+from tests.pump.replicas.test_recovery_ranges import CHILD, PARENT
+from tests.restore.test_consistency import Bank
+from tests.restore.test_divided_histories import HIGH, LOW, Cluster, _one_release_and_no_old_nodes  # noqa: F401
+from tests.restore.test_restore import forget_bases
+
+pytestmark = pytest.mark.slow
+
+
+def gap_after(store: Store, shard: ShardId, last: int) -> None:
+    """Remove the entries of a shard that were shipped next after this one."""
+    for name in store.names(LOGS):
+        pieces = decode_log(name, store.objects[name], "")
+        store.objects[name] = encode_log(
+            "", 1, [each for each in pieces if (each[0].shard, each[0].first) != (shard, last + 1)]
+        )
+
+
+def test_only_the_shard_with_the_gap_ends_before_it() -> None:
+    cluster = Cluster()
+    cluster.split()
+    cluster.add(8, LOW, HIGH)
+    last, until_ms = cluster.last(), cluster.world.wall_ms
+    cluster.add(9, LOW, HIGH)
+    cluster.add(10, LOW, HIGH)
+    assert cluster.plan(before_gaps=True).catalog.before_gaps == {}
+    gap_after(cluster.store, PARENT, last)
+    with pytest.raises(ArchiveDamaged, match=r"shard 1 lacks the entries .* --before-gaps"):
+        cluster.plan()
+    assert cluster.restored(before_gaps=True) == [[7, 8], [7, 8, 9, 10]]
+    assert cluster.plan(before_gaps=True).catalog.before_gaps == {PARENT: pytest.approx(until_ms, abs=500)}
+
+
+def test_a_split_after_a_gap_is_undone() -> None:
+    cluster = Cluster()
+    last = cluster.last()
+    cluster.add(8, LOW)
+    cluster.split()
+    cluster.add(9, LOW, HIGH)
+    cluster.store.run(500)
+    gap_after(cluster.store, PARENT, last)
+    forget_bases(cluster.store, CHILD)
+    assert cluster.restored(before_gaps=True) == [[7], [7]]
+    assert [each.shard for each in cluster.plan(before_gaps=True).others] == [PARENT]
+
+
+def test_a_parent_gives_up_its_newest_base_if_only_an_older_one_has_the_documents_of_its_child() -> None:
+    cluster = Cluster(base_commands=4)
+    last = cluster.last()
+    cluster.split()
+    cluster.add(8, *[LOW] * 4)
+    cluster.store.run(500)
+    gap_after(cluster.store, PARENT, last)
+    forget_bases(cluster.store, CHILD)
+    assert PARENT in read_catalog(Archive(cluster.store, "")).pasts()[0]
+    assert cluster.restored(before_gaps=True) == [[7], [7]]
+    assert list(cluster.plan(before_gaps=True).catalog.before_gaps) == [PARENT]
+
+
+def test_a_payment_from_a_gap_does_not_arrive() -> None:
+    bank = Bank()
+    a, b = bank.a, bank.b
+    last = bank.open(a, b).archived(a)
+    bank.pay(a, b)
+    bank.archived(a)
+    bank.pay(a, b)
+    bank.archived(a)
+    gap_after(bank.store, bank.shard_of(a), last)
+    assert bank.restored(before_gaps=True).coins(a, b) == [FULL, FULL]
+
+
+def test_the_system_shard_ends_before_its_gap() -> None:
+    cluster = Cluster()
+    last = cluster.last(SYSTEM_SHARD)
+    cluster.split()
+    cluster.split(PARENT, 1)
+    cluster.add(8, LOW, HIGH)
+    gap_after(cluster.store, SYSTEM_SHARD, last)
+    assert cluster.restored(before_gaps=True) == [[7, 8], [7, 8]]
+    assert list(cluster.plan(before_gaps=True).catalog.before_gaps) == [SYSTEM_SHARD]
