@@ -21,6 +21,7 @@ from cluster.pump.archiving.identity import ArchiveIdentity
 from cluster.pump.archiving.logs import LogObject
 from cluster.pump.archiving.lost_code import LostCode
 from cluster.pump.replicas import aborts, halts
+from cluster.pump.replicas.failures import ReplicaFailures
 from cluster.raft.lineage import Lineage
 from cluster.restore import consistency, past
 from cluster.restore.cut import Cut
@@ -75,6 +76,16 @@ def half_an_entry_saved(patch: Patch) -> None:
             raise
 
     before = patch.set(Applier, "apply", apply)
+
+
+@mutant("a replica saves its documents after an unexpected exception", _in("exception-within-entry"), checker="states")
+def failed_replica_saved(patch: Patch) -> None:
+    def stop(failures: ReplicaFailures, replica: ShardReplica) -> None:
+        replica.cache.save_all(failures._turn.batch)
+        before(failures, replica)
+
+    before = patch.set(ReplicaFailures, "_stop", stop)
+    patch.set(ReplicaFailures, "drop_writes", lambda failures: None)
 
 
 # -- runaways ----------------------------------------------------------------------------------------------------------------

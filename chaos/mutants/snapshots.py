@@ -101,12 +101,12 @@ def switched_to_half_a_snapshot(patch: Patch) -> None:
 
 @mutant("a snapshot transfer that makes no progress is never aborted")
 def stuck_transfer_never_given_up(patch: Patch) -> None:
-    def tick(sender: SnapshotSender, now_ms: float, turn: Any) -> None:
+    def tick(sender: SnapshotSender, now_ms: float, *more: Any) -> None:
         for transfer in sender._outgoing.values():
             transfer.heard_ms = now_ms
-        original(sender, now_ms, turn)
+        original(sender, now_ms, *more)
 
-    patch.set(SnapshotReceiver, "tick", lambda receiver, now_ms, turn: None)
+    patch.set(SnapshotReceiver, "tick", lambda receiver, *more: None)
     original = patch.set(SnapshotSender, "tick", tick)
 
 

@@ -1,10 +1,10 @@
-"""Writes one log line for each halt of a replica on this node."""
+"""Writes one log line for each halt of a replica on this node, and for each connection that an exception has failed."""
 
 from __future__ import annotations
 
 import logging
 
-from cluster.ids import ShardId
+from cluster.ids import NodeId, ShardId
 from cluster.logs import log_event
 from cluster.pump.pump import Pump
 
@@ -12,11 +12,11 @@ _log = logging.getLogger(__name__)
 
 
 class HaltLog:
-    """See `cluster.pump.replicas.failures.HaltReporter`."""
+    """See `cluster.pump.containment.Reporter`."""
 
     def attach(self, pump: Pump) -> None:
         """Log the halts of a pump, also those that it found when it opened its replicas. From now on it contains exceptions."""
-        pump.failures.reporter = self
+        pump.containment.reporter = self
         for replica in pump.replicas.values():
             pump.failures.look_at(replica)
         for shard, record in pump.lost.items():
@@ -27,5 +27,13 @@ class HaltLog:
         _log.error(
             "shard %(shard)d has halted on this node: %(why)s; moot status shows the remedy",
             log_event("shard_halted", shard=shard, why=cause),
+            exc_info=error,
+        )
+
+    def connection_failed(self, peer: NodeId | None, error: Exception) -> None:
+        """Log the exception with its traceback."""
+        _log.error(
+            "an error in Moot has failed the connection to %(peer)s: %(why)s",
+            log_event("connection_failed", peer=peer or "a client", why=type(error).__name__),
             exc_info=error,
         )

@@ -502,7 +502,11 @@ class NodeLoop:
         for stream, events in output.deliveries:
             deliver = self._deliver.get(stream)
             if deliver is not None:
-                deliver(events)
+                try:
+                    deliver(events)
+                except Exception as error:
+                    self.pump.streams.fail(stream, error, events)
+                    self.wake()
                 self._delivered = True
 
     def _send(self, node: NodeId, lane: Lane, frame: bytes) -> bool:

@@ -5,6 +5,7 @@
 | `pump.py` | the turn: the list of parts, and the order in which they work |
 | `alone.py` | the turn of a node without peers |
 | `context.py` | what the parts share |
+| `containment.py` | whether the node survives an unexpected exception |
 | `part.py` | the members that each part has |
 | `assembly.py` | builds the pump from what is on a node's disk |
 | `inbox.py` | checks the frames of peers and hands each item to its part |

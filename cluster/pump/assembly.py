@@ -100,7 +100,8 @@ class _SystemShardListener:
             self._directory.missing.discard(code_hash)
         instance.new_bundles.clear()
         assert self.pump is not None, "nothing is applied before the pump is built"
-        self.pump.decision_sync.take(instance.decisions)
+        with self.pump.containment.node_wide:
+            self.pump.decision_sync.take(instance.decisions)
 
 
 def open_pump(around: PumpSurroundings) -> Pump:

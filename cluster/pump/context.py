@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from cluster.ids import NodeId, ShardId
 from cluster.pump.clocks import Clocks
 from cluster.pump.cluster_time import ClusterTime
+from cluster.pump.containment import Containment, WorkFor
 from cluster.pump.liveness import NodeLiveness
 from cluster.pump.schedule import Schedule
 from cluster.router import Router
@@ -30,7 +31,8 @@ class PumpContext:
         turn, so that messages and heartbeats come between. Takes another length than usual in milliseconds.
     replica_changed: call it after every event that a replica handles outside of the turn's own steps: it updates whatever
         depends on the replica's state, such as timers and the list of shards that this node leads.
-    contain: call it with an unexpected exception of a replica (see `cluster.pump.replicas.failures`).
+    work_for: enter it around all work for one replica, so that an unexpected exception halts only that replica. contain: the
+        same for callers that catch the exception themselves (see `cluster.pump.replicas.failures`).
     """
 
     node: NodeId
@@ -47,4 +49,6 @@ class PumpContext:
     turn: Turn
     slice: Callable[..., Callable[[], bool]]
     replica_changed: Callable[[ShardReplica, float], None]
+    containment: Containment
+    work_for: WorkFor
     contain: Callable[[ShardReplica, Exception], None]

@@ -37,6 +37,7 @@ class Heartbeats:
         self._cluster_time = context.cluster_time
         self._schedule = context.schedule
         self._turn = context.turn
+        self._work_for = context.work_for
         self._outbox = outbox
         self._peer_failures = peer_failures
         self._decision_sync = decision_sync
@@ -103,7 +104,8 @@ class Heartbeats:
             self._clocks.heard(node, reply.wall_ms, sent_ms, now_ms)
             self._cluster_time.raise_to(reply.cluster_ms, now_ms)
             for shard in list(self._schedule.reading):
-                self._confirm_reads(self._replicas[shard], node, now_ms)
+                with self._work_for(self._replicas[shard]):
+                    self._confirm_reads(self._replicas[shard], node, now_ms)
 
     def _confirm_reads(self, replica: ShardReplica, node: NodeId, now_ms: float) -> None:
         """A leader's reads wait until a quorum has acknowledged a round that was sent after they arrived."""

@@ -4,12 +4,13 @@ The table in `Inbox` has a row for each type of item. A new type needs its struc
 `BulkLaneItem`), and a row here.
 
 Peers run the same code, but their frames are not trusted. An invalid item (garbage, a document of another shard, a number out
-of range) is counted or refused. It never ends the node.
+of range) is counted or refused. It never ends the node. What an unexpected exception costs depends on the row's `Scope`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence, Set
+from enum import Enum, auto
 from typing import Any, Final, NamedTuple, get_args
 
 from msgspec.structs import astuple
@@ -104,6 +105,20 @@ _USUAL: Final = frozenset((RaftItem, AppliedItem, ForwardItem, AnswerItem))
 """These concern replicas and client streams only."""
 
 
+class Scope(Enum):
+    """The state that a handler may change, and that an unexpected exception in it leaves unknown."""
+
+    REPLICA = auto()
+    """That of the item's shard. The replica halts."""
+    PEER = auto()
+    """Only what is in flight with the sender. The lane is reset."""
+    NODE = auto()
+    """State that all shards share. The node ends."""
+
+
+REPLICA, PEER, NODE = Scope
+
+
 class Row(NamedTuple):
     """How items of one type are handled: first `check`, then `handle`.
 
@@ -113,12 +128,16 @@ class Row(NamedTuple):
     """
 
     handle: Callable[[NodeId, Any, float], None]
+    scope: Scope
     identified: bool
     check: Callable[[Any], None] | None = None
 
 
 class Inbox:
-    """Handles the frames of all peers on the Raft and bulk lanes. identified: the peers whose identity was checked."""
+    """Handles the frames of all peers on the Raft and bulk lanes. identified: the peers whose identity was checked.
+
+    fail_peer: resets a peer's lane after an unexpected exception.
+    """
 
     def __init__(
         self,
@@ -140,54 +159,60 @@ class Inbox:
         compilations: CompilationExchange,
         archiver: Archiver | None,
         files: FilesPart,
+        fail_peer: Callable[[NodeId, Lane, Exception, float], None],
     ) -> None:
         self.entries_bytes = 0
         """How much of the entries that its shards need this node still takes, while it has no room. Set by the pump's owner."""
         self.rows: Mapping[type, Row] = {
             # Between the replicas of a shard.
-            RaftItem: Row(self._on_message, identified=True, check=check_message),
-            LogShortItem: Row(lost_logs.on_log_short, identified=True),
-            **dict.fromkeys(get_args(TransferItem | PullItem), Row(self._on_transfer, identified=False)),
-            **dict.fromkeys((AppliedItem, HealedItem, *get_args(DivergenceItem)), Row(self._on_comparison, identified=True)),
-            HaltQuery: Row(halts.on_query, identified=True, check=check_halt),
-            AbortQuery: Row(aborts.on_query, identified=True, check=check_abort),
-            AbortReply: Row(aborts.on_reply, identified=True),
-            HaltReply: Row(halts.on_reply, identified=True),  # its numbers are only compared with those of the halt here
+            RaftItem: Row(self._on_message, REPLICA, identified=True, check=check_message),
+            LogShortItem: Row(lost_logs.on_log_short, REPLICA, identified=True),
+            **dict.fromkeys(get_args(TransferItem | PullItem), Row(self._on_transfer, REPLICA, identified=False)),
+            **dict.fromkeys(
+                (AppliedItem, HealedItem, *get_args(DivergenceItem)), Row(self._on_comparison, REPLICA, identified=True)
+            ),
+            HaltQuery: Row(halts.on_query, REPLICA, identified=True, check=check_halt),
+            AbortQuery: Row(aborts.on_query, REPLICA, identified=True, check=check_abort),
+            AbortReply: Row(aborts.on_reply, REPLICA, identified=True),
+            # Its numbers are only compared with those of the halt here.
+            HaltReply: Row(halts.on_reply, REPLICA, identified=True),
             # About the replicas that a node has, lacks or should have.
-            AbsentItem: Row(lifecycle.on_absent, identified=True, check=check_replica),
-            InquiryItem: Row(lifecycle.on_inquiry, identified=True, check=check_replica),
-            InviteItem: Row(lifecycle.on_invite, identified=True, check=check_placed),
-            RemovedItem: Row(lifecycle.on_removed, identified=True, check=check_removed),
-            LossItem: Row(lost_logs.on_loss, identified=True),  # its numbers are only compared with those of replicas here
-            LostItem: Row(lost_logs.on_lost, identified=True, check=check_placed),
-            ReportItem: Row(placement.on_item, identified=True, check=check_report),
-            OrderItem: Row(placement.on_item, identified=True, check=check_orders),
-            ArchivedItem: Row(self._on_archived, identified=True),
+            AbsentItem: Row(lifecycle.on_absent, REPLICA, identified=True, check=check_replica),
+            InquiryItem: Row(lifecycle.on_inquiry, PEER, identified=True, check=check_replica),
+            InviteItem: Row(lifecycle.on_invite, NODE, identified=True, check=check_placed),
+            RemovedItem: Row(lifecycle.on_removed, NODE, identified=True, check=check_removed),
+            # Its numbers are only compared with those of replicas here.
+            LossItem: Row(lost_logs.on_loss, NODE, identified=True),
+            LostItem: Row(lost_logs.on_lost, NODE, identified=True, check=check_placed),
+            ReportItem: Row(placement.on_item, NODE, identified=True, check=check_report),
+            OrderItem: Row(placement.on_item, NODE, identified=True, check=check_orders),
+            ArchivedItem: Row(self._on_archived, NODE, identified=True),
             # Large files.
-            HoldRequest: Row(files.promises.on_request, identified=True, check=check_hold),
-            HoldQuery: Row(files.promises.on_query, identified=True),
-            HoldReply: Row(files.promises.on_reply, identified=True, check=check_hold),
-            HoldOverdue: Row(files.keeping.on_overdue, identified=True),  # its number is only compared with the time
-            FilesQuery: Row(files.newcomers.on_query, identified=True),
-            FilesReply: Row(files.newcomers.on_reply, identified=True),
-            PartRequest: Row(files.receipts.on_request, identified=True, check=check_part),
-            PartReply: Row(files.receipts.on_part, identified=True, check=check_part),
-            FileArchived: Row(self._on_file_archived, identified=True, check=check_file),
+            HoldRequest: Row(files.promises.on_request, NODE, identified=True, check=check_hold),
+            HoldQuery: Row(files.promises.on_query, NODE, identified=True),
+            HoldReply: Row(files.promises.on_reply, NODE, identified=True, check=check_hold),
+            # Its number is only compared with the time.
+            HoldOverdue: Row(files.keeping.on_overdue, NODE, identified=True),
+            FilesQuery: Row(files.newcomers.on_query, NODE, identified=True),
+            FilesReply: Row(files.newcomers.on_reply, NODE, identified=True),
+            PartRequest: Row(files.receipts.on_request, PEER, identified=True, check=check_part),
+            PartReply: Row(files.receipts.on_part, NODE, identified=True, check=check_part),
+            FileArchived: Row(self._on_file_archived, NODE, identified=True, check=check_file),
             # Between a client's gateway and the leaders of shards.
-            ForwardItem: Row(self._on_forwarded, identified=False),
-            AnswerItem: Row(self._on_answer, identified=False),
-            GrantItem: Row(self._on_grant, identified=False),
-            CloseItem: Row(self._on_close, identified=False),
-            ResetItem: Row(self._on_reset, identified=False),
-            ReachRequest: Row(routes.unreachable_leaders.on_item, identified=True),
-            ReachReply: Row(routes.unreachable_leaders.on_item, identified=True),
+            ForwardItem: Row(self._on_forwarded, PEER, identified=False),
+            AnswerItem: Row(self._on_answer, PEER, identified=False),
+            GrantItem: Row(self._on_grant, PEER, identified=False),
+            CloseItem: Row(self._on_close, PEER, identified=False),
+            ResetItem: Row(self._on_reset, NODE, identified=False),
+            ReachRequest: Row(routes.unreachable_leaders.on_item, PEER, identified=True),
+            ReachReply: Row(routes.unreachable_leaders.on_item, NODE, identified=True),
             # Decisions of the system shard, and deployed code.
-            DecisionsRequest: Row(decision_sync.on_request, identified=False),
-            DecisionsReply: Row(decision_sync.on_reply, identified=True),
-            BundleRequest: Row(self._on_bundle_request, identified=False),
-            BundleReply: Row(self._on_bundle, identified=False),
-            CompileRequest: Row(compilations.on_request, identified=False),
-            CompiledItem: Row(compilations.on_compiled, identified=False),
+            DecisionsRequest: Row(decision_sync.on_request, PEER, identified=False),
+            DecisionsReply: Row(decision_sync.on_reply, NODE, identified=True),
+            BundleRequest: Row(self._on_bundle_request, PEER, identified=False),
+            BundleReply: Row(self._on_bundle, NODE, identified=False),
+            CompileRequest: Row(compilations.on_request, NODE, identified=False),
+            CompiledItem: Row(compilations.on_compiled, NODE, identified=False),
         }
         self._context = context
         self._traces = context.directory.traces
@@ -201,23 +226,38 @@ class Inbox:
         self._bundles = bundles
         self._compilations = compilations
         self._archiver = archiver
+        self._fail_peer = fail_peer
 
     def on_frame(self, node: NodeId, lane: Lane, frame: bytes, now_ms: float) -> int:
         """Handle a RAFT or BULK frame. Returns how many of its items were invalid."""
-        garbage, schedule = 0, self._context.schedule
+        garbage, schedule, turn = 0, self._context.schedule, self._context.turn
         for item in frames.unpack_raft(frame) if lane is Lane.RAFT else frames.unpack_bulk(frame):
-            handle, identified, check = self.rows[type(item)]
+            handle, scope, identified, check = self.rows[type(item)]
             if type(item) not in _USUAL:
                 schedule.parts_called = True
             if identified and node not in self._identified:
                 continue
+            at_risk = PEER
             try:
                 if check is not None:
                     check(item)
+                at_risk, turn.complete = scope, len(turn.batch.operations)
                 handle(node, item, now_ms)
             except RejectedError:
                 garbage += 1
+            except Exception as error:
+                if at_risk is NODE:
+                    raise
+                replica = self._replica_of(item) if at_risk is REPLICA else None
+                if replica is None:
+                    self._fail_peer(node, lane, error, now_ms)
+                else:
+                    self._context.contain(replica, error)
         return garbage
+
+    def _replica_of(self, item: Any) -> ShardReplica | None:
+        """The replica here of the shard that an item of the scope REPLICA is about."""
+        return self._context.replicas.get(item.command.shard if isinstance(item, AbortQuery | AbortReply) else item.shard)
 
     def _on_message(self, node: NodeId, item: RaftItem, now_ms: float) -> None:
         context = self._context
@@ -269,7 +309,8 @@ class Inbox:
         replica.members.heard(item.sender, node)
         self._transfers.on_item(replica, item, now_ms, self._context.turn)
         if isinstance(item, SnapshotClose) and item.done and self._archiver is not None:
-            self._archiver.tell([replica])
+            with self._context.containment.node_wide:
+                self._archiver.tell([replica])
         self._context.schedule.moved[replica.id] = None
         self._context.replica_changed(replica, now_ms)
 

@@ -38,6 +38,7 @@ class HistoryCutter:
         self._slice = context.slice
         self._turn = context.turn
         self._schedule = context.schedule
+        self._work_for = context.work_for
         self._settings = context.directory.settings
         self._archive = archive
         self._packs = packs
@@ -66,7 +67,10 @@ class HistoryCutter:
         self.deadline_ms = now_ms + PAUSE_MS
         while self._shards:
             replica = self._replicas.get(self._shards[-1])
-            document = None if replica is None else self._cut_next(replica, wall_ms)
+            document = None
+            if replica is not None:
+                with self._work_for(replica):
+                    document = self._cut_next(replica, wall_ms)
             if self._archive is not None and self._archive.waits:
                 self.deadline_ms = math.inf
                 return  # the same document is next

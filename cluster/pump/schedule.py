@@ -9,8 +9,10 @@ import heapq
 import math
 from collections import OrderedDict
 from collections.abc import Callable, Mapping
+from contextlib import nullcontext
 
 from cluster.ids import NodeId, ShardId
+from cluster.pump.containment import WorkFor
 from cluster.raft.effects import Role
 from cluster.shard.messages.turn import StreamKey, Turn
 from cluster.shard.replica import ShardReplica
@@ -34,13 +36,17 @@ class Schedule:
         for an acknowledged round of heartbeats. moved: did something since the last housekeeping began, or need the next one.
         untidy: the housekeeping that has begun has not come to them yet.
         watched: had viewers, or could get some, when they were last looked at. standing: are candidates.
-    expect: when a shard's time will be the given one, by this node's wall clock.
+    expect: when a shard's time will be the given one, by this node's wall clock. work_for: see `PumpContext`.
     """
 
     def __init__(
-        self, expect: Callable[[ShardReplica, float], float] = lambda replica, time_ms: time_ms, ring_pause_ms: float = 0.0
+        self,
+        expect: Callable[[ShardReplica, float], float] = lambda replica, time_ms: time_ms,
+        ring_pause_ms: float = 0.0,
+        work_for: WorkFor = lambda replica: nullcontext(),
     ) -> None:
         self._expect = expect
+        self._work_for = work_for
         self._ring_pause_ms = ring_pause_ms
         self.ready: dict[ShardId, None] = {}
         self.to_apply: dict[ShardId, None] = {}
@@ -140,8 +146,9 @@ class Schedule:
         for shard in self._watched_by.pop(stream, ()):
             replica = replicas.get(shard)
             if replica is not None:
-                replica.intake.close_stream(stream)
-                self._told_of_leaving(shard, replica)
+                with self._work_for(replica):
+                    replica.intake.close_stream(stream)
+                    self._told_of_leaving(shard, replica)
 
     def close_node(self, replicas: Mapping[ShardId, ShardReplica], node: NodeId, before: float = math.inf) -> None:
         """What a node's gateway was served ended here, in streams of numbers below `before`; it may come back."""
@@ -149,14 +156,16 @@ class Schedule:
             del self._watched_by[stream]
         for shard in self.watched | self.ready:
             replica = replicas[shard]
-            replica.intake.close_node(node, before)
-            self._told_of_leaving(shard, replica)
+            with self._work_for(replica):
+                replica.intake.close_node(node, before)
+                self._told_of_leaving(shard, replica)
 
     def node_silent(self, replicas: Mapping[ShardId, ShardReplica], node: NodeId, turn: Turn) -> None:
         """Nothing is heard of a gateway's node: nobody is left in error about who is there."""
         for shard in self.watched | self.ready:
-            replicas[shard].intake.node_silent(node, turn)
-            self._told_of_leaving(shard, replicas[shard])
+            with self._work_for(replicas[shard]):
+                replicas[shard].intake.node_silent(node, turn)
+                self._told_of_leaving(shard, replicas[shard])
 
     def _told_of_leaving(self, shard: ShardId, replica: ShardReplica) -> None:
         if replica.fanout.unserved:

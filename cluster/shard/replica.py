@@ -629,6 +629,8 @@ class ShardReplica:
                     self.raft.applied_to(index)
                 if self.archive is not None and index > applied_before:
                     self.archive.grew(index, len(payload))
+                if self.interval_changed:
+                    return False  # no later entry may be answered before the pump has recorded the split
                 if expired() and index > self.cache.written_through:  # skipping entries is cheaper than reading them again
                     return False
         return True

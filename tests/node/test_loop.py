@@ -42,6 +42,17 @@ def quiet_pump(**more: object) -> MagicMock:
     return pump
 
 
+async def test_an_exception_in_a_delivery_fails_only_that_stream() -> None:
+    pump, fatal, error, delivered = quiet_pump(), MagicMock(), KeyError("a bug"), []
+    pump.streams.open.side_effect = [1, 2]
+    loop = NodeLoop(pump, MagicMock(), MagicMock(), "inline", ROOMY, fatal, MagicMock(), MagicMock())
+    failing, other = loop.open_stream(MagicMock(side_effect=error)), loop.open_stream(delivered.extend)
+    loop._carry_out(Output(deliveries=[(failing, [Reply(1)]), (other, [Reply(2)])]))
+    loop.stop()
+    pump.streams.fail.assert_called_once_with(failing, error, [Reply(1)])
+    assert delivered == [Reply(2)]
+
+
 async def test_clients_get_their_answers_before_the_next_turn() -> None:
     """Even if there is work at once. The next turn may wait for the disk."""
     happened: list[str] = []

@@ -91,6 +91,18 @@ async def halt_within_entry(stage: Stage) -> None:
     stage.restart(N1, N2, N3)
 
 
+@_episode()
+async def exception_within_entry(stage: Stage) -> None:
+    """Moot's own code raises on the leader, at the second command of an entry. The others go on, and it is restarted."""
+    await stage.elect(FIRST, N1)
+    await stage.write(times=2)
+    stage.expect_no_loss()
+    await stage.raise_within_entry(FIRST, N1)
+    await stage.write()
+    await stage.housekeep()
+    stage.restart(N1)
+
+
 _episode(archive=PROMPT)(isolation_episodes.overruled_survivor)
 _episode(archive=PROMPT)(isolation_episodes.split_before_isolation)
 

@@ -79,6 +79,13 @@ class Stage:
         self.world.marks["commands_halting"] += 1
         return number
 
+    async def raise_within_entry(self, shard: ShardId, name: NodeId) -> None:
+        """Moot's own code raises an exception on one node, in the middle of an entry."""
+        number = self.traffic.next_number()
+        self.world.raising.add((name, number))
+        await self._send_within_entry(shard, number)
+        await until(lambda: not self.world.raising)
+
     async def run_away(self, shard: ShardId, finishes: Iterable[NodeId] = (), *, until_on: NodeId) -> None:
         """Send a command that only these nodes finish, in the middle of an entry. Returns at once when a node has run it."""
         number, ran = self.traffic.next_number(), self.world.runaways_run

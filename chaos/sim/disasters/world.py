@@ -21,7 +21,7 @@ from chaos.sim.world import World
 from cluster.documents.meter import METER
 from cluster.documents.runaways import Runaway
 from cluster.errors import ApplyHalted, ClusterError
-from cluster.ids import NodeId
+from cluster.ids import NodeId, ShardId
 from cluster.node.poison import ENDINGS_TO_SUSPECT
 from cluster.pump.assembly import PumpSurroundings
 from cluster.pump.lanes import Lane
@@ -35,10 +35,30 @@ GUARD_MS = 40.0
 """The guard's limit of time. It is short, like the election timeout of these runs."""
 
 
+class PlannedError(Exception):
+    """Stands for a bug in Moot. It is the only exception that a simulated node contains."""
+
+
 class HaltingNode(SimulatedNode):
-    """A node on which certain commands crash the process, halt the replica, or run until the guard interrupts them."""
+    """A node on which certain commands crash the process, halt the replica, raise, or run until the guard interrupts them."""
 
     world: DisasterWorld
+
+    def boot(self) -> None:
+        super().boot()
+        if self.up:
+            self.pump.containment.reporter = self
+
+    def halted(self, shard: ShardId, cause: str, error: Exception | None) -> None:
+        """See `cluster.pump.containment.Reporter`. An unplanned exception fails the run."""
+        if isinstance(error, PlannedError):
+            self.world.note("contained", self.name, f"shard {shard}")
+        elif error is not None:
+            raise error
+
+    def connection_failed(self, peer: NodeId | None, error: Exception) -> None:
+        """See `cluster.pump.containment.Reporter`. No such exception is planned."""
+        raise error
 
     def surroundings(self) -> PumpSurroundings:
         return replace(super().surroundings(), cluster_id=self.world.machines.cluster_of(self.name))
@@ -49,6 +69,9 @@ class HaltingNode(SimulatedNode):
         if (needs := world.runaways.get(halting_number(command))) is not None:
             world.runaways_run.add((self.name, halting_number(command)))
             self._run_away(needs.get(self.name, math.inf))
+        if (self.name, halting_number(command)) in world.raising:
+            world.raising.remove((self.name, halting_number(command)))
+            raise PlannedError
         halt = world.halts.get(halting_number(command))
         if halt is None or (halt.nodes is not None and self.name not in halt.nodes):
             return
@@ -92,6 +115,7 @@ class DisasterWorld(World):
 
     halts: by the number of the command. endings: how often each command has ended the process of each node.
     runaways: by the number of the command, the patience that it needs on each node; it never ends on other nodes.
+    raising: which node raises an exception at which command, once.
     runaways_run: which node has begun to run which of them. loop: runs the clients, the operator and the disasters.
     """
 
@@ -103,6 +127,7 @@ class DisasterWorld(World):
         self.halts: dict[int, Halt] = {}
         self.runaways: dict[int, dict[NodeId, float]] = {}
         self.runaways_run: set[tuple[NodeId, int]] = set()
+        self.raising: set[tuple[NodeId, int]] = set()
         self.loop = SimulatedLoop(self)
         self.loop.handled = (ClusterError, Interrupted)
         super().__init__(scenario)

@@ -52,6 +52,11 @@ class InflightOperations:
                 return found[0]
         return None
 
+    def take_anywhere(self, number: int, operation: int) -> None:
+        """No peer needs to answer this operation any more."""
+        for owed in (*self._by_node.values(), *self._standing.values()):
+            owed.pop((number, operation), None)
+
     def take_all(self, node: NodeId) -> list[Key]:
         """Nothing more is expected of this peer."""
         return [*self._by_node.pop(node, ()), *self._standing.pop(node, ())]

@@ -207,6 +207,12 @@ class LiveQueries:
                 live.late.append(watcher)
                 self._stirred[live] = None
 
+    def fail(self, number: int, failure: Failure) -> None:
+        """See streams.LiveWatches."""
+        for watch, live in list(self._watched.get(number, {}).items()):
+            if live is not None:
+                self._refuse(live.watchers[number, watch], failure)
+
     def leave(self, number: int) -> None:
         """See streams.LiveWatches."""
         for watch in list(self._watched.get(number, ())):

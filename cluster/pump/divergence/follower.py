@@ -6,7 +6,11 @@ over only from the leader of the current term.
 
 from __future__ import annotations
 
+from contextlib import suppress
+
+from cluster.errors import ApplyHalted, CodeMissing, StorageDamaged
 from cluster.ids import LogIndex, Name, ShardId
+from cluster.pump.containment import WorkFor
 from cluster.pump.divergence.reports import DivergenceReports
 from cluster.shard import divergence
 from cluster.shard.messages.divergence import (
@@ -52,12 +56,16 @@ class FollowerComparer:
         self._waiting[(question.shard, type(question))] = question
         self._answer(question, turn)
 
-    def answer(self, turn: Turn) -> None:
-        """Answer the questions that can be answered. Raises CodeMissing or StorageDamaged. The question that caused it is
-        dropped, and the leader asks again.
-        """
-        for question in list(self._waiting.values()):
-            self._answer(question, turn)
+    def answer(self, turn: Turn, work_for: WorkFor) -> None:
+        """Answer the questions that can be answered. One that meets a fault is dropped, and the leader asks again."""
+        for place, question in list(self._waiting.items()):
+            replica = self._replicas.get(question.shard)
+            if replica is None:
+                del self._waiting[place]
+                continue
+            # The next read finds and reports the damage.
+            with work_for(replica), suppress(CodeMissing, ApplyHalted, StorageDamaged):
+                self._answer(question, turn)
 
     def _answer(self, question: Question, turn: Turn) -> None:
         replica = self._replicas.get(question.shard)

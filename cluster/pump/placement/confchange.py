@@ -79,6 +79,7 @@ class ConfigurationChanges:
         self._schedule = context.schedule
         self._turn = context.turn
         self._replica_changed = context.replica_changed
+        self._contain = context.contain
         self.has_files: Callable[[ShardReplica, NodeId, float], bool] = lambda replica, node, now_ms: True
         """Whether a node has the large files of a shard. The pump sets it to `Newcomers.has_all`."""
         self._replacing: dict[ShardId, dict[NodeId, float]] = {}
@@ -280,7 +281,14 @@ class ConfigurationChanges:
 
     def _handle(self, replica: ShardReplica, event: Event, now_ms: float) -> None:
         """Pass an event to the replica, and make the next turn step it. Even a refused event may have woken it."""
-        refusal = replica.handle(event, now_ms, self._turn).refusal
+        self._turn.complete = len(self._turn.batch.operations)
+        try:
+            refusal = replica.handle(event, now_ms, self._turn).refusal
+        except InvalidRequest:
+            raise
+        except Exception as error:
+            self._contain(replica, error)
+            refusal = Unavailable(f"shard {replica.id} has halted on {self._node}")
         self._schedule.ready[replica.id] = None
         self._replica_changed(replica, now_ms)
         if refusal is not None:

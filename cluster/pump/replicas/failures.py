@@ -8,10 +8,9 @@ Invariant: nothing that a replica does after the exception is written, and it ta
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Protocol
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 
-from cluster.errors import StorageError, StorageFull
 from cluster.ids import ShardId
 from cluster.pump.context import PumpContext
 from cluster.shard.health import HealthEvent
@@ -21,57 +20,63 @@ from cluster.storage import keys
 from cluster.storage.engine import Batch
 
 
-class HaltReporter(Protocol):
-    """Tells operators of halts."""
-
-    def halted(self, shard: ShardId, cause: str, error: Exception | None) -> None:
-        """A replica has halted. error: the unexpected exception, if that is the cause."""
-        ...
-
-
 class ReplicaFailures:
     """The failed replicas of one node, and the reports of all its halts.
 
-    forget: drops the messages and transfers of a shard.
-    reporter: None in simulations and tests, where an unexpected exception must end the run. Nothing is contained then.
+    forget: has the parts of the node drop what they hold for a replica, including its unsent messages.
     """
 
-    def __init__(self, context: PumpContext, forget: Callable[[ShardId], None]) -> None:
+    def __init__(self, context: PumpContext, forget: Callable[[ShardReplica], None]) -> None:
         self._replicas = context.replicas
         self._turn = context.turn
         self._schedule = context.schedule
+        self._containment = context.containment
         self._forget = forget
-        self.reporter: HaltReporter | None = None
         self.failed: dict[ShardId, ShardReplica] = {}
         self._kept: dict[ShardId, int] = {}
         """For replicas that have failed in this turn, how many operations of its batch came before that."""
         self._reported: dict[ShardId, str] = {}
 
-    def contain(self, replica: ShardReplica, error: Exception) -> None:
-        """Stop a replica that has raised. The caller has set `Turn.complete` before it called the replica.
+    @contextmanager
+    def work_for(self, replica: ShardReplica) -> Iterator[None]:
+        """Contain an exception in a block that changes only this replica. The code after the block runs in either case.
 
-        Raises the error if it concerns the node: a fault of the storage engine, or a split whose other half is the node's.
+        The turn's batch must be consistent when the block begins: an exception drops only the writes that follow.
         """
-        if self.reporter is None or isinstance(error, StorageError | StorageFull):
-            raise error
-        if replica.health.failed or replica.interval_changed:
-            raise error
-        turn, cause = self._turn, f"an error in Moot: {type(error).__name__}"  # its text may quote a document
-        self._reported[replica.id] = cause
-        self.reporter.halted(replica.id, cause, error)
-        replica.health = replica.health.after(HealthEvent.EXCEPTION_RAISED, cause)
+        self._turn.complete = len(self._turn.batch.operations)
+        try:
+            yield
+        except Exception as error:
+            self.contain(replica, error)
+
+    def contain(self, replica: ShardReplica, error: Exception) -> None:
+        """Stop a replica that has raised, or raise the error if it concerns the node. The caller has set `Turn.complete`
+        before it called the replica. Only the first exception of a replica is reported: later ones follow from it.
+        """
+        reporter, turn = self._containment.admit(error), self._turn
+        with self._containment.node_wide:  # a replica that is only half stopped may still acknowledge something
+            if not replica.health.failed:
+                cause = f"an error in Moot: {type(error).__name__}"  # its text may quote a document
+                self._reported[replica.id] = cause
+                reporter.halted(replica.id, cause, error)
+                replica.health = replica.health.after(HealthEvent.EXCEPTION_RAISED, cause)
+                self.failed[replica.id] = replica
+                self._kept[replica.id] = turn.complete
+                self._schedule.ready[replica.id] = None
+            _drop_writes(turn.batch, lambda shard, place: place >= turn.complete)
+            self._stop(replica)
+
+    def _stop(self, replica: ShardReplica) -> None:
+        turn = self._turn
         replica.resting = False
-        self.failed[replica.id] = replica
-        self._kept[replica.id] = turn.complete
-        _drop_writes(turn.batch, lambda shard, place: place >= turn.complete)
-        self._forget(replica.id)
+        replica.interval_changed, replica.child = False, None  # the writes of such a split were just dropped
         replica.snapshots_wanted = []
         replica.split_staging = replica.cache.on_change = None
+        self._forget(replica)
         replica.cache.discard()
         replica.intake.abandon(turn)
         turn.replies.pop(NOBODY, None)  # or the next replica would take them for its own
         turn.replies.pop(ITSELF, None)
-        self._schedule.ready[replica.id] = None
 
     def drop_writes(self) -> None:
         """Take what failed replicas have written since then out of the turn's batch. Called before that is handed out."""
@@ -85,9 +90,9 @@ class ReplicaFailures:
         cause = health.failed or health.log_lost or health.damaged or health.halted
         if not cause:
             self._reported.pop(replica.id, None)
-        elif self.reporter is not None and self._reported.get(replica.id) != cause:
+        elif (reporter := self._containment.reporter) is not None and self._reported.get(replica.id) != cause:
             self._reported[replica.id] = cause
-            self.reporter.halted(replica.id, cause, None)
+            reporter.halted(replica.id, cause, None)
 
 
 def _drop_writes(batch: Batch, is_dropped: Callable[[ShardId, int], bool]) -> None:

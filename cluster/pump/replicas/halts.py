@@ -266,8 +266,9 @@ class Halts:
             return
         heir = self._context.replicas.get(self._context.router.shard_of(isolation.space, isolation.key))
         if heir is not None and heir is not replica and not heir.health.damaged:
-            try:
-                discard_if_overruled(heir, isolation, self._context.turn)
-            except StorageDamaged as error:
-                heir.found_unreadable(error.message, self._context.turn)
+            with self._context.work_for(heir):
+                try:
+                    discard_if_overruled(heir, isolation, self._context.turn)
+                except StorageDamaged as error:
+                    heir.found_unreadable(error.message, self._context.turn)
             self._context.replica_changed(heir, now_ms)

@@ -92,8 +92,9 @@ class HeldReplicas:
 
     def _intervals_beside(self, shard: ShardId) -> list[Interval]:
         """What the replicas of other shards here own."""
-        here = [replica.cache.interval for each, replica in self._replicas.items() if each != shard]
-        closed = [self.records[each].shard for each in (*self.opening, *self.reopening) if each != shard]
+        failed = [each for each, replica in self._replicas.items() if replica.health.failed]  # its memory may be ahead
+        here = [replica.cache.interval for each, replica in self._replicas.items() if each != shard and each not in failed]
+        closed = [self.records[each].shard for each in (*self.opening, *self.reopening, *failed) if each != shard]
         return here + [(each.start, each.end) for each in closed]
 
     def stop(self, shard: ShardId) -> None:

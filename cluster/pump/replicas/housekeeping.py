@@ -62,7 +62,8 @@ class Housekeeping:
         """See Part."""
         self._now_ms = now_ms
         context = self._context
-        for replica in self._transfers.tick(now_ms, context.turn) + self._divergences.tick(now_ms, context.turn):
+        moved = self._transfers.tick(now_ms, context.turn, context.work_for)
+        for replica in moved + self._divergences.tick(now_ms, context.turn, context.work_for):
             context.replica_changed(replica, now_ms)
         if now_ms >= self.due_ms:
             self.due_ms = now_ms + EVERY_MS
@@ -80,12 +81,9 @@ class Housekeeping:
         while untidy:
             shard = next(iter(untidy))
             replica = context.replicas[shard]
-            context.turn.complete = len(context.turn.batch.operations)
-            try:
+            with context.work_for(replica):
                 if not replica.health.failed and not self._look_after(replica, now_ms, expired):
                     return
-            except Exception as error:
-                context.contain(replica, error)
             del untidy[shard]
             if self._placement.look_at(replica, now_ms) or replica.needs_housekeeping:
                 context.schedule.moved[shard] = None

@@ -58,6 +58,7 @@ class ReplicaLifecycle:
         self._schedule = context.schedule
         self._turn = context.turn
         self._replica_changed = context.replica_changed
+        self._work_for = context.work_for
         self._held = held
         self._lost_logs = lost_logs
         self._outbox = outbox
@@ -194,7 +195,8 @@ class ReplicaLifecycle:
             self._liveness.floor_term(replica.id, child.term)
             self._join(replica, now_ms)
             if child.leads:
-                replica.handle(Campaign(), now_ms, self._turn)
+                with self._work_for(replica):
+                    replica.handle(Campaign(), now_ms, self._turn)
                 self._replica_changed(replica, now_ms)
         for child in children:  # the shard map shows them later
             shard = child.shard

@@ -40,5 +40,7 @@ class OldLogs:
             self._waiting = list(self._context.replicas)
         for _ in range(min(len(self._waiting), AT_ONCE)):
             replica = self._context.replicas.get(self._waiting.pop())
-            if replica is not None and replica.cut_old_log(now_ms, self._context.turn):
-                self._context.replica_changed(replica, now_ms)
+            if replica is not None:
+                with self._context.work_for(replica):
+                    if replica.cut_old_log(now_ms, self._context.turn):
+                        self._context.replica_changed(replica, now_ms)

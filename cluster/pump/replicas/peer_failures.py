@@ -32,6 +32,7 @@ class PeerFailures:
         self._schedule = context.schedule
         self._turn = context.turn
         self._replica_changed = context.replica_changed
+        self._work_for = context.work_for
         self._streams = streams
         self._transfers = transfers
         self._silence_ms = silence_ms
@@ -101,10 +102,11 @@ class PeerFailures:
             replica = self._replicas.get(shard)
             if replica is None or replica.raft.asleep:
                 continue
-            if event is None:
-                replica.peer_unreachable(node, now_ms, self._turn)
-            elif replica.leader_node == node:
-                replica.handle(event, now_ms, self._turn)
+            with self._work_for(replica):
+                if event is None:
+                    replica.peer_unreachable(node, now_ms, self._turn)
+                elif replica.leader_node == node:
+                    replica.handle(event, now_ms, self._turn)
             self._replica_changed(replica, now_ms)
 
     def _close_watches(self, node: NodeId, before: float = math.inf) -> None:

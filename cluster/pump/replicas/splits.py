@@ -24,7 +24,7 @@ from cluster.ids import DocumentId, NodeId, ShardId
 from cluster.pump.context import PumpContext
 from cluster.pump.divergence.detector import DivergenceDetector
 from cluster.pump.replicas.held import HeldReplicas
-from cluster.shard.persistence.split_data import NO_HEIR, Heir, SplitLeftovers, forget_staged
+from cluster.shard.persistence.split_data import NO_HEIR, Heir, SplitLeftovers, SplitStaging, forget_staged
 from cluster.shard.replica import ShardReplica
 from cluster.shard.split import obstacle, prepare, propose
 from cluster.shardmap.map import ShardMap, Split
@@ -62,6 +62,8 @@ class SplitExecutor:
         self._directory = context.directory
         self._turn = context.turn
         self._replica_changed = context.replica_changed
+        self._work_for = context.work_for
+        self._contain = context.contain
         self._held = held
         self._locate = locate
         self._report = report
@@ -163,9 +165,10 @@ class SplitExecutor:
             replica = self._replicas.get(split.shard)
             if replica is None or replica.split_staging is not None or replica.stored.clears:
                 continue  # an earlier split of this replica may still need what is copied
-            if split.at < replica.cache.interval[1]:
-                prepare(replica, split)
-                self._copying[split.shard] = None
+            if split.at < replica.cache.interval[1] and not replica.health.failed:
+                with self._work_for(replica):
+                    prepare(replica, split)
+                    self._copying[split.shard] = None
         for shard in list(self._copying):
             self._copy(shard, now_ms)
         for shard in [each for each in self._erasing if each not in self._waiting]:
@@ -188,8 +191,11 @@ class SplitExecutor:
         if replica is None or staging is None:
             del self._copying[shard]
             return
-        if replica.health.damaged or replica.health.halted:
-            return
+        if not (replica.health.damaged or replica.health.halted):
+            with self._work_for(replica):
+                self._copy_slice(replica, staging, now_ms)
+
+    def _copy_slice(self, replica: ShardReplica, staging: SplitStaging, now_ms: float) -> None:
         try:
             if not staging.ready:
                 staging.step(self._turn.batch)
@@ -218,22 +224,29 @@ class SplitExecutor:
             return
         leaving.heir = self._as_now(leaving.heir)
         child = self._replicas.get(leaving.heir.shard)
+        self._turn.complete = len(self._turn.batch.operations)
         try:
             replica.stored.clear_away(self._turn.batch, partial(self._heir_of, replica))
         except StorageDamaged as error:
             replica.found_unreadable(error.message, self._turn)
             self._replica_changed(replica, now_ms)
             return
+        except Exception as error:
+            for each in (replica, *self._given.pop(shard, {}).values()):  # `_heir_of` may have changed them
+                self._contain(each, error)
+            return
         if leaving.waits:
             self._waiting.add(shard)
         done = replica.stored.leaving is None
         for other in self._given.pop(shard, {}).values() if done and not leaving.damaged else ():
             if other is self._replicas.get(other.id) and other.stored.lacking is not None:
-                other.stored.lack_only(leaving.heir.whole_through, other.stored.lacking.last, self._turn)
+                with self._work_for(other):
+                    other.stored.lack_only(leaving.heir.whole_through, other.stored.lacking.last, self._turn)
         if child is not None:
             if not leaving.waits:
                 child.stored.inherits_until_ms = now_ms + INHERITS_MS
-            self._inherited(child, leaving, done=done)
+            with self._work_for(child):
+                self._inherited(child, leaving, done=done)
 
     def _inherited(self, child: ShardReplica, leaving: SplitLeftovers, *, done: bool) -> None:
         """Note what the new shard still lacks. If a snapshot has come between, it gets all from its other replicas."""

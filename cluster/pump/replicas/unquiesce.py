@@ -48,6 +48,7 @@ class Unquiescer:
         self._schedule = context.schedule
         self._turn = context.turn
         self._replica_changed = context.replica_changed
+        self._work_for = context.work_for
         self._news: deque[_NodeNews] = deque()
         self._in_use: OrderedDict[ShardId, set[NodeId]] = OrderedDict()
         self._waiting: OrderedDict[ShardId, set[NodeId]] = OrderedDict()
@@ -84,10 +85,11 @@ class Unquiescer:
             replica = self._replicas.get(shard)
             if replica is None:
                 continue
-            for node in sorted(restarted):
-                replica.peer_unreachable(node, now_ms, self._turn)
-            if replica.raft.asleep:
-                replica.handle(LivenessChanged(), now_ms, self._turn)
+            with self._work_for(replica):
+                for node in sorted(restarted):
+                    replica.peer_unreachable(node, now_ms, self._turn)
+                if replica.raft.asleep:
+                    replica.handle(LivenessChanged(), now_ms, self._turn)
             self._replica_changed(replica, now_ms)
 
     def _hear(self) -> None:

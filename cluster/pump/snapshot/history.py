@@ -18,6 +18,7 @@ from dataclasses import dataclass
 
 from cluster.errors import InvalidName
 from cluster.ids import NodeId, ReplicaId, ShardId
+from cluster.pump.containment import WorkFor
 from cluster.pump.snapshot.rate_limit import AdaptiveTimeout
 from cluster.shard.messages.turn import HistoryChunk, HistoryPull, Turn
 from cluster.shard.replica import ShardReplica
@@ -103,11 +104,12 @@ class HistoryPuller:
         self._searches.pop(shard, None)
         self._asking.pop(shard, None)
 
-    def tick(self, now_ms: float, turn: Turn) -> None:
+    def tick(self, now_ms: float, turn: Turn, work_for: WorkFor) -> None:
         """Send the requests that are due."""
         for search in list(self._asking.values()):
             if search.patience.ends_ms <= now_ms or search.replica.stored.lacking is None:
-                self._refused(search, now_ms)
+                with work_for(search.replica):
+                    self._refused(search, now_ms)
         while self._due and self._due[0][0] <= now_ms and len(self._asking) < PULLS_MAX:
             due_ms, shard = heapq.heappop(self._due)
             due = self._searches.get(shard)
@@ -117,7 +119,8 @@ class HistoryPuller:
             if due.replica.stored.lacking is None:
                 del self._searches[shard]  # the old shard's replica on this node had it (see `splits.py`)
             else:
-                self._ask_next_peer(due, now_ms, turn)
+                with work_for(due.replica):
+                    self._ask_next_peer(due, now_ms, turn)
 
     def on_chunk(self, replica: ShardReplica, chunk: HistoryChunk, now_ms: float, turn: Turn) -> None:
         """Store a peer's answer, and ask for the next part."""

@@ -15,6 +15,7 @@ from dataclasses import dataclass
 
 from cluster.errors import InvalidName
 from cluster.ids import NodeId, ReplicaId, ShardId
+from cluster.pump.containment import WorkFor
 from cluster.pump.snapshot.rate_limit import AdaptiveTimeout
 from cluster.pump.snapshot.sender import TRANSFERS_MAX, decode_end
 from cluster.raft.events import SnapshotInstalled
@@ -186,7 +187,7 @@ class SnapshotReceiver:
         """This node's replica of the shard was stopped."""
         self._incoming.pop(shard, None)
 
-    def tick(self, now_ms: float, turn: Turn) -> None:
+    def tick(self, now_ms: float, turn: Turn, work_for: WorkFor) -> None:
         """Repeat requests that were not answered in time."""
         if not self._incoming:
             return
@@ -195,7 +196,8 @@ class SnapshotReceiver:
                 if incoming.patience.repeats >= REPEATS_MAX:
                     del self._incoming[shard]
                 else:
-                    self._pull(incoming, now_ms, turn, again=True)
+                    with work_for(incoming.replica):
+                        self._pull(incoming, now_ms, turn, again=True)
 
     def look_after(self, replica: ShardReplica, turn: Turn) -> None:
         """Ask the leader for a snapshot if a replica wants one. Erase a partial one that is not needed. Called at

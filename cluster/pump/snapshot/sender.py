@@ -18,6 +18,7 @@ from msgspec import Struct
 from cluster.decoding import UNDECODABLE
 from cluster.errors import InvalidRequest, StorageDamaged
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId
+from cluster.pump.containment import WorkFor
 from cluster.pump.snapshot.rate_limit import TokenBucket
 from cluster.raft import configuration
 from cluster.raft.messages import SnapshotMeta
@@ -222,11 +223,12 @@ class SnapshotSender:
                 self._taken_ms = now_ms
             self._end(place, now_ms, turn, failed=not close.done)
 
-    def node_lost(self, node: NodeId, now_ms: float, turn: Turn) -> None:
+    def node_lost(self, node: NodeId, now_ms: float, turn: Turn, work_for: WorkFor) -> None:
         """The connection to a node is lost: end its transfers. They continue when it is back."""
         for place, transfer in list(self._outgoing.items()):
             if place in self._outgoing and transfer.replica.members.node_of(transfer.peer) == node:
-                self._end(place, now_ms, turn, failed=True)
+                with work_for(transfer.replica):
+                    self._end(place, now_ms, turn, failed=True)
         for place, (replica, pull) in list(self._history.items()):
             if replica.members.node_of(pull.sender) == node:
                 del self._history[place]
@@ -246,28 +248,32 @@ class SnapshotSender:
             turn.send_bulk(node, HistoryChunk(*head, [], b"", False, False, pull.last, later=True))
         self._history[(replica.id, pull.sender)] = (replica, pull)
 
-    def tick(self, now_ms: float, turn: Turn) -> None:
+    def tick(self, now_ms: float, turn: Turn, work_for: WorkFor) -> None:
         """Send requested chunks as far as the rate limit allows, and end transfers whose receivers are silent."""
         if not (self._outgoing or self._history):
             return
         for place, transfer in list(self._outgoing.items()):
-            if place not in self._outgoing:
-                continue
-            node = transfer.replica.members.node_of(transfer.peer)
-            if not transfer.replica.serves or node is None:
-                self._end(place, now_ms, turn, failed=True, told=True)
-            elif not transfer.offered:
-                self._offer(transfer, node, now_ms, turn)
-            elif transfer.pull is not None:
-                if self._bucket.ready_at_ms(now_ms) <= now_ms:
-                    self._send_chunk(place, transfer, transfer.pull, now_ms, turn)
-            elif now_ms - transfer.heard_ms >= self._silence_ms:
-                self._end(place, now_ms, turn, failed=True)
+            if place in self._outgoing:
+                with work_for(transfer.replica):
+                    self._advance(place, transfer, now_ms, turn)
         for place, (replica, pull) in list(self._history.items()):
             if self._bucket.ready_at_ms(now_ms) > now_ms:
                 break
-            del self._history[place]
-            self._send_history(replica, pull, now_ms, turn)
+            if self._history.pop(place, None) is not None:  # else its replica has just failed
+                with work_for(replica):
+                    self._send_history(replica, pull, now_ms, turn)
+
+    def _advance(self, place: Place, transfer: _Outgoing, now_ms: float, turn: Turn) -> None:
+        node = transfer.replica.members.node_of(transfer.peer)
+        if not transfer.replica.serves or node is None:
+            self._end(place, now_ms, turn, failed=True, told=True)
+        elif not transfer.offered:
+            self._offer(transfer, node, now_ms, turn)
+        elif transfer.pull is not None:
+            if self._bucket.ready_at_ms(now_ms) <= now_ms:
+                self._send_chunk(place, transfer, transfer.pull, now_ms, turn)
+        elif now_ms - transfer.heard_ms >= self._silence_ms:
+            self._end(place, now_ms, turn, failed=True)
 
     # -- chunks ------------------------------------------------------------------------------------------------------
 

@@ -27,6 +27,7 @@ from dataclasses import dataclass
 from cluster.empty import NO_ITEMS
 from cluster.errors import InvalidRequest
 from cluster.ids import NodeId, ShardId
+from cluster.pump.containment import WorkFor
 from cluster.pump.snapshot.history import HistoryPuller
 from cluster.pump.snapshot.rate_limit import TokenBucket
 from cluster.pump.snapshot.receiver import SnapshotReceiver
@@ -88,11 +89,11 @@ class Transfers:
         """When `tick` has something to do."""
         return min(self._sending.deadline_ms(now_ms), self._receiving.deadline_ms, self._history.deadline_ms)
 
-    def tick(self, now_ms: float, turn: Turn) -> list[ShardReplica]:
+    def tick(self, now_ms: float, turn: Turn, work_for: WorkFor) -> list[ShardReplica]:
         """Send the chunks and requests that are due. Returns replicas of which a transfer failed: their state changed."""
-        self._sending.tick(now_ms, turn)
-        self._receiving.tick(now_ms, turn)
-        self._history.tick(now_ms, turn)
+        self._sending.tick(now_ms, turn, work_for)
+        self._receiving.tick(now_ms, turn, work_for)
+        self._history.tick(now_ms, turn, work_for)
         return self._sending.take_failed()
 
     def start(self, replica: ShardReplica, now_ms: float, turn: Turn) -> None:
@@ -131,9 +132,9 @@ class Transfers:
         """That node can be asked again."""
         self._history.node_connected(node, now_ms)
 
-    def node_lost(self, node: NodeId, now_ms: float, turn: Turn) -> None:
+    def node_lost(self, node: NodeId, now_ms: float, turn: Turn, work_for: WorkFor) -> None:
         """Messages to and from that node may be lost."""
-        self._sending.node_lost(node, now_ms, turn)
+        self._sending.node_lost(node, now_ms, turn, work_for)
         self._history.node_lost(node, now_ms)
 
     def sender_lost(self, node: NodeId, replicas: Mapping[ShardId, ShardReplica]) -> None:

@@ -1,20 +1,33 @@
-"""An unexpected exception stops one replica, writes nothing incomplete, and is logged once, like every other halt."""
+"""An unexpected exception costs the replica or connection that the node worked for, and is logged, like every other halt."""
 
 import logging
 
 import pytest
+from msgspec.structs import replace
 
 from cluster.errors import SyncFailed
 from cluster.node.admin.faults import _kind_of
 from cluster.node.halt_log import HaltLog
 from cluster.overview.halts import REMEDIES
+from cluster.pump.clients.routes import Routes
+from cluster.pump.clients.streams import Streams
+from cluster.pump.deploy.decisions import DecisionSync
+from cluster.pump.lanes import Lane
+from cluster.pump.replicas.halts import Halts
 from cluster.session.operations import Kind
+from cluster.shard.intake import Intake
+from cluster.shard.messages.halts import HaltQuery, HaltReply
 from cluster.shard.persistence.cache import DocumentCache
+from cluster.shard.persistence.snapshot import StoredShard
+from cluster.shard.persistence.split_data import SplitStaging
 from cluster.shard.proposals.batcher import Batcher
 from cluster.shard.reads.fanout import Fanout
 from cluster.shard.reads.reader import Reader
+from cluster.shard.replica import ShardReplica
 from cluster.storage import keys
 from cluster.storage.engine import Family
+from tests.pump.actors import go_on
+from tests.pump.replicas import test_splits as splits
 from tests.pump.tally import TallyInstance
 from tests.pump.world import tallies
 
@@ -43,11 +56,15 @@ def fail_once(monkeypatch, owner, name, concerns, error=None):
     monkeypatch.setattr(owner, name, failing)
 
 
+def logged(caplog, event):
+    return [record for record in caplog.records if record.levelno == logging.ERROR and record.args["event"] == event]
+
+
 def halts(caplog):
-    return [record for record in caplog.records if record.levelno == logging.ERROR and record.args["event"] == "shard_halted"]
+    return logged(caplog, "shard_halted")
 
 
-@pytest.mark.parametrize("place", ["step", "apply", "read", "credit", "housekeeping"])
+@pytest.mark.parametrize("place", ["step", "apply", "read", "credit", "housekeeping", "message", "lost peer", "closed stream"])
 def test_the_shard_and_the_node_go_on(monkeypatch, caplog, place):
     world, client, other = cluster()
     node, shard = client.node, world.shard_of("a")
@@ -68,6 +85,18 @@ def test_the_shard_and_the_node_go_on(monkeypatch, caplog, place):
         client.reply_to(watch)
         fail_once(monkeypatch, Fanout, "grant", lambda fanout: True)
         node.pump.streams.grant(client.number, watch, 1)
+    elif place == "message":
+        fail_once(monkeypatch, ShardReplica, "receive", lambda each: each is replica)
+        client.result(Kind.SEND, "a", "add", {"amount": 0})
+    elif place == "lost peer":
+        client.result(Kind.SEND, "a", "add", {"amount": 0})
+        fail_once(monkeypatch, ShardReplica, "peer_unreachable", lambda each: each is replica)
+        node.pump.on_frame_lost(world.others(node)[0].name, Lane.RAFT, world.now_ms)
+    elif place == "closed stream":
+        viewer = world.client(node.name)
+        viewer.call(Kind.WATCH, "a", index=-1)
+        fail_once(monkeypatch, Intake, "close_stream", lambda intake: True)
+        node.pump.close_stream(viewer.number)
     else:
         fail_once(monkeypatch, DocumentCache, "housekeep", lambda cache: cache is replica.cache)
     world.run_until(lambda: replica.health.failed)
@@ -109,6 +138,91 @@ def test_nothing_incomplete_or_later_is_written_but_what_was_answered_is(monkeyp
     monkeypatch.undo()
     world.restart_all(lose_unsynced=False)
     assert world.client().result(Kind.SEND, "a", "add", {"amount": 1}) == 6
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("owner", "name"), [(SplitStaging, "step"), (Intake, "split_applied"), (StoredShard, "clear_away")])
+def test_an_exception_in_a_split_halts_only_the_old_shard(monkeypatch, caplog, owner, name):
+    world, _ = splits.started()
+    writers, watchers, actors = splits.load(world)
+    for node in world.nodes.values():
+        HaltLog().attach(node.pump)
+    fail_once(monkeypatch, owner, name, lambda _: True)
+    world.tell_system("split", {"shard": splits.PARENT, "at": splits.AT})
+    go_on(world, actors, 100)
+    world.run(2_000)
+
+    [node] = [node for node in world.nodes.values() if node.pump.failures.failed]
+    assert [line.args["shard"] for line in halts(caplog)] == [splits.PARENT]
+    assert (splits.CHILD in node.pump.replicas) == (name == "clear_away")
+    node.crash()
+    splits.finish(world, writers, watchers)
+
+
+def test_a_promise_whose_write_is_dropped_is_not_sent(monkeypatch):
+    world, client, _ = cluster()
+    node, shard = client.node, world.shard_of("a")
+    replica, peer, heard = node.pump.replicas[shard], world.others(node)[0], []
+    rows = peer.pump._inbox.rows
+    peer.pump._inbox.rows = {**rows, HaltReply: rows[HaltReply]._replace(handle=lambda _, item, __: heard.append(item))}
+    query = HaltQuery(shard, replica.replica, replica.applied + 1, replica.raft.term, 0, "tally", "a", wants_promise=True)
+    node.receive(peer.name, Lane.RAFT, query)
+    world.run_until(lambda: heard)
+
+    fail_once(monkeypatch, Halts, "on_query", lambda _: True)
+    rows = node.pump._inbox.rows
+    node.pump._inbox.rows = {**rows, HaltQuery: rows[HaltQuery]._replace(handle=node.pump.halts.on_query)}
+    node.receive(peer.name, Lane.RAFT, replace(query, offset=1))
+    world.run(1_000)
+    assert replica.health.failed
+    assert [reply.offset for reply in heard] == [0]
+
+
+def test_an_exception_in_the_work_for_a_peer_resets_its_lane(monkeypatch, caplog):
+    world, leader, _ = cluster()
+    client = world.client(world.others(leader.node)[0].name)
+    fail_once(monkeypatch, Routes, "submit_here", lambda routes: routes is leader.node.pump.routes)
+    assert client.call(Kind.SEND, "a", "add", {"amount": 5}).failure.applied == "unknown"
+
+    assert client.result(Kind.SEND, "a", "add", {"amount": 1}) == 6
+    assert all(len(replies) == 1 for replies in client.replies.values())
+    assert [line.args["peer"] for line in logged(caplog, "connection_failed")] == [client.node.name]
+    assert not halts(caplog)
+
+
+@pytest.mark.parametrize("at_leader", [True, False])
+def test_an_exception_in_the_work_for_a_client_fails_its_stream(monkeypatch, caplog, at_leader):
+    world, leader, _ = cluster()
+    node = leader.node if at_leader else world.others(leader.node)[0]
+    client, neighbour = world.client(node.name), world.client(node.name)
+    client.call(Kind.WATCH, "a", index=-1)
+    fail_once(monkeypatch, Streams, "_on_delta", lambda streams: True)
+    failure = client.call(Kind.SEND, "a", "add", {"amount": 5}).failure
+    assert (failure.retryable, failure.applied) == (True, "unknown")
+    assert client.deltas[-1].failure == failure
+
+    assert neighbour.result(Kind.SEND, "a", "add", {"amount": 1}) == 6
+    world.run(3_000)
+    assert client.deltas[-1].failure == failure
+    assert all(len(replies) == 1 for replies in client.replies.values())
+    assert [line.exc_info[0] for line in logged(caplog, "connection_failed")] == [KeyError]
+    assert not halts(caplog)
+
+
+def test_an_exception_in_shared_state_ends_the_node_even_within_a_replica(monkeypatch):
+    world, client, _ = cluster(nodes=1)
+    fail_once(monkeypatch, DecisionSync, "_tell_parts", lambda sync: True)
+    with pytest.raises(KeyError):
+        world.tell_system("split", {"shard": 1, "at": 1})
+    with pytest.raises(KeyError):
+        client.node.pump.flush(world.now_ms)
+
+
+def test_nothing_is_contained_without_a_reporter(monkeypatch):
+    _, client = tallies("a")
+    fail_once(monkeypatch, ShardReplica, "receive", lambda replica: True)
+    with pytest.raises(KeyError):
+        client.call(Kind.SEND, "a", "add", {"amount": 1})
 
 
 def test_a_fault_of_the_storage_engine_ends_the_node(monkeypatch):
