@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import json
-import sys
 import textwrap
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
-from types import FrameType
 from typing import Any
 
 import pytest
@@ -18,6 +16,7 @@ from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.runtime import Code, Invocation, Outcome, Settings
 from cluster.ids import DocumentId, Principal
+from tests.counting import count_lines
 
 
 def loaded(
@@ -81,24 +80,7 @@ class Stage:
 @pytest.fixture
 def lines_run() -> Callable[[Callable[[], object]], int]:
     """How many lines of Python a call runs: its cost, without a clock."""
-
-    def count(call: Callable[[], object]) -> int:
-        lines = 0
-
-        def trace(frame: FrameType, event: str, argument: object) -> Any:
-            nonlocal lines
-            lines += event == "line"
-            return trace
-
-        outer = sys.gettrace()
-        sys.settrace(trace)
-        try:
-            call()
-        finally:
-            sys.settrace(outer)
-        return lines
-
-    return count
+    return count_lines
 
 
 @pytest.fixture

@@ -2,18 +2,35 @@
 
 from __future__ import annotations
 
-from chaos.bench.views import bench_views
+import pytest
+
+from chaos.bench.views import KINDS, Bench, bench_views
+from tests.counting import count_lines
 
 
-def test_a_change_costs_the_same_in_a_document_a_thousand_times_as_large() -> None:
-    """Reading the whole document would cost hundreds of times more. The limit allows for a busy machine."""
+def lines_of_a_change(source: str, size: int, viewers: int) -> int:
+    bench = Bench(source, size, viewers)
+    bench.change(0)  # fills the caches
+    return count_lines(lambda: bench.change(1))
+
+
+def test_every_case_is_measured() -> None:
     told: list[str] = []
-    found = bench_views(told.append, commands=40)
-    cases = {case["case"]: case for case in found["cases"]}
+    cases = {case["case"]: case for case in bench_views(told.append, commands=5)["cases"]}
     assert len(told) == len(cases) == 5
-    for name, case in cases.items():
-        if name != "viewers":
-            assert case["large"]["size"] == 1_000 * case["small"]["size"]
-            assert max(case["ratio"].values()) < 12, case
-            assert case["large"]["delta_bytes"] < 2 * case["small"]["delta_bytes"]
-    assert cases["viewers"]["large"]["us_per_viewer"] < cases["viewers"]["small"]["us_per_viewer"]
+    del cases["viewers"]
+    for case in cases.values():
+        assert case["large"]["size"] == 1_000 * case["small"]["size"]
+        assert case["large"]["delta_bytes"] < 2 * case["small"]["delta_bytes"]
+        assert min(case["ratio"].values()) > 0
+
+
+@pytest.mark.parametrize("name", [name for name in KINDS if name != "viewers"])
+def test_a_change_costs_the_same_in_a_document_a_hundred_times_as_large(name: str) -> None:
+    source, size, _, viewers, _ = KINDS[name]
+    assert lines_of_a_change(source, 100 * size, viewers) < 1.5 * lines_of_a_change(source, size, viewers)
+
+
+def test_viewers_of_one_class_share_the_cost_of_a_change() -> None:
+    source, size, _, few, many = KINDS["viewers"]
+    assert lines_of_a_change(source, size, many) / many < lines_of_a_change(source, size, few) / few / 2
