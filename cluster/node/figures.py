@@ -113,12 +113,12 @@ class Figures:
         pump, nodes = self._sources.loop.pump, self._sources.nodes()
         alive = [view.node for view in nodes if view.state is State.ALIVE]
         voters = [each async for each in in_pieces(voters_by_shard(pump))]
-        leaders = [pump.routes.leader(shard.shard) async for shard in in_pieces(pump.router.map.shards)]
+        led = [pump.routes.is_led(shard.shard) async for shard in in_pieces(pump.router.map.shards)]
         return {
             "moot_nodes_alive": len(alive),
             "moot_nodes_known": len(nodes),
             "moot_failures_tolerated": Tolerance(voters, alive).failures,
-            "moot_shards_leaderless": leaders.count(None),
+            "moot_shards_leaderless": led.count(False),
         }
 
     async def _replicas(self) -> dict[str, float]:

@@ -86,7 +86,7 @@ def _shards(data: dict[str, Any]) -> Iterator[Finding]:
         text = f"the recovery without {lost} is not finished"
         yield _finding("error", "quorum", text, f"continue it: moot shards recover --lost {lost} --dry-run")
     if leaderless:
-        yield _finding("error", "leader", f"{numbers(leaderless)}: no leader", "an election takes seconds; then: moot nodes")
+        yield _finding("error", "leader", f"{numbers(leaderless)}: no leader", _without_leader(data))
     if short:
         yield _finding("error", "replicas", f"{numbers(short)}: a replica is on a node that is not alive")
     elif not stopped and lacks_copies(data):
@@ -102,6 +102,19 @@ def _shards(data: dict[str, Any]) -> Iterator[Finding]:
         yield _finding("error", "halted", text_of(row), remedy_of(row))
     for told in frozen_warnings(data.get("frozen", ())):
         yield _finding("warning", "frozen", *told)
+
+
+def _without_leader(data: dict[str, Any]) -> str:
+    """The next step for shards that have a majority by the shard map. The map lacks a move that the lost leader had not
+    reported yet. Only a recovery's survey of all replicas shows that, and it refuses if a majority is left.
+    """
+    down = ",".join(sorted(row["node_id"] for row in data["nodes"] if row["state"] != "alive"))
+    if not down:
+        return "an election takes seconds; then: moot nodes"
+    return (
+        "an election takes seconds; if none succeeds, start the nodes that are down, to which voters may have moved; "
+        f"if they are gone for good: moot shards recover --lost {down} --dry-run"
+    )
 
 
 # -- replication -----------------------------------------------------------------------------------------------------

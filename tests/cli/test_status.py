@@ -436,6 +436,13 @@ def test_a_lost_quorum_is_a_finding_with_the_command_that_plans_its_recovery(mis
     assert found["next"].endswith(command)
 
 
+@pytest.mark.parametrize(("state", "command"), [("dead", "moot shards recover --lost n1 --dry-run"), ("alive", "moot nodes")])
+def test_a_shard_without_a_leader_may_have_moved_to_the_nodes_that_are_down(state: str, command: str) -> None:
+    found = findings({**cluster_of(state=state), "shards_leaderless": [1]}, 0)
+    (next_step,) = [each["next"] for each in found if each["about"] == "leader"]
+    assert next_step.endswith(command)
+
+
 def test_an_unfinished_recovery_is_a_finding_with_the_command_that_continues_it() -> None:
     (found,) = findings({**cluster_of(), "recovery_unfinished": ["n2", "n3"]}, 0)
     assert (found["severity"], found["next"]) == ("error", "continue it: moot shards recover --lost n2,n3 --dry-run")

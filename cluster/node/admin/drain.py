@@ -106,10 +106,15 @@ def _empty_nodes(pump: Pump) -> list[NodeId]:
     them is empty while its code may be needed.
     """
     leaving = [each.node for each in pump.directory.decisions.nodes if each.standing is Standing.DECOMMISSIONING]
-    if not leaving or pump.code_spreads:
+    if not leaving or pump.code_spreads or not _is_map_confirmed(pump):
         return []
     holders = {place.node for shard in pump.router.map.shards for place in shard.replicas}
     for replica in pump.replicas.values():
         if replica.leads:
             holders |= {node for _, node in replica.raft.configuration.places}
     return [node for node in leaving if node not in holders]
+
+
+def _is_map_confirmed(pump: Pump) -> bool:
+    """Whether every shard has a leader. Only leaders report moves, so a shard without one may have voters on any node."""
+    return all(pump.routes.is_led(shard.shard) for shard in pump.router.map.shards)

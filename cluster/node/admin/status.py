@@ -44,7 +44,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
     alive = {node.node for node in nodes if node.state is State.ALIVE}
     leaderless, under_replicated = [], []
     async for shard in in_pieces(shards):
-        if pump.routes.leader(shard.shard) is None:
+        if not pump.routes.is_led(shard.shard):
             leaderless.append(shard.shard)
         if not alive.issuperset([place.node for place in shard.replicas]):
             under_replicated.append(shard.shard)
@@ -72,7 +72,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
         "voters_missing": sorted(
             {node for shard, halves in voters if shard in stopped for half in halves for node in half} - alive
         ),
-        "recovery_unfinished": sorted(pump.recovery.unfinished(lambda shard: pump.routes.leader(shard) is not None)),
+        "recovery_unfinished": sorted(pump.recovery.unfinished(pump.routes.is_led)),
         "failures_tolerated": useful.failures,
         "copies": useful.copies,
         "copies_wanted": pump.directory.decisions.placement.replication_factor,

@@ -54,6 +54,13 @@ class Routes:
             return self._node if replica.leads else self._followed(replica)
         return self._liveness.leader_of(shard, self._connected) or self._router.hinted(shard)
 
+    def is_led(self, shard: ShardId) -> bool:
+        """Whether a shard is known to have a leader. A hint does not count: it outlives a leader that has no successor."""
+        replica = self._replicas.get(shard)
+        if replica is not None and not replica.health.failed:
+            return self.leader(shard) is not None
+        return self._liveness.leader_of(shard, self._connected) is not None
+
     def _followed(self, replica: ShardReplica) -> NodeId | None:
         """Who leads the shard of a local replica. Only voters have an election timeout: a learner keeps its leader until
         another one writes to it. So heartbeats speak for a learner.

@@ -1,14 +1,15 @@
-"""What a change of a node's standing does when the node has another one already."""
+"""Changes of a node's standing: when it has another one already, and when it may be removed."""
 
 from __future__ import annotations
 
 from types import SimpleNamespace
 from typing import Any, cast
 
-from cluster.ids import NodeId
-from cluster.node.admin.drain import change_standing
+from cluster.ids import NodeId, ShardId
+from cluster.node.admin.drain import _empty_nodes, change_standing
 from cluster.shard.model.directory import Decisions
 from cluster.shardmap.nodes import RegisteredNode, Standing
+from tests.pump.world import tallies
 
 
 async def test_a_drain_does_not_cancel_a_decommission() -> None:
@@ -21,3 +22,20 @@ async def test_a_drain_does_not_cancel_a_decommission() -> None:
     request = {"node_id": "n2", "standing": "NODE_STANDING_DRAINING", "dry_run": False}
     answer = await change_standing(cast(Any, pump), [], cast(Any, nothing_sent), request)
     assert (answer["standing"], answer["changed"]) == ("NODE_STANDING_DECOMMISSIONING", False)
+
+
+def test_no_node_is_removed_while_a_shard_has_no_leader() -> None:
+    """That shard may have moved to the node without telling the system shard. An old hint is no proof of a leader."""
+    world, client = tallies("a", nodes=3, shards=1, registry=True)
+    pump = world.join("n4", client).pump
+    assert client.decide("node", do="standing", node="n4", standing=Standing.DECOMMISSIONING).failure is None
+    world.run_until(lambda: _empty_nodes(pump) == ["n4"])
+    leader = world.leader_of(ShardId(1))
+    for node in world.nodes.values():
+        if node is not leader and node.pump is not pump:
+            node.crash()
+    world.run_until(lambda: not leader.pump.replicas[ShardId(1)].leads)
+    world.run(1_000)
+    for shard in pump.router.map.shards:
+        pump.router.hint(shard.shard, leader.name)
+    assert _empty_nodes(pump) == []
