@@ -166,6 +166,9 @@ class Recovery:
         if not shards or shards[0].shard != SYSTEM_SHARD:  # the system shard can record its own recovery only afterwards
             fields = record_fields(replace(plan, shards=shards), reason)
             await self._step(next(iter(self._survivors.values())), "RecordRecovery", "the cluster has removed them", **fields)
+            # The record has committed all earlier entries of the system shard. One of them may put a split into the map.
+            if shards and _ranges_of(await self._settled_plan(await self._survey(), plan.line)) != _ranges_of(plan):
+                return ()
         await self._recover(shards)
         return shards
 
@@ -197,6 +200,10 @@ class Recovery:
 
 def _state_of(plan: RecoveryPlan) -> object:
     return [(each.shard, each.origin, each.last_index) for each in plan.shards], plan.removed
+
+
+def _ranges_of(plan: RecoveryPlan) -> object:
+    return [(each.shard, each.end, each.cessions) for each in plan.next_shards if each.origin is Origin.SURVIVOR]
 
 
 def _cautioned(order: ShardRecovery, source: Past | list[Stretch] | None) -> ShardRecovery:

@@ -8,7 +8,8 @@ silent voter must be named as lost.
     2. Plan. Each hash range gets its best source (`cluster.placement.recovery_ranges`). Nothing has changed so far.
     3. Bar. Each node refuses messages of the lost nodes from now on, durably. This cannot be undone.
     4. Load. Sources get what only the archive has.
-    5. Record. The system shard removes the lost nodes, and notes the decision. If necessary it is recovered first.
+    5. Record. The system shard removes the lost nodes, and notes the decision. If necessary it is recovered first. Only now is
+       the shard map final, so the ranges are planned once more.
     6. Recover. Each source becomes the only voter of its shard, with a new id, in a later term and a new line.
 
 Each step may be repeated, and a plan follows from a new survey alone. So after an interruption the same command continues. The
