@@ -93,19 +93,19 @@ def _endangered_copies(
 def _unusable_copy(sources: Sources, child: ShardId, node: NodeId, shard: ShardId) -> NothingSurvives:
     """The refusal to give up the newest copy of a range, in an outdated replica. A shard continues from one replica alone."""
     replicas = sources.replicas(shard)
-    newer = ", ".join(each for each in replicas if replicas[each].end < replicas[node].end)
+    newer = [each for each in replicas if replicas[each].end < replicas[node].end]
+    remedies = [] if sources.archived else ["Add --archive if there is one"]
     if replicas[node].unwell:
-        keep = f"restart {node} ({replicas[node].unwell})"
+        remedies.append(f"To keep it, restart {node} ({replicas[node].unwell})")
     elif not newer:
-        keep = f"recover shard {shard} too"
-    else:
-        keep = f"stop {newer} and name that as lost, which loses the later commands of shard {shard}"
-    copy, advice = ("newest", "To") if sources.archived else ("only", "Add --archive if there is one. Otherwise, to")
-    return NothingSurvives(
-        f"the {copy} copy of shard {child} is on {node}, in a replica of shard {shard} from before the split. {advice} keep "
-        f"it, {keep}; to give it up, stop {node} and name it as lost",
-        shards=child,
-    )
+        remedies.append(f"To keep it, recover shard {shard} too")
+    elif sources.can_spare(newer):
+        remedies.append(f"To keep it and lose the later commands of shard {shard}, {sources.stopping(newer)}")
+    if sources.can_spare([node]):
+        remedies.append(f"To give it up, {sources.stopping([node])}")
+    copy = "newest" if sources.archived else "only"
+    what = f"the {copy} copy of shard {child} is on {node}, in a replica of shard {shard} from before the split"
+    return NothingSurvives(". ".join([what, *remedies]), shards=child)
 
 
 def _check_covers(owners: Sequence[tuple[ShardId, int, int]], planned: Mapping[ShardId, ShardRecovery]) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Generic, TypeVar
 
@@ -115,6 +115,15 @@ class Sources:
         """Whether every voter of a shard answers or is lost."""
         return not self._unnamed(shard)
 
+    def can_spare(self, nodes: Collection[NodeId]) -> bool:
+        """Whether a recovery is possible without these survivors. It needs a node, and a copy of the system shard."""
+        is_archived = any(each.complete for each in self.archived.get(SYSTEM_SHARD, ()))
+        return bool((self._there if is_archived else frozenset(self.replicas(SYSTEM_SHARD))).difference(nodes))
+
+    def stopping(self, nodes: Collection[NodeId]) -> str:
+        """The advice to continue without these survivors."""
+        return f"stop {','.join(sorted(nodes))} and run: moot shards recover --lost {','.join(sorted({*self._lost, *nodes}))}"
+
     def _voters(self, shard: ShardId) -> tuple[NodeId, ...]:
         newest = max(self.replicas(shard).values(), key=lambda replica: replica.newness, default=None)
         return self.holders.get(shard, ()) if newest is None else tuple(sorted({*newest.voters, *newest.outgoing}))
@@ -155,13 +164,14 @@ class Sources:
                 if replica.newness > history.newness:
                     raise NothingSurvives(
                         f"{node} has more of shard {shard} than the archive, but cannot serve ({replica.unwell}): restart it; "
-                        "to give up that copy, stop the node and name it as lost",
+                        f"to give up that copy, {self.stopping([node])}",
                         shards=shard,
                     )
             return self._replacing(replace(self.empty(shard, start), caution=self._caution(shard, history, newer)), history)
         if replicas:
             what = "; ".join(f"{node}: {replica.unwell}" for node, replica in replicas.items())
-            raise NothingSurvives(f"no survivor of shard {shard} could serve ({what})", shards=shard)
+            remedy = f"restart them; to give up their copies, {self.stopping(replicas)}"
+            raise NothingSurvives(f"no survivor of shard {shard} could serve ({what}): {remedy}", shards=shard)
         return None
 
     def _with_majority_state(self, found: ShardRecovery, *, loads: bool) -> ShardRecovery:

@@ -121,7 +121,8 @@ def test_a_refusal_names_a_node_whose_loss_permits_a_plan() -> None:
     for seed in range(first_seed(), first_seed() + HISTORIES // 4):
         given_up = set()
         while isinstance(made := disaster(seed, given_up), NothingSurvives):
-            node = re.search(r"give it up, stop (\w+)", made.message)[1]
+            node, lost = re.search(r"give it up, stop (\w+) and run: moot shards recover --lost (\S+)$", made.message).groups()
+            assert set(lost.split(",")) == {*LOST, node}, seed
             assert node not in given_up, seed
             given_up.add(node)
         refusals += len(given_up)

@@ -61,8 +61,9 @@ def test_a_range_is_not_given_up_while_an_outdated_replica_has_it(only):
     lost = LOST | {"n5"}
     newer = replace(survey(replica(1, 30, voters, HALF)), known=lost)
     older = replace(newer, node="n4", replicas=(replica(1, 20, voters, HASH_SPACE),))
-    with pytest.raises(NothingSurvives, match=r"only copy of shard 2 is on n4.*keep it, stop n1.*give it up, stop n4"):
+    with pytest.raises(NothingSurvives, match=r"only copy of shard 2 is on n4.*give it up, stop n4.* n2,n3,n4,n5$") as refusal:
         plan_recovery([newer, older], lost, frozenset(only))
+    assert "stop n1" not in refusal.value.message, "no recovery is possible without the only copy of the system shard"
 
 
 @pytest.mark.parametrize("only", [(), (1,)])
@@ -70,8 +71,8 @@ def test_an_outdated_replica_is_not_deleted_while_it_has_more_of_a_range_than_th
     voters = ("n1", "n2", "n3", "n4", "n5")
     lost = LOST | {"n5"}
     newer = replace(survey(replica(1, 600, voters, HALF)), known=lost)
-    older = replace(newer, node="n4", replicas=(replica(1, 500, voters, HASH_SPACE),))
-    with pytest.raises(NothingSurvives, match=r"newest copy of shard 2 is on n4.*keep it, stop n1.*give it up, stop n4"):
+    older = replace(newer, node="n4", replicas=(replica(0, 8, ("n1",), 0), replica(1, 500, voters, HASH_SPACE)))
+    with pytest.raises(NothingSurvives, match=r"newest copy of shard 2 is on n4.*keep it.*stop n1.*give it up, stop n4"):
         plan_recovery([newer, older], lost, frozenset(only), WHOLE_IN_ARCHIVE)
     plan = plan_recovery([newer, older], lost, frozenset(only), [replace(WHOLE_IN_ARCHIVE[0], last_index=500)])
     assert plan.shards[0].rebuilt == ("n4",)
