@@ -12,6 +12,7 @@ from chaos.mutants.reach import Reach
 from chaos.sim.batch import SCRIPTED
 from cluster.errors import ApplyHalted, LossIncomplete
 from cluster.ids import LogIndex, ReplicaId, ShardId
+from cluster.overview import findings, recovery
 from cluster.placement import recovery_ranges
 from cluster.placement.recovery_sources import Sources
 from cluster.pump.archiving.archiver import Archiver
@@ -181,6 +182,27 @@ def pending_cession_given_up(patch: Patch) -> None:
 
     before = patch.set(recovery_ranges._Walk, "_skip", skip)
     patch.set(recovery_ranges, "_endangered_copies", lambda *arguments: ())  # that check would refuse the plan too
+
+
+@mutant("`moot status` believes a shard map that lacks the last moves", _in("unreported-moves"), checker="repairs")
+def outdated_map_believed(patch: Patch) -> None:
+    patch.set(findings, "_without_leader", lambda data: "an election takes seconds")
+
+
+@mutant("a recovery trusts a shard map that lags behind the log of shard 0", _in("split-behind-the-map"), checker="repairs")
+def ranges_planned_once(patch: Patch) -> None:
+    patch.set(recovery, "_ranges_of", lambda plan: ())
+
+
+@mutant(
+    "a recovery ignores the archived upper half of a split that it has missed", _in("replaced-before-split"), checker="losses"
+)
+def archived_child_ignored(patch: Patch) -> None:
+    def histories(sources: Sources, shard: ShardId, start: int) -> Any:
+        is_restore = not sources._lost
+        return before(sources, shard, start) if is_restore or start == 0 else []
+
+    before = patch.set(Sources, "_histories", histories)
 
 
 # -- restores and the archive ------------------------------------------------------------------------------------------------

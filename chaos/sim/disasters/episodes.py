@@ -113,6 +113,7 @@ _episode(archive=PROMPT)(isolation_episodes.split_before_isolation)
 @_episode()
 async def runaway(stage: Stage) -> None:
     """No replica finishes a command. The leader aborts it, without an operator."""
+    await stage.elect(FIRST, N1)
     await stage.write(times=2)
     stage.expect_no_loss()
     await stage.run_away(FIRST, until_on=N1)
@@ -215,6 +216,35 @@ async def replaced_before_split(stage: Stage) -> None:
     stage.destroy(N2, N3, N4)
 
 
+@_episode(nodes=5)
+async def unreported_moves(stage: Stage) -> None:
+    """A majority of a shard moves to other nodes, which are destroyed before the shard map shows that."""
+    await stage.elect(FIRST, N3)
+    await stage.write()
+    stage.expect_no_loss()
+    await stage.move_unreported(FIRST, {N1: N4, N2: N5})
+    stage.destroy(N4, N5)
+    stage.restart(N3)  # as the leader, it could still report the moves
+
+
+@_episode(archive=PROMPT)
+async def split_behind_the_map(stage: Stage) -> None:
+    """A recovery is repeated without the archive, from which shard 0 has got a split that it has not applied yet."""
+    await stage.elect(SYSTEM_SHARD, N2)
+    await stage.elect(FIRST, N2)
+    await stage.write()
+    await stage.complete_archive()
+    stage.partition(N1)
+    await stage.split(FIRST, HASH_SPACE // 2)
+    await stage.ship()
+    stage.destroy(N2, N3)
+    await stage.interrupt_recovery(SYSTEM_SHARD, N2, N3)
+    stage.world.stores.replace()
+    stage.restart(N1)
+    stage.world.archives.exchanged(emptied=False)
+    await stage.try_recovery(N2, N3)
+
+
 # -- last copies -------------------------------------------------------------------------------------------------------------
 
 
@@ -298,8 +328,7 @@ async def outdated_replica_beats_archive(stage: Stage) -> None:
     stage.partition(N1)  # N2 would tell it that its replica was replaced
     if await stage.try_recovery(N3, N4, N5) is None:
         raise Violation("losses", "a recovery has replaced the newest copy of a range by the archive's")
-    stage.destroy(N2)  # as the refusal advises
-    await stage.try_recovery(N2, N3, N4, N5)
+    await stage.force_recovery(N3, N4, N5)
     stage.resume_uploads(*stage.world.names)
 
 

@@ -9,10 +9,19 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Awaitable, Callable, Container
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from chaos.checkers.violation import Violation
-from cluster.errors import ArchiveDamaged, ClusterError, IsolationUnsafe, LossIncomplete, NothingSurvives
+from cluster.errors import (
+    ArchiveDamaged,
+    ClusterError,
+    IsolationUnsafe,
+    LossIncomplete,
+    NodeAlive,
+    NothingSurvives,
+    QuorumStands,
+)
 from cluster.ids import NodeId, ShardId
 from cluster.overview.calls import ask_one
 from cluster.overview.isolation import isolate
@@ -53,7 +62,7 @@ class DisasterOperator:
         self.healthy_ms = 0.0
         self.trouble = self._error = ""
         self._remedies: dict[str, Remedy] = {
-            r"moot shards recover --lost (\S+)": self._recover_anyway,
+            r"moot shards recover --lost (\S+)": self.recover_anyway,
             r"moot shards isolate (\d+) (\d+) (\d+)": self.isolate,
             r"^restart (\w+)": self._restart,
             r"moot backup release": self._release,
@@ -95,12 +104,26 @@ class DisasterOperator:
         self.repairs += 1
         self._world.note("operator", "types", command)
 
-    async def _recover_anyway(self, names: str) -> bool:
-        """Outside of an episode the operator has no copy of a damaged object."""
+    async def recover_anyway(self, names: str, *, skip: bool = False) -> bool:
+        """Like `recover`, but give up what a refusal says must be given up: damaged objects, or the copy on a running node."""
         try:
-            return await self.recover(names)
+            return await self.recover(names, skip=skip)
+        except QuorumStands:
+            return False  # the shard was only electing its leader
         except ArchiveDamaged:
-            return await self.recover(names, skip=True)
+            if skip:
+                raise
+            return await self.recover_anyway(names, skip=True)
+        except NothingSurvives as error:
+            advice = re.search(r"stop (\S+) and run: moot shards recover --lost ([\w,]+)", error.message)
+            if advice is None:
+                raise
+        self._types(f"moot stop {advice[1]}")
+        self._machines.destroy([self._world.nodes[NodeId(name)] for name in advice[1].split(",")])
+        while True:
+            await asyncio.sleep(LOOK_S)
+            with suppress(NodeAlive):
+                return await self.recover_anyway(advice[2], skip=skip)
 
     async def recover(self, names: str, only: frozenset[ShardId] = frozenset(), *, skip: bool = False) -> bool:
         """Run `moot shards recover`, and return whether there was anything to do. skip: add `--skip-unreadable`.
@@ -120,8 +143,8 @@ class DisasterOperator:
             missing = error.details["missing"]
             return bool(missing) and await self.recover(",".join([*sorted(lost), *missing.split(", ")]), only, skip=skip)
         except NothingSurvives as error:
-            if advice := re.search(r"(\w+) has more of shard .*: restart it", error.message):
-                return await self._restart(advice[1])
+            if advice := re.search(r"(\w+) has more of shard .*: restart it|To keep it, restart (\w+)", error.message):
+                return await self._restart(advice[1] or advice[2])
             if uses_archive or not work.archives:
                 raise
             plan = None

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
@@ -87,7 +87,10 @@ class Stage:
         await until(lambda: not self.world.raising)
 
     async def run_away(self, shard: ShardId, finishes: Iterable[NodeId] = (), *, until_on: NodeId) -> None:
-        """Send a command that only these nodes finish, in the middle of an entry. Returns at once when a node has run it."""
+        """Send a command that only these nodes finish, in the middle of an entry. Returns at once when a node has run it.
+
+        until_on: must lead, or be sure to run the command. A follower never runs one that it has promised to leave out.
+        """
         number, ran = self.traffic.next_number(), self.world.runaways_run
         self.world.runaways[number] = dict.fromkeys(finishes, 0.1)
         await self._send_within_entry(shard, number)
@@ -160,6 +163,19 @@ class Stage:
                 await self.traffic.move(self._place, shard, leaving, joining)
             await asyncio.sleep(LOOK_S)
 
+    async def move_unreported(self, shard: ShardId, moves: Mapping[NodeId, NodeId]) -> None:
+        """Move replicas from some nodes to others. Returns before the leader has reported any of that to the system shard."""
+        reporters = [node.pump.placement.map_sync for node in self.world.machines.existing]
+        for each in reporters:
+            setattr(each, "look_at", lambda *_: False)  # noqa: B010
+        for leaving, joining in moves.items():
+            command = self.world.loop.begin(self.move(shard, leaving, joining))
+            while shard in self.world.nodes[leaving].pump.replicas:  # noqa: ASYNC110
+                await asyncio.sleep(LOOK_S)
+            command.cancel()  # it would wait for the map
+        for each in reporters:
+            delattr(each, "look_at")
+
     def silence(self, shard: ShardId, name: NodeId) -> None:
         """A replica stops voting until its node is restarted."""
         self.world.nodes[name].ask(lambda pump, now_ms: silence(pump, shard, now_ms))
@@ -201,9 +217,12 @@ class Stage:
         for name in names:
             for link in links_of(name, world.names):
                 world.network.break_off(world.network.links[link])
+        self._end_partitions()
+
+    def _end_partitions(self) -> None:
         for name in sorted(self.traffic.avoided):
-            for link in links_of(name, world.names):
-                world.network.mend(link)
+            for link in links_of(name, self.world.names):
+                self.world.network.mend(link)
         self.traffic.avoided.clear()
 
     def destroy_all(self) -> None:
@@ -284,6 +303,11 @@ class Stage:
                 return error
             else:
                 return None
+
+    async def force_recovery(self, *lost: NodeId) -> None:
+        """The operator types `moot shards recover`, and follows the advice of its refusal. Then all partitions end."""
+        await self._operator.recover_anyway(",".join(lost))
+        self._end_partitions()
 
     async def interrupt_recovery(self, shard: ShardId, *lost: NodeId) -> None:
         """The operator types `moot shards recover`, and presses Ctrl-C as soon as this shard has begun its new line."""

@@ -19,6 +19,8 @@ RARER = (
     "damaged_object_ends_the_log",
     "unnamed_range_stranded",
     "pending_cession_given_up",
+    "outdated_map_believed",
+    "ranges_planned_once",
     "emptied_archive_not_noticed",
     "copied_archive_trusted",
     "slow_emptying_not_noticed",
