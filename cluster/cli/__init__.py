@@ -17,6 +17,7 @@ in GROUP_TOPIC.py. Modules are imported when one of their commands is used.
 
     demo.py play.py        `moot demo`, `moot play`
     new.py dev.py          `moot new` and its templates/, `moot dev`
+    dev_supervisor.py      restarts the server of `moot dev` if it was stuck
     testkit.py             `moot testkit`
     worker.py              `moot worker`
     worker_processes.py    its processes

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import secrets
-import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -14,6 +13,7 @@ from typing import Annotated, Any, Final
 import typer
 from rich.text import Text
 
+from cluster.cli.dev_supervisor import Supervisor, supervise
 from cluster.cli.output import (
     Exit,
     WrongUsage,
@@ -51,7 +51,7 @@ def dev(
     of the file and the modules that it imports, runs; choose one on the page. Only this machine can open the page. Its address
     names the principals and the document: ?as=alice&as=ben&as=eve&key=lobby. The first form creates the document. What handlers
     print is shown here. Functions with @worker in the folder answer what documents ask. Documents are in memory and are lost at
-    the end (Ctrl-C).
+    the end (Ctrl-C), or if the server has to restart because the code is stuck.
 
     Exit codes: 0 ended, or the code can be deployed (--check). 2 the file cannot be read, or the port is taken. 4 with --check:
     the code is refused.
@@ -61,6 +61,9 @@ def dev(
     require_supported_python()
     if not split_class(path)[0].exists():
         raise WrongUsage(f"there is no {path}", state="nothing was started")
+    supervisor = Supervisor.inherited()
+    if supervisor is None and not check:
+        raise typer.Exit(supervise(port, _tell_stuck))
     from cluster.config import NodeConfig
     from cluster.node.guard import Guard
     from cluster.web.development_node import DevelopmentNode
@@ -74,7 +77,7 @@ def dev(
     defaults = NodeConfig(node_id="dev", data_dir=".")
     guard = Guard(defaults.runaway_cpu_ms, defaults.runaway_memory_bytes, defaults.watchdog_ms)
     node = DevelopmentNode(path, lambda: time.time_ns() // 1_000_000, secrets.randbits(64), printed, guard.step)
-    if check:
+    if supervisor is None:
         build(path)
         node.look_at_files()
         return _checked(node.code())
@@ -85,12 +88,20 @@ def dev(
 
     with contextlib.suppress(KeyboardInterrupt), ModuleBuilder(node, told) as builder:
         builder.look_at_files(wait=True)
-        guard.install(sys.stderr.fileno())
+        guard.install(supervisor.stack_file)
         try:
-            asyncio.run(_serve(node, builder.look_at_files, port))
+            asyncio.run(_serve(node, builder.look_at_files, supervisor))
         finally:
             guard.uninstall()
     return Exit.DONE
+
+
+def _tell_stuck(where: str) -> None:
+    if wants_json():
+        print_line({"stuck": where})
+    else:
+        told = f"{where or 'your code'}: stuck in one call that cannot be interrupted"
+        err.print(f"{told}\nthe server restarts without its documents", style="red")
 
 
 def _checked(code: dict[str, Any]) -> Exit:
@@ -102,7 +113,7 @@ def _checked(code: dict[str, Any]) -> Exit:
     return Exit.DONE
 
 
-async def _serve(node: Any, look_at_files: Callable[[], bool], port: int) -> None:
+async def _serve(node: Any, look_at_files: Callable[[], bool], supervisor: Supervisor) -> None:
     from cluster.gateway.http_server import HOST, listen
     from cluster.web.server import DevelopmentServer
 
@@ -115,10 +126,12 @@ async def _serve(node: Any, look_at_files: Callable[[], bool], port: int) -> Non
             say(f"deployed {', '.join(schema['document'] for schema in code['spaces'].values())}, save {code['saves']}")
 
     try:
-        listening = listen(port)
+        listening = listen(supervisor.port)
     except OSError as error:
-        raise cannot_listen(HOST, port, error) from None
-    site = f"http://{HOST}:{listening.getsockname()[1]}"
+        raise cannot_listen(HOST, supervisor.port, error) from None
+    port = listening.getsockname()[1]
+    supervisor.listens_on(port)
+    site = f"http://{HOST}:{port}"
     url = f"{site}/?as=alice&as=ben"
     if wants_json():
         print_line({"url": url})

@@ -3,6 +3,7 @@
     FOLDER/cluster.json       nodes, ports, process ids
     FOLDER/moot.secrets       of a secure cluster: what makes a node a member
     FOLDER/context.toml       for applications, see `cluster.client.context_file`
+    FOLDER/supervisor         exists while stuck nodes are to be restarted, see local_supervisor.py
     FOLDER/node-1/moot.toml   the node's configuration
     FOLDER/node-1/node.log    its log
     FOLDER/node-1/data/       its data directory
@@ -47,7 +48,8 @@ REGISTRY_FORMAT: Final = 1
 DATA: Final = "data"
 SECRETS_FILE: Final = "../moot.secrets"
 """Paths from the folder of a node, where its process runs. The whole folder may be renamed, moved or copied."""
-NAMES: Final = ("cluster.json", "moot.secrets", "context.toml", "node-*", "lock", "*.draft")
+SUPERVISOR_FILE: Final = "supervisor"
+NAMES: Final = ("cluster.json", "moot.secrets", "context.toml", "node-*", "lock", SUPERVISOR_FILE, "*.draft")
 """All that there is in the folder."""
 PORTS_PER_NODE: Final = 3
 PORT_BASE: Final = 7400

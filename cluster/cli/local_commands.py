@@ -14,7 +14,7 @@ from rich.live import Live
 
 from cluster.cli.local import NODES_MAX, PORT_BASE, ClusterExists, LocalCluster, LocalNode
 from cluster.cli.local_dashboard import LocalDashboard
-from cluster.cli.local_supervisor import supervised
+from cluster.cli.local_supervisor import resume_supervisor, start_supervisor, stop_supervisor, supervised
 from cluster.cli.output import CommandFailed, Exit, WrongUsage, command, if_json, note, out, print_line, say, table, wants_json
 from cluster.cli.overview import overview
 from cluster.cli.ports import preferred
@@ -69,8 +69,8 @@ def up(
     If the cluster exists, it starts the nodes that are stopped. It shows the state of the cluster until Ctrl-C, which stops all
     nodes. The data is kept for the next `moot up`.
 
-    Unless you use --detach, it restarts a node that ended because a document's code was stuck. In the folder of a project it
-    then also runs the functions with @worker, like moot worker --reload.
+    A node that ends because a document's code is stuck is restarted, also with --detach. Without --detach, in the folder of a
+    project, it also runs the functions with @worker, like moot worker --reload.
 
     With --secure all commands work as before, because they find the cluster's secrets in its folder. Applications use the
     context file there.
@@ -90,7 +90,11 @@ def up(
             local.resume(node)
         note(f"starting {', '.join(started)} ..." if started else "all nodes run already")
         if detach:
-            _tell_ready(local, started, run(_ready(local, timeout)))
+            try:
+                deployed = run(_ready(local, timeout))
+            finally:
+                start_supervisor(local)
+            _tell_ready(local, started, deployed)
             if not wants_json() and has_workers(Path()):
                 say("workers  do not run with --detach", hint="moot worker . --reload")
             return
@@ -105,7 +109,7 @@ def up(
             try:
                 note("\nstopping all nodes ...")
             finally:  # `note` fails if the reader of our output has ended before us
-                local.refresh()
+                stop_supervisor(local)
                 local.stop_all()
 
 
@@ -309,6 +313,7 @@ def down(folder: Folder = DEFAULT_FOLDER) -> Exit:
     Example: moot down
     """
     local = LocalCluster.open(folder)
+    stop_supervisor(local)
     running = [node.node_id for node in local.nodes if local.process(node)]
     polite = local.stop_all()
     if_json({"stopped": running, "killed": not polite})
@@ -377,7 +382,10 @@ def restart(name: NodeName, folder: Folder = DEFAULT_FOLDER, timeout: Within = H
         require_supported_python()  # before the node is stopped
         local.stop(node)
         local.start(node)
-    run(_back(local, node, timeout))
+    try:
+        run(_back(local, node, timeout))
+    finally:
+        resume_supervisor(local)
     took_ms = (time.monotonic() - began) * 1000
     if_json({"node_id": node.node_id, "before": before, "state": local.state(node), "took_ms": round(took_ms)})
     say(f"{node.node_id} is back after {took_ms / 1000:.1f} s (it was {before})")

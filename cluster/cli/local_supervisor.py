@@ -1,20 +1,30 @@
 """Restarts the nodes of `moot up` that were ended because author code was stuck, as a service manager would.
 
 Nodes that ended in any other way stay down: `moot kill` must keep its effect.
+
+`moot up` does this itself. `moot up --detach` leaves it to a process of its own, whose stdin is the locked file
+FOLDER/supervisor. The lock allows one such process for a folder. It ends when the file is deleted or no node runs any more.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import fcntl
+import os
+import subprocess
+import sys
+import time
 from collections.abc import AsyncIterator, Callable
+from pathlib import Path
 from typing import Final
 
-from cluster.cli.local import AddressTaken, LocalCluster, LocalNode, NoCluster
+from cluster.cli.local import SUPERVISOR_FILE, AddressTaken, LocalCluster, LocalNode, NoCluster, environment_of_children
 from cluster.node.guard import STUCK_SIGNAL
 from cluster.node.poison import STACK_FILE, WATCHDOG_EXIT_CODE
+from cluster.own_folders import private
 
-LOOK_S: Final = 0.5
+LOOK_S: Final = 0.25
 
 
 def was_stuck(local: LocalCluster, node: LocalNode) -> bool:
@@ -27,6 +37,17 @@ def was_stuck(local: LocalCluster, node: LocalNode) -> bool:
     return stack.exists() and stack.stat().st_size > 0
 
 
+def restart_stuck(local: LocalCluster) -> list[LocalNode]:
+    """Restart the nodes that were stuck, and return them. Raises NoCluster."""
+    local.refresh()
+    restarted = []
+    for node in list(local.nodes):
+        with contextlib.suppress(AddressTaken):  # the status shows that the node is down
+            if was_stuck(local, node) and local.start(node):
+                restarted.append(node)
+    return restarted
+
+
 @contextlib.asynccontextmanager
 async def supervised(local: LocalCluster, restarted: Callable[[LocalNode], None]) -> AsyncIterator[None]:
     """Restart stuck nodes while the block runs."""
@@ -34,14 +55,56 @@ async def supervised(local: LocalCluster, restarted: Callable[[LocalNode], None]
     async def supervise() -> None:
         while True:
             await asyncio.sleep(LOOK_S)
-            with contextlib.suppress(AddressTaken, NoCluster):  # the status shows that the node is down
-                local.refresh()
-                for node in list(local.nodes):
-                    if was_stuck(local, node) and local.start(node):
-                        restarted(node)
+            with contextlib.suppress(NoCluster):
+                for node in restart_stuck(local):
+                    restarted(node)
 
     task = asyncio.create_task(supervise())
     try:
         yield
     finally:
         task.cancel()
+
+
+def start_supervisor(local: LocalCluster) -> None:
+    """Start a process that restarts stuck nodes after this command has ended, unless one runs."""
+    with open(local.folder / SUPERVISOR_FILE, "ab", opener=private) as lock:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            return
+        command = [sys.executable, "-P", "-m", "cluster.cli.local_supervisor", str(local.folder)]
+        nowhere = subprocess.DEVNULL
+        process = subprocess.Popen(
+            command, cwd="/", env=environment_of_children(), stdin=lock, stdout=nowhere, stderr=nowhere, start_new_session=True
+        )
+    process.returncode = 0  # it is meant to outlive this object, which would warn of that
+
+
+def resume_supervisor(local: LocalCluster) -> None:
+    """Start the process again if it has ended only because no node was running."""
+    if (local.folder / SUPERVISOR_FILE).exists():
+        start_supervisor(local)
+
+
+def stop_supervisor(local: LocalCluster) -> None:
+    """End that process, and wait until it can start no node any more."""
+    path = local.folder / SUPERVISOR_FILE
+    with contextlib.suppress(FileNotFoundError), open(path, "r+b") as lock:
+        path.unlink()
+        fcntl.flock(lock, fcntl.LOCK_EX)
+    local.refresh()
+
+
+def _supervise_detached(folder: Path) -> None:
+    with contextlib.suppress(NoCluster):
+        local = LocalCluster.open(folder)
+        while os.fstat(sys.stdin.fileno()).st_nlink:
+            restart_stuck(local)
+            if not any(local.process(node) or was_stuck(local, node) for node in local.nodes):
+                return
+            time.sleep(LOOK_S)
+
+
+if __name__ == "__main__":
+    _supervise_detached(Path(sys.argv[1]))

@@ -42,6 +42,12 @@ _AUTHORS_FRAME = re.compile(rf'File "{PREFIX}\w+/(?:[^"]*/)?([^"/]{{1,100}})", l
 _log = logging.getLogger(__name__)
 
 
+def authors_line(stack: str) -> str:
+    """The innermost line of an author's code in a stack that `faulthandler` wrote, as `file.py:12`; empty if there is none."""
+    innermost = _AUTHORS_FRAME.search(stack)
+    return ":".join(innermost.groups()) if innermost else ""
+
+
 class PageMarker:
     """The marker of the running command, and the counts of commands that ended the process, in one data directory.
 
@@ -117,8 +123,8 @@ class PageMarker:
         if active != _ACTIVE:
             return
         place = (shard, index, offset)
-        if innermost := _AUTHORS_FRAME.search(stack):
-            self.stuck_at[place] = ":".join(innermost.groups())
+        if where := authors_line(stack):
+            self.stuck_at[place] = where
         self._counts[place] = self._counts.get(place, 0) + (ENDINGS_TO_SUSPECT if stack else 1)
         rows = [[*at, count] for at, count in sorted(self._counts.items())]
         replace_file(self._counts_path, json.dumps(rows).encode())

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import json
 import os
 import signal
@@ -13,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from cluster.cli.local import LocalCluster
+from cluster.cli.local import SUPERVISOR_FILE, LocalCluster
 from cluster.cli.local_commands import EXAMPLES
 from cluster.cli.output import Exit
 from tests.cli.terminal import Finished, called, environment, moot, own_ports, patience, until
@@ -233,7 +234,11 @@ def test_all_data_is_there_after_down_and_up(typed: Typed, home: Path) -> None:
     typed("doc", "create", "counter/kept")
     typed("doc", "send", "counter/kept", "add", '{"amount": 42}')
     before = LocalCluster.open(home / ".moot").nodes
-    assert sorted(typed("down", "--json").json["stopped"]) == ["n1", "n2", "n3"]
+    with open(home / ".moot" / SUPERVISOR_FILE, "rb") as supervisor:
+        with pytest.raises(BlockingIOError):
+            fcntl.flock(supervisor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        assert sorted(typed("down", "--json").json["stopped"]) == ["n1", "n2", "n3"]
+        fcntl.flock(supervisor, fcntl.LOCK_EX | fcntl.LOCK_NB)  # the supervisor has ended
     assert typed("status").code == Exit.UNREACHABLE
     assert typed("down", "--json").json["stopped"] == []
     assert typed("up", "--detach", "--json").json["deployed"] == []

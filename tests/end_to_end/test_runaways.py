@@ -6,7 +6,7 @@ import re
 import shlex
 import subprocess
 import sys
-from contextlib import closing
+from contextlib import AsyncExitStack, closing
 from http.client import HTTPConnection
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -18,7 +18,7 @@ from chaos.bench import runaway_document
 from chaos.bench.runaways import CASES, NEIGHBOUR, SETTINGS, SPACE, Case, prepare, run_away
 from chaos.live.processes import PRINCIPAL, LiveCluster, until
 from cluster.cli.local import environment_of_children
-from cluster.cli.local_supervisor import supervised
+from cluster.cli.local_supervisor import start_supervisor, stop_supervisor
 from cluster.errors import BudgetExceeded
 from cluster.ids import DocumentId
 from cluster.overview.history import exported_history
@@ -99,46 +99,67 @@ async def a_frozen_document_is_named_and_thawed(live, tmp_path):
 
 
 async def test_the_cluster_is_whole_again_after_a_call_that_is_stuck_in_c(folder):
-    case, restarted = Case("stick_in_c", "handler"), []
+    case = Case("stick_in_c", "handler")
     async with LiveCluster(folder, shards=1, settings=SETTINGS | {"watchdog_ms": 500}) as live:
         await prepare(live)
-        async with supervised(live.local, restarted.append), live.client() as client:
+        first = {node.pid for node in live.local.nodes}
+        start_supervisor(live.local)
+        async with AsyncExitStack() as stack, live.client() as client:
+            stack.callback(stop_supervisor, live.local)
             await client.create(SPACE, case.key, case._asdict())
             with pytest.raises(BudgetExceeded) as aborted:
                 await client.send(SPACE, case.key, "run", {})
             assert aborted.value.details == {"limit": "crash", "where": line_of("0.5 in range")}
             assert (await client.send(*NEIGHBOUR, "add", {"amount": 1})).value == 1
-            await live.converged(SPACE, case.key, 2)
 
             async def is_healthy():
+                live.local.refresh()  # the supervisor has started the new processes
                 status = await overview_data(places(live))
                 return status["reachable"] and (status["nodes_alive"], status["halted"]) == (3, [])
 
             await until(is_healthy, "the cluster is whole")
-        assert restarted
+            await live.converged(SPACE, case.key, 2)
+        assert {node.pid for node in live.local.nodes} != first
         assert replay(await exported_history(places(live), DocumentId(SPACE, case.key))).chain == "verified"
 
 
-def test_moot_dev_answers_a_runaway_with_the_authors_line(tmp_path):
+DEV_WITHOUT_CHARGES = """
+from cluster.cli import app
+from cluster.node import guard, meter_hook
+meter_hook.switch_off_charges()
+original = guard.Guard
+guard.Guard = lambda time_ms, memory_bytes, stuck_ms: original(time_ms, memory_bytes, 1_000)
+app.main()
+"""
+
+
+def test_moot_dev_names_the_line_of_a_runaway_and_comes_back_after_a_stuck_call(tmp_path):
     (tmp_path / "runaway_document.py").write_text(SOURCE)
-    program = "from cluster.node import meter_hook; from cluster.cli import app; meter_hook.switch_off_charges(); app.main()"
-    command = [sys.executable, "-c", program, "dev", "runaway_document.py", "--port", "0", "--json"]
+    command = [sys.executable, "-c", DEV_WITHOUT_CHARGES, "dev", "runaway_document.py", "--port", "0", "--json"]
     with subprocess.Popen(command, cwd=tmp_path, env=environment_of_children(), stdout=subprocess.PIPE, text=True) as dev:
+
+        def printed(name):
+            return next(line[name] for line in map(json.loads, dev.stdout) if name in line)
+
+        def post(key, **call):
+            with closing(HTTPConnection(urlsplit(url).netloc, timeout=60)) as page:
+                body = json.dumps({"as": "ann", "key": key, **call})
+                page.request("POST", "/api/send", body, {"content-type": "application/json"})
+                return page.getresponse().read().decode()
+
         try:
-            with closing(HTTPConnection(urlsplit(json.loads(dev.stdout.readline())["url"]).netloc, timeout=60)) as page:
+            url = printed("url")
+            assert "position" in post("a", kind="create", parameters={"name": "forget_to_remove", "place": "handler"})
+            answer = post("a", kind="send", channel="run")
+            assert "BUDGET_EXCEEDED" in answer
+            assert line_of("while len(bug.rows") in answer or line_of("pass\n\n\ndef scan_again") in answer
 
-                def post(**call):
-                    page.request(
-                        "POST",
-                        "/api/send",
-                        json.dumps({"as": "ann", "key": "main", **call}),
-                        {"content-type": "application/json"},
-                    )
-                    return page.getresponse().read().decode()
-
-                assert "position" in post(kind="create", parameters={"name": "forget_to_remove", "place": "handler"})
-                answer = post(kind="send", channel="run")
+            assert "position" in post("b", kind="create", parameters={"name": "stick_in_c", "place": "handler"})
+            with pytest.raises(ConnectionError):
+                post("b", kind="send", channel="run")
+            assert printed("stuck") == line_of("0.5 in range")
+            assert printed("url") == url
+            assert "position" in post("b", kind="create", parameters={"name": "stick_in_c", "place": "handler"})
         finally:
             dev.kill()
-    assert "BUDGET_EXCEEDED" in answer
-    assert line_of("while len(bug.rows") in answer or line_of("pass\n\n\ndef scan_again") in answer
+        dev.stdout.read()  # ends when the server has stopped too
