@@ -16,7 +16,7 @@ from typing import Any, Final, TypeVar
 from cluster.documents.meter import METER, charge, charge_copied, charge_visited
 from cluster.documents.state.errors import known_as
 from cluster.documents.state.journal import ADD, REMOVE, REPLACE, Journal
-from cluster.documents.state.node import Node, check_depth, clone, hand_out, stored, stored_plain
+from cluster.documents.state.node import Node, check_depth, clone, hand_out, set_parent, set_slot, stored, stored_plain
 from cluster.documents.state.places import log, place, release, taken
 from cluster.documents.state.types import KeyType, Schema, StateType, expected, kept_for
 
@@ -98,18 +98,22 @@ class Keyed(Node):
             self._order.pop(key, None)
 
     def _delete(self, key: Any, journal: Journal | None) -> None:
-        if isinstance(value := self._items[key], Node):
-            release(value, self, key, journal)
+        value, is_only_here = self._items[key], False
+        if isinstance(value, Node):
+            is_only_here = journal is not None and not journal.shared and value._parent is self and value._slot is key
+            if not is_only_here:
+                release(value, self, key, journal)
         if journal is None:
             del self._items[key]
             self._order = None
             return
         order = self._order or self._sequences()
-        if key.__class__ is not str and key.__class__ is not int:
+        if type(key) is not str and type(key) is not int:
             key = self._moot_present(key)  # if this is undone, 1.0 comes back, and not 1.00
         del self._items[key]
-        sequence = order.pop(key)
-        journal.undo.append((self._undo_delete, key, value, sequence, journal))
+        journal.undo.append((self._undo_delete, key, value, order.pop(key), journal, is_only_here))
+        if is_only_here:  # what `release` comes to, without an undo entry of its own
+            set_parent(value, None)
 
     def _sequences(self) -> dict[Any, int]:
         """A number for each entry that rises in insertion order."""
@@ -118,11 +122,14 @@ class Keyed(Node):
             self._order = {present: sequence for sequence, present in enumerate(self._items)}
         return self._order
 
-    def _undo_delete(self, key: Any, value: Any, sequence: int, journal: Journal) -> None:
+    def _undo_delete(self, key: Any, value: Any, sequence: int, journal: Journal, was_only_here: bool) -> None:
         assert self._order is not None
         self._items[key] = value
         self._order[key] = sequence
         journal.disordered[id(self)] = self
+        if was_only_here and (value._parent is not self or value._slot is not key):
+            set_parent(value, self)
+            set_slot(value, key)
 
     def _restore_order(self) -> None:
         order = self._order
@@ -215,9 +222,8 @@ class Dict(Keyed, MutableMapping[K, V]):
     def put(self, key: K, value: V) -> V:
         """Set a value and return the stored one: for records the live row. An existing key keeps its place."""
         journal = self._writing()
-        key_type, value_type = self._type.key, self._type.value
+        key_type, value_type, items = self._type.key, self._type.value, self._items
         admitted = self._moot_admitted(key_type, key)
-        items = self._items
         present = admitted in items
         old = items[admitted] if present else None
         if value_type.leaf:
@@ -234,7 +240,7 @@ class Dict(Keyed, MutableMapping[K, V]):
             step, plain = key_type.step_of(admitted), new if value_type.plain_is_value else value_type.to_plain(new)
             added = value_type.size(new) + (0 if present else key_type.size(admitted))
             removed = value_type.size(old) if present else 0
-            log(journal, self, added, removed, (REPLACE if present else ADD, (step,), value_type, plain))
+            log(journal, self, added, removed, REPLACE if present else ADD, (step,), value_type, plain)
             if present:
                 journal.undo.append((items.__setitem__, admitted, old))
         if present:
@@ -268,7 +274,7 @@ class Dict(Keyed, MutableMapping[K, V]):
             key_type = self._type.key
             step = key_type.step_of(admitted)
             removed = self._type.value.size(items[admitted]) + key_type.size(admitted)
-            log(journal, self, 0, removed, (REMOVE, (step,), None, None))
+            log(journal, self, 0, removed, REMOVE, (step,), None, None)
         self._delete(admitted, journal)
 
     _MISSING: Any = object()
@@ -281,9 +287,10 @@ class Dict(Keyed, MutableMapping[K, V]):
                 raise KeyError(key)
             return default
         value = self._items[key]
-        popped = clone(value) if METER.semantics < 2 else hand_out(value, self._lifetime)
-        del self[key]
-        return popped
+        if not self._type.value.leaf:
+            value = clone(value) if METER.semantics < 2 else hand_out(value, self._lifetime)
+        self.__delitem__(key)  # faster than the statement
+        return value
 
     def popitem(self) -> tuple[K, V]:
         """Remove and return the newest entry. Raises KeyError when there is none."""
@@ -297,7 +304,7 @@ class Dict(Keyed, MutableMapping[K, V]):
         journal = self._writing()
         if journal is not None:
             journal.charge_for(len(self._items))
-            log(journal, self, 5, self._type.size(self), (REPLACE, (), self._type, {}))
+            log(journal, self, 5, self._type.size(self), REPLACE, (), self._type, {})
         self._reset(journal)
 
     def _locate(self, child: Node, slot: Any) -> str | None:

@@ -19,7 +19,7 @@ from cluster.documents.state.errors import known_as
 from cluster.documents.state.iterables import affordable_list
 from cluster.documents.state.journal import ADD, REMOVE, REPLACE, Journal
 from cluster.documents.state.node import Node, check_depth, clone, hand_out, set_slot, stored, stored_plain
-from cluster.documents.state.places import log, place, release, taken
+from cluster.documents.state.places import log, log_all, place, release, taken
 from cluster.documents.state.types import Schema, StateType, expected, kept_for
 
 MOVE_SHIFT = 6
@@ -182,7 +182,7 @@ class List(Node, MutableSequence[T]):
             place(new, self, at, journal)
         if journal is not None:
             plain = new if item_type.plain_is_value else item_type.to_plain(new)
-            log(journal, self, item_type.size(new), 0, (ADD, (at,), item_type, plain))
+            log(journal, self, item_type.size(new), 0, ADD, (at,), item_type, plain)
             journal.undo.append((items.pop,))
         items.append(new)
         return new  # type: ignore[no-any-return]
@@ -251,7 +251,7 @@ class List(Node, MutableSequence[T]):
             release(old, self, at, journal)
             place(new, self, at, journal)
         if journal is not None:
-            log(journal, self, item_type.size(new), item_type.size(old), (REPLACE, (at,), item_type, item_type.to_plain(new)))
+            log(journal, self, item_type.size(new), item_type.size(old), REPLACE, (at,), item_type, item_type.to_plain(new))
             journal.undo.append((items.__setitem__, at, old))
         items[at] = new
 
@@ -268,7 +268,7 @@ class List(Node, MutableSequence[T]):
         if not item_type.leaf:
             release(old, self, at, journal)
         if journal is not None:
-            log(journal, self, 0, item_type.size(old), (REMOVE, (at,), None, None))
+            log(journal, self, 0, item_type.size(old), REMOVE, (at,), None, None)
             journal.undo.append((items.insert, at, old))
         del items[at]
 
@@ -295,7 +295,7 @@ class List(Node, MutableSequence[T]):
                 at += 1
             if at < stop:
                 writes += [(REMOVE, (at,), None, None)] * (stop - at)
-            log(journal, self, item_type.sizes(new), item_type.sizes(old) if old else 0, *writes)
+            log_all(journal, self, item_type.sizes(new), item_type.sizes(old) if old else 0, writes)
             journal.undo.append((self._undo_splice, start, len(new), old))
         items[start:stop] = new
         return new
@@ -339,7 +339,7 @@ class List(Node, MutableSequence[T]):
             place(value, self, index, journal)
         if journal is not None:
             plain = [item_type.to_plain(value) for value in new]
-            log(journal, self, item_type.sizes(new), item_type.sizes(old), (REPLACE, (), self._type, plain))
+            log(journal, self, item_type.sizes(new), item_type.sizes(old), REPLACE, (), self._type, plain)
             journal.undo.append((self._undo_assign, old))
         self._items = new
 

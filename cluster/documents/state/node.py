@@ -141,7 +141,7 @@ def _refuse_stored(node: Node) -> NoReturn:
 
 
 set_lifetime: Callable[[Node, Lifetime | None], None] = vars(Node)["_lifetime"].__set__
-"""The slot's own setter, because Record intercepts assignments to attributes."""
+"""The slot's own setter, because Record intercepts assignments to attributes. It is much slower than a read."""
 set_parent: Callable[[Node, Node | None], None] = vars(Node)["_parent"].__set__
 set_slot: Callable[[Node, Any], None] = vars(Node)["_slot"].__set__
 
@@ -175,7 +175,7 @@ def clone(value: Any, depth: int = 0) -> Any:
 
 def hand_out(value: Any, lifetime: Lifetime | None) -> Any:
     """Give a value to the author. A node gets the lifetime of the handle through which it was reached."""
-    if lifetime is not None and isinstance(value, Node):
+    if lifetime is not None and isinstance(value, Node) and value._lifetime is not lifetime:
         set_lifetime(value, lifetime)
     return value
 

@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from cluster.documents.meter import METER, charge
 from cluster.documents.state.errors import StaleHandle, StoredTwice
-from cluster.documents.state.journal import Journal, Path, Shared
+from cluster.documents.state.journal import Journal, Path, Shared, Write
 from cluster.documents.state.node import Node, check_depth, set_lifetime, set_parent, set_slot
 
 if TYPE_CHECKING:
@@ -179,31 +179,55 @@ def _top(node: Node) -> Node:
     return node
 
 
-def log(journal: Journal, node: Node, added: int, removed: int, *writes: tuple[int, Path, StateType | None, Any]) -> None:
-    """Log writes below a node. Their paths begin at the node.
+def log(
+    journal: Journal, node: Node, added: int, removed: int, operation: int, path: Path, kind: StateType | None, plain: Any
+) -> None:
+    """Log a write below a node. Its path begins at the node.
 
     added, removed: sizes of the values that come and go. What comes is copied into the log, and paid for.
     """
-    grown = added - removed
-    if added >= _WRITTEN_PER_STEP and METER.semantics >= 2:  # `charge_written`, without its call
-        charge(added >> WRITTEN_SHIFT)
+    if journal.shared:
+        log_all(journal, node, added, removed, [(operation, path, kind, plain)])
+        return
+    if added >= _WRITTEN_PER_STEP:
+        charge_written(added)
+    while (parent := node._parent) is not None:
+        if parent._moot_is_root:
+            journal.size += added - removed
+            journal.log.append((operation, (node._slot,) + path, kind, plain))  # noqa: RUF005 - faster
+            return
+        path = (parent._locate(node, node._slot),) + path  # type: ignore[assignment]  # noqa: RUF005
+        node = parent
+    if METER.semantics < 2:
+        raise StaleHandle("the value is no longer in the document")
+
+
+def log_all(journal: Journal, node: Node, added: int, removed: int, writes: list[Write]) -> None:
+    """Log any number of writes below a node, at each of its places. See `log`."""
+    if added >= _WRITTEN_PER_STEP:
+        charge_written(added)
     if journal.shared:
         paths = _paths(node, journal)
         charge(len(paths) * (len(writes) + (added >> WRITTEN_SHIFT)))
-        for path in paths:
-            journal.size += grown
-            journal.log += [(operation, path + below, kind, plain) for operation, below, kind, plain in writes]
-        return
-    steps: Any = ()
-    while (parent := node._parent) is not None:
-        steps = (node._slot if parent._moot_is_root else parent._locate(node, node._slot),) + steps  # noqa: RUF005 - faster
-        node = parent
-    if node._moot_is_root:
-        journal.size += grown
+    else:
+        paths = _only_path(node)
+    for path in paths:
+        journal.size += added - removed
         for operation, below, kind, plain in writes:
-            journal.log.append((operation, steps + below, kind, plain))
-    elif METER.semantics < 2:
+            journal.log.append((operation, path + below, kind, plain))
+
+
+def _only_path(node: Node) -> list[Path]:
+    """`_paths` while no value is shared. It costs no steps."""
+    path: Any = ()
+    while (parent := node._parent) is not None:
+        if parent._moot_is_root:
+            return [(node._slot,) + path]  # noqa: RUF005
+        path = (parent._locate(node, node._slot),) + path  # noqa: RUF005
+        node = parent
+    if METER.semantics < 2:
         raise StaleHandle("the value is no longer in the document")
+    return []
 
 
 def _paths(node: Node, journal: Journal) -> list[Path]:

@@ -86,7 +86,13 @@ class Record(Node):
 
     def _moot_replace(self, /, **changes: Any) -> Any:
         """dataclasses.replace."""
-        return type(self)(**{name: clone(getattr(self, name)) for name in self._declared if name not in changes}, **changes)
+        kind = type(self)
+        record_type = kind._record_type
+        if record_type is not None and record_type.is_simple and kind.__init__ is Record.__init__:
+            fields = record_type.fields
+            if not changes or changes.keys() <= fields.keys():  # a call by position is much faster
+                return kind(*[changes[name] if name in changes else getattr(self, name) for name in fields])
+        return kind(**{name: clone(getattr(self, name)) for name in self._declared if name not in changes}, **changes)
 
     def __setattr__(self, name: str, value: Any) -> None:
         record_type = type(self)._record_type or record_type_of(type(self))
@@ -213,7 +219,7 @@ def write_field(record: Record, name: str, field_type: StateType, new: Any, jour
         place(new, record, name, journal)
     size = field_type.size(new)
     plain = new if field_type.plain_is_value else field_type.to_plain(new)
-    log(journal, record, size, size if field_type.fixed_size else field_type.size(old), (REPLACE, (name,), field_type, plain))
+    log(journal, record, size, size if field_type.fixed_size else field_type.size(old), REPLACE, (name,), field_type, plain)
     journal.undo.append((values.__setitem__, name, old))
     values[name] = new
     for table, slot in tables:

@@ -127,8 +127,8 @@ class StateRoot(Node):
         journal = self._journal
         if journal.reads is not None:
             journal.reads.add(name)
-        if isinstance(value, Node):
-            set_lifetime(value, journal.lifetime or journal.handles())
+        if isinstance(value, Node) and value._lifetime is not (lifetime := journal.lifetime or journal.handles()):
+            set_lifetime(value, lifetime)
         return value
 
     def set(self, name: str, value: Any) -> None:

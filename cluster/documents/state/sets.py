@@ -81,8 +81,8 @@ class OrderedSet(Keyed, MutableSet[T], Generic[T]):
         if journal is not None:
             assert self._type is not None
             item_type = self._type.item
-            write = (ADD, (len(self._items),), item_type, item_type.to_plain(admitted))
-            log(journal, self, item_type.size(admitted), 0, write)
+            plain = item_type.to_plain(admitted)
+            log(journal, self, item_type.size(admitted), 0, ADD, (len(self._items),), item_type, plain)
         self._insert(admitted, None, journal)
 
     def discard(self, value: T) -> None:
@@ -95,7 +95,7 @@ class OrderedSet(Keyed, MutableSet[T], Generic[T]):
             assert self._type is not None
             journal.charge_for(len(self._items))
             at, held = next((at, present) for at, present in enumerate(self._items) if present == admitted)
-            log(journal, self, 0, self._type.item.size(held), (REMOVE, (at,), None, None))
+            log(journal, self, 0, self._type.item.size(held), REMOVE, (at,), None, None)
         self._delete(admitted, journal)
 
     def pop(self) -> T:
@@ -113,7 +113,7 @@ class OrderedSet(Keyed, MutableSet[T], Generic[T]):
         if journal is not None:
             assert self._type is not None
             journal.charge_for(len(self._items))
-            log(journal, self, 5, self._type.size(self), (REPLACE, (), self._type, []))
+            log(journal, self, 5, self._type.size(self), REPLACE, (), self._type, [])
         self._reset(journal)
 
     def update(self, *others: Iterable[T]) -> None:

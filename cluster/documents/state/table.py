@@ -16,7 +16,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterable, Iterator
 from itertools import islice
-from typing import Any, Final, Generic, TypeVar, overload
+from typing import Any, Final, Generic, NoReturn, TypeVar, overload
 
 from cluster.documents.meter import (
     ITEMS_PER_STEP,
@@ -93,10 +93,6 @@ class Table(Keyed, Generic[R]):
         for key, row in items.items():
             place(row, self, key)
 
-    def __getattr__(self, name: str) -> Any:
-        instead = f": {INSTEAD[name]}" if name in INSTEAD and METER.semantics >= 2 else ""
-        raise AttributeError(f"'Table' object has no attribute {name!r}{instead}")
-
     # reading
 
     def __iter__(self) -> Iterator[R]:
@@ -125,7 +121,9 @@ class Table(Keyed, Generic[R]):
         row = self._items.get(name)
         if row is None and (row := self._moot_named(name)[1]) is None:
             raise KeyError(name)
-        return hand_out(row, self._lifetime)  # type: ignore[no-any-return]
+        if (lifetime := self._lifetime) is not None and row._lifetime is not lifetime:  # `hand_out`, without its call
+            set_lifetime(row, lifetime)
+        return row  # type: ignore[no-any-return]
 
     def get(self, name: Any, default: R | None = None) -> R | None:
         """The row of this name, or the default."""
@@ -327,17 +325,19 @@ class Table(Keyed, Generic[R]):
                 return present  # type: ignore[no-any-return]
             self.remove(present)  # the row comes from another place of the state, and is to be one object
         is_loose = row_type.is_simple and row._parent is None and METER.semantics >= 2
-        if is_loose and journal is not None and row._lifetime in (None, journal.lifetime):
+        if is_loose and journal is not None and ((lifetime := row._lifetime) is None or lifetime is journal.lifetime):
             new: Any = row  # what `taken` and `place` come to for such a row
             set_parent(row, self)
-            set_slot(row, name)
-            set_lifetime(row, journal.lifetime or journal.handles())
+            if row._slot is not name:
+                set_slot(row, name)
+            if lifetime is None:
+                set_lifetime(row, journal.lifetime or journal.handles())
         else:
             new = taken(row_type, row, self)
             place(new, self, name, journal)
         if journal is not None:
-            write = (ADD, (table_type.name_type.step_of(name),), row_type, row_type.to_plain(new))
-            log(journal, self, row_type.size(new) + 9, 0, write)
+            step, plain = table_type.name_type.step_of(name), row_type.to_plain(new)
+            log(journal, self, row_type.size(new) + 9, 0, ADD, (step,), row_type, plain)
         self._insert(name, new, journal)
         if self._indexes is not None and self._indexes.by_field:
             self._indexes.insert(name, new, journal)
@@ -400,7 +400,7 @@ class Table(Keyed, Generic[R]):
             raise KeyError(slot)
         if journal is not None:
             step = self._type.name_type.step_of(name)
-            log(journal, self, 0, self._type.row.size(present) + 9, (REMOVE, (step,), None, None))
+            log(journal, self, 0, self._type.row.size(present) + 9, REMOVE, (step,), None, None)
         self._delete(name, journal)
         if self._indexes is not None and self._indexes.by_field:
             self._indexes.delete(name, present, journal)
@@ -432,7 +432,7 @@ class Table(Keyed, Generic[R]):
             check_newer()
             if name not in self:
                 return default
-        row = self[name]
+        row = self.__getitem__(name)  # faster than a subscript
         popped = clone(row) if METER.semantics < 2 else row
         self.remove(row)
         return popped
@@ -442,7 +442,7 @@ class Table(Keyed, Generic[R]):
         journal = self._writing()
         if journal is not None:
             journal.charge_for(len(self._items))
-            log(journal, self, 5, self._type.size(self), (REPLACE, (), self._type, {}))
+            log(journal, self, 5, self._type.size(self), REPLACE, (), self._type, {})
         self._reset(journal)
 
     def _reset(self, journal: Journal | None) -> None:
@@ -477,6 +477,26 @@ class Table(Keyed, Generic[R]):
         if row is not None and self._key_field is not None and METER.semantics >= 2:
             name = row.__dict__[self._key_field]  # the key may be given as an equal value, as a Principal by its text
         return (None, None) if row is None else (name, row)
+
+
+class _Lacking:
+    """A method of `INSTEAD`: reading it raises AttributeError. A `__getattr__` would slow down every attribute of a table."""
+
+    __slots__ = ("_name",)
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+
+    def __get__(self, table: Table[Any] | None, owner: type) -> NoReturn:
+        name = self._name
+        if table is None:
+            raise AttributeError(f"type object 'Table' has no attribute {name!r}", name=name, obj=owner)
+        instead = f": {INSTEAD[name]}" if METER.semantics >= 2 else ""
+        raise AttributeError(f"'Table' object has no attribute {name!r}{instead}", name=name, obj=table)
+
+
+for _name in INSTEAD:
+    setattr(Table, _name, _Lacking(_name))
 
 
 def _write_below_free(row: Record, name: str, field_type: StateType, new: Any) -> None:

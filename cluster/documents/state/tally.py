@@ -53,7 +53,7 @@ class Tally(Node):
         if new == old:
             return new
         if journal is not None:
-            log(journal, self, 0, 0, (REPLACE, (), TALLY, new))
+            log(journal, self, 0, 0, REPLACE, (), TALLY, new)
             if id(self) not in journal.saved:
                 journal.saved.add(id(self))
                 journal.undo.append((self._put, old))

@@ -212,7 +212,7 @@ class Text(Node):
         retained, floor = self._retained, self._floor
         room = journal.splices_retained_max - len(retained)
         grown = inserted - delete + SPLICE_SIZE * (1 if room > 0 else room)
-        log(journal, self, grown, 0, (SPLICE, (), None, (at, delete, insert)))  # first, because it may raise
+        log(journal, self, grown, 0, SPLICE, (), None, (at, delete, insert))  # first, because it may raise
         is_saved = id(self) in journal.saved or (len(journal.undo) >= SAVED_AFTER and self._moot_save(journal))
         deleted = self._replace(at, delete, insert)
         retained.append((journal.index, at, delete, inserted))
