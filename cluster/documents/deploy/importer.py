@@ -148,6 +148,12 @@ class BundleModules:
                 if f"{name}.{part}" in self._sources and not hasattr(found, part):
                     setattr(found, part, self.module(f"{name}.{part}"))
             return found if fromlist else self.module(name.partition(".")[0])
+        allowed = self._allowed(name)
+        if not fromlist and self._semantics >= 4:  # `import a.b` binds `a`; older code gets `a.b` under that name
+            return self._allowed(name.partition(".")[0])
+        return allowed
+
+    def _allowed(self, name: str) -> ModuleType:
         allowed = allowed_modules.module(name, self._semantics)
         if allowed is None:
             raise ImportError(f"{name} is not available to documents")
