@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import enum
 import re
+from collections.abc import Callable
 from typing import ClassVar, Final
 
 
@@ -50,12 +51,14 @@ class ClusterError(Exception):
     reason: ClassVar[str] = "INTERNAL"
     retryable: ClassVar[bool] = False
     applied: Applied = Applied.NO
+    _moot_text_of: ClassVar[Callable[[object], str]] = str  # the sandbox replaces it for errors that documents can make
 
     def __init__(self, message: str = "", *, retry_after_ms: int = 0, **details: object) -> None:
         super().__init__(message or (type(self).__doc__ or self.reason).partition("\n")[0])
-        self.message = str(self.args[0])
+        text_of = type(self)._moot_text_of
+        self.message = text_of(self.args[0])
         self.retry_after_ms = retry_after_ms
-        self.details = {name: str(value) for name, value in details.items()}
+        self.details = {name: text_of(value) for name, value in details.items()}
 
     def __init_subclass__(cls, **kwargs: object) -> None:
         super().__init_subclass__(**kwargs)

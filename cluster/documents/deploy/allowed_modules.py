@@ -44,7 +44,7 @@ from cluster.documents.sandbox.format_1 import named_as_in_format_1
 from cluster.documents.sandbox.formatting import escape_html, quote
 from cluster.documents.sandbox.tables_in_text import CSV, IO
 from cluster.documents.sandbox.text_wrapping import TEXTWRAP
-from cluster.documents.sandbox.type_makers import TYPING_COLLECTIONS
+from cluster.documents.sandbox.type_makers import TYPING_COLLECTIONS, TypedDict
 from cluster.documents.state import Blob, Event, OrderedSet, Record, Refused, StaleEdit, Table, Tally, Text, latest
 from cluster.errors import InvalidName
 from cluster.ids import Principal
@@ -200,7 +200,7 @@ def _build(semantics: int) -> dict[str, ModuleType]:
     if "operator" in built and semantics >= PORTABLE_SINCE:
         built["operator"].__dict__.update(standard_library.PORTABLE_OPERATOR)
     if semantics >= 4:
-        built["typing"].__dict__.update(TYPING_COLLECTIONS)
+        built["typing"].__dict__.update(TYPING_COLLECTIONS, TypedDict=TypedDict)
         built["functools"].__dict__["total_ordering"] = standard_library.total_ordering
     built["collections"].__dict__["abc"] = built["collections.abc"]
     if "urllib.parse" in built:

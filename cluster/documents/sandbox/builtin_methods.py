@@ -36,13 +36,15 @@ from cluster.documents.sandbox.instrument import AMBIENT_METHODS, IMPORTING_METH
 from cluster.documents.sandbox.iteration import charge_copy, list_of
 from cluster.documents.sandbox.messages import arguments_of
 from cluster.documents.sandbox.operators import bounded, contains
-from cluster.documents.state import Dict, Record, Text
+from cluster.documents.state import Dict, OrderedSet, Record, Table, Text
 from cluster.documents.state.iterables import metered
 from cluster.documents.state.node import Node
 
 _Guard = Callable[..., Any]
 _LETTERS = unicodedata.ucd_3_2_0
 _UNKNOWN: Final = "\ufffd"
+_ENTRIES_FREE: Final = 128
+"""Entries that `str.maketrans` makes for the steps of its call."""
 
 
 def guarded_method(value: Any, name: str) -> Any:
@@ -64,6 +66,8 @@ def guarded_method(value: Any, name: str) -> Any:
         if name == "fromhex" and kind is bytes and METER.semantics >= PORTABLE_SINCE:
             return _uncharged_fromhex
         return getattr(value, name)
+    if name in _LOOKUP_METHODS and (kind in _KEYED_TYPES or value is Table or value is OrderedSet) and METER.semantics >= 4:
+        return _of_keyed(value, name)
     if kind is range and name == "index" and METER.semantics >= PORTABLE_SINCE:
         return MethodType(search, value.index)
     if name == "__name__":
@@ -97,6 +101,29 @@ def guarded_method(value: Any, name: str) -> Any:
 def _hashing(method: _Guard) -> _Guard:
     """A method of the state that charges for the hash of its first argument."""
     return lambda *items, **named: method(*map(charge_hash, items[:1]), *items[1:], **named)
+
+
+def keyed_method(value: Any, name: str) -> Any:
+    """`value.name` in a call such as `value.get(a, b)`, whose first argument is charged for in place.
+
+    If the value is a class, as in `Mapping.get(scores, key)`, the key is the second argument. Of the classes without a
+    metaclass, only Table does not charge for it itself.
+    """
+    if type(value) in _ALIAS_TYPES or value is Table or (isinstance(value, type) and type(value) is not type):
+        return guarded_method(value, name)
+    return getattr(value, name)
+
+
+def _of_keyed(value: Any, name: str) -> _Guard:
+    """A method of a Table, Dict or OrderedSet, or of its class, that charges for the hash of each key that it looks up."""
+    method, place = getattr(value, name), 1 if isinstance(value, type) else 0
+
+    def hashing(*items: Any, **named: Any) -> Any:
+        for key in named.values() if name in _QUERIES or len(items) <= place else (items[place],):
+            charge_hash(key)
+        return method(*items, **named)
+
+    return hashing
 
 
 def _guarded_since_4(value: Any, name: str) -> Any:
@@ -175,6 +202,9 @@ def guarded_method_of_format_1(value: Any, name: str) -> Any:
 
 
 _HASHING_METHODS: Final = frozenset({"get", "setdefault", "pop", "add", "discard", "remove", "index", "count"})
+_QUERIES: Final = frozenset({"where", "find", "count", "order_by"})
+_LOOKUP_METHODS: Final = _HASHING_METHODS | _QUERIES
+_KEYED_TYPES: Final = frozenset({Table, Dict, OrderedSet})
 _CLASS_METHOD_NAMES: Final = frozenset({"fromkeys", "from_bytes", "fromhex", "maketrans"})
 _NAMES_SINCE_4: Final = METHODS_SINCE_4 | _CLASS_METHOD_NAMES | {"index", "count", "_replace"}
 _ALIAS_TYPES: Final = frozenset({GenericAlias, ChargingAlias, type(typing.List), type(typing.List[int]), type(typing.Tuple)})  # noqa: UP006
@@ -274,7 +304,10 @@ def _entries(table: Any, letters: Iterable[str]) -> dict[int, Any]:
 
 def _maketrans(native: Callable[..., Any]) -> _Guard:
     def guarded(*given: Any) -> Any:
-        charge(1 + sum(len(each) for each in given) // COMPARED_PER_STEP)
+        sizes = tuple(len(each) for each in given)
+        charge(1 + sum(sizes) // COMPARED_PER_STEP)
+        if native is str.maketrans and METER.semantics >= 4:  # older code pays for reading the arguments, but not for the table
+            charge_items(max(sum(sizes[::2]) - _ENTRIES_FREE, 0))
         given = tuple(each._items if isinstance(each, Dict) and each._type.flat else each for each in given)
         plain = (each if each.__class__ is dict or not isinstance(each, dict | Dict) else dict(each.items()) for each in given)
         return native(*plain)

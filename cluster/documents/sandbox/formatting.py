@@ -33,6 +33,7 @@ from cluster.documents.sandbox.moments import strftime
 from cluster.documents.sandbox.ordered_sets import FrozenSet
 from cluster.documents.state import Dict, List, OrderedSet, Record, Refused, Table, Tally, Text
 from cluster.documents.state.errors import text_of_refusal
+from cluster.errors import InvalidName
 from cluster.ids import Position, Principal
 from cluster.other_name import PACKAGE
 
@@ -60,6 +61,14 @@ def text_of(value: object) -> str:
         charge(4)
         return str(value)
     return _charged(_text_of(value))
+
+
+def _text_in_error(value: object) -> str:
+    """The text that `InvalidName(value)` keeps. Code before format 4 gets it for nothing."""
+    return text_of(value) if METER.runs and METER.semantics >= 4 else str(value)
+
+
+InvalidName._moot_text_of = _text_in_error
 
 
 def repr_of(value: object, /) -> str:

@@ -14,14 +14,17 @@ from collections.abc import Iterable, Iterator, Mapping
 from types import SimpleNamespace
 from typing import Any, Final
 
-from cluster.documents.meter import ITEMS_PER_STEP, charge, charge_items, enter_call, leave_call
+from cluster.documents.meter import ITEMS_PER_STEP, METER, charge, charge_items, enter_call, leave_call
 from cluster.documents.sandbox.builtin_methods import guarded_method
 from cluster.documents.sandbox.costs import charge_traversal
 from cluster.documents.sandbox.formatting import text_of
 from cluster.documents.sandbox.iteration import list_of
+from cluster.documents.state.iterables import affordable_list
 
 FIELD_CHARACTERS_MAX: Final = 131_072
 """Of a field that is read, as in Python unless a process says otherwise."""
+BUFFER_STEPS: Final = 32
+"""Steps for the buffer of 128 KiB that Python allocates for the first row of a writer."""
 
 _DIALECTS: Final[dict[str, dict[str, Any]]] = {
     "excel": {},
@@ -106,7 +109,7 @@ class DictReader(csv.DictReader):  # type: ignore[type-arg]  # Python 3.11 does 
 class Writer:
     """csv.writer."""
 
-    __slots__ = ("_end", "_native", "_write", "_written")
+    __slots__ = ("_end", "_moot_has_buffer", "_native", "_write", "_written")
 
     def __init__(self, csvfile: Any, /, dialect: str = "excel", **options: Any) -> None:
         chosen = _options(dialect, options)
@@ -114,6 +117,7 @@ class Writer:
         chosen.pop("skipinitialspace", None)  # only some versions of Python quote spaces because of it
         self._write = guarded_method(csvfile, "write")
         self._written: list[str] = []
+        self._moot_has_buffer = False
         # Which fields are quoted depends on the end of the line, in some versions of Python: it is always the same here.
         self._native = csv.writer(SimpleNamespace(write=self._written.append), lineterminator=_LINE_END, **chosen)
 
@@ -122,6 +126,9 @@ class Writer:
         texts = ["" if item is None else text_of(item) for item in list_of(row)]
         charge(1 + len(texts) + sum(map(len, texts)) // 2)
         charge_items(len(self._end))
+        if not self._moot_has_buffer and METER.semantics >= 4:
+            charge(BUFFER_STEPS)
+            self._moot_has_buffer = True
         self._native.writerow(texts)
         return self._write(self._written.pop().removesuffix(_LINE_END) + self._end)
 
@@ -156,7 +163,7 @@ class DictWriter:
 
     def writerow(self, rowdict: Mapping[Any, Any]) -> Any:
         """Write one row."""
-        charge_traversal([*self.fieldnames, *rowdict])  # they are hashed for each row
+        charge_traversal([*self.fieldnames, *affordable_list(rowdict)])  # they are hashed for each row
         if self.extrasaction.lower() == "raise":
             known = frozenset(self.fieldnames)
             unknown = [repr(name) for name in rowdict if name not in known]

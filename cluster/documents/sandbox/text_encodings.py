@@ -11,7 +11,7 @@ import encodings
 from functools import lru_cache
 from typing import Final
 
-from cluster.documents.meter import charge, charge_items
+from cluster.documents.meter import METER, charge, charge_items, charge_visited
 
 _SPELLINGS: Final = {
     "utf-8": "utf_8 utf8 u8 utf cp65001",
@@ -85,6 +85,10 @@ def _encoded(value: str, name: str, encoding: str, errors: str) -> bytes:
 
 def _known(encoding: str, errors: str) -> str:
     """The name of the encoding. Raises LookupError, as Python does for those that it does not have."""
+    if METER.semantics >= 4:
+        if not isinstance(encoding, str) or not isinstance(errors, str):
+            raise TypeError("an encoding and its error handler are named by a str")
+        charge_visited((len(encoding) + len(errors)) // _NAME_CHARACTERS_MAX)  # an error quotes them
     name = encoding_of(encoding)
     if name is None:
         raise LookupError(f"unknown encoding: {encoding}")

@@ -9,7 +9,7 @@ import enum
 import typing
 from collections.abc import Iterator, Sized
 from types import GenericAlias
-from typing import Any, Final
+from typing import Any, Final, NoReturn
 
 from cluster.documents.meter import METER, charge
 from cluster.documents.sandbox.author_types import GUARDS_BY_TYPE, ChargingAlias
@@ -22,7 +22,38 @@ MEMBER_STEPS: Final = 32
 CHARACTER_STEPS: Final = 8
 """Steps for making a type, for each of its members, and for each character of a text that names members."""
 
-_MAKERS: Final = frozenset(id(getattr(enum, name, None) or getattr(typing, name)) for name in TYPE_MAKERS)
+
+class _TypedDictMeta(type):
+    """The metaclass of `TypedDict`. With that of Python, calling the class would call `dict` itself, which does not charge."""
+
+    def __new__(cls, name: str, bases: tuple[type, ...], members: dict[str, Any], total: bool = True) -> _TypedDictMeta:
+        if bases != (dict,) and not all(isinstance(base, cls) or base is typing.Generic for base in bases):
+            raise TypeError("a TypedDict derives only from other TypedDicts and from Generic")
+        return super().__new__(cls, name, bases, members)
+
+    def __call__(cls, /, *arguments: Any, **named: Any) -> Any:
+        if cls is TypedDict:
+            return _typed_dict(*arguments, **named)
+        return GUARDS_BY_TYPE[dict](*arguments, **named) if arguments else named
+
+    def __subclasscheck__(cls, other: object) -> NoReturn:
+        raise TypeError("TypedDict does not support instance and class checks")
+
+    __instancecheck__ = __subclasscheck__
+
+
+TypedDict: Final = _TypedDictMeta("TypedDict", (dict,), {"__module__": "typing"})
+"""typing.TypedDict. Moot never reads the keys that such a class declares."""
+
+
+def _typed_dict(typename: str, fields: Any, /, *, total: bool = True) -> type:
+    """`TypedDict("Shape", {"sides": int})`."""
+    return _TypedDictMeta(typename, (TypedDict,), {"__annotations__": GUARDS_BY_TYPE[dict](fields), "__module__": "typing"})
+
+
+_MAKERS: Final = frozenset(
+    map(id, [TypedDict, *(getattr(enum, name, None) or getattr(typing, name) for name in TYPE_MAKERS - {"TypedDict"})])
+)
 
 
 def type_maker(function: Any) -> Any:

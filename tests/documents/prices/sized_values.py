@@ -232,16 +232,20 @@ ONCE_UNCHARGED = [
     ("match a:\n        case [_, *rest]: pass", "self.records"),
     *[("return '%d' % a", "Decimal(3)"), ("return pow(a, 3, 3)", "Decimal(3)")],
     *[("return ctx.random.bytes(a)", "n"), ("return ctx.random.choices('a', k=a)", "n")],
+    *[("return Shape(a)", "dict.fromkeys(range(n), 1)"), ("return InvalidName(a)", "self.rows")],
+    *[("return InvalidName(name=a)", "self.rows"), ("return collections.abc.MutableSequence.clear(a)", "self.numbers")],
+    ("return csv.DictWriter(io.StringIO(), 'ab').writerow(a)", "range(n)"),
+    *[
+        (f"return {each}", "tuple(spies(n))")
+        for each in (
+            *["self.rows.where(group=a)", "self.rows.find(group=a)", "self.rows.count(group=a)", "self.rows.get(name=a)"],
+            *["self.rows.order_by('key', group=a)", "Table.find(self.rows, group=a)", "OrderedSet.add(OrderedSet(), a)"],
+            *["collections.abc.Mapping.get({}, a)", "typing.Dict.get({}, a)", "Shape.get({}, a)", "'a'.encode(a)"],
+        )
+    ],
+    ("return Table.get(a, b)", "self.rows", "tuple(spies(n))"),
 ]
 """Calls that formats before 4 charge too little for, as a statement and its operands. They are in every sample."""
 
-UNPRICED = {
-    r"^return Shape\(": "the class of a TypedDict is `dict` itself when it is called, and copies its argument",
-    r"^return InvalidName\(": "it makes a text of its argument, and only Moot has a reason to call it",
-    r"\.write(row|rows|header)\(.* with csv\..*: 13\d{4} bytes": "the first row of a writer allocates a buffer of 128 KiB",
-    r"abc\.Mutable\w+\.clear\(": "it removes items one by one, and each was paid for when it was added",
-    r"(rows\.\w+\(\w+=a|return (Table|OrderedSet|collections\.abc\.\w*Mapping)\.|bytes\(|code\().*(frozenset|tuple\(spies)": (
-        "it hashes a large key: in a query, as the name of an encoding, or in a method that is called through its class"
-    ),
-}
-"""Patterns of the calls that do more work than they are charged for, and why. The node's guard bounds them."""
+PLANTED = {"bytes": ("return copy_for_free(a)", "set(range(n))"), "lines": ("return hash_for_free(a)", "tuple(spies(n))")}
+"""By the count that must find it: a call of a function that only this test has, and that charges nothing."""

@@ -51,6 +51,7 @@ from tests.documents.prices.sized_values import (
     HUGE,
     NEVER_SUCCEEDS,
     ONCE_UNCHARGED,
+    PLANTED,
     RECEIVERS,
     RECIPES,
     SIZED,
@@ -123,6 +124,7 @@ class Lab:
         self._channel = stage.program.declaration.channels["go"]
         self._names = self._channel.function.__globals__
         self._names |= {"spies": lambda count: [Spy(number) for number in range(count)]}
+        self._names |= {"copy_for_free": list, "hash_for_free": hash}
         self._execute(DECLARATIONS)
         self.function = functools.cache(self._function)
         for size in (SMALL, MEDIUM, LARGE):
@@ -353,7 +355,7 @@ def operations(lab, pattern):
             if lab.tried(statement, operands) is not TypeError:
                 yield from scaled(statement, operands, place)
 
-    for statement, *operands in ONCE_UNCHARGED:
+    for statement, *operands in [*ONCE_UNCHARGED, *PLANTED.values()]:
         if re.search(pattern, statement):
             yield statement, True, [call for at in range(len(operands)) for call in scaled(statement, tuple(operands), at)]
     for name, written, receivers in callables(lab):

@@ -3,6 +3,7 @@
 import pytest
 
 from cluster.documents.runtime import Code
+from cluster.documents.sandbox.tables_in_text import BUFFER_STEPS
 from tests.documents.state.test_loaded_or_not import after_first, code_of, run
 
 FIELDS = """rows: Table[Row] = field.public(key="key")
@@ -11,16 +12,23 @@ FIELDS = """rows: Table[Row] = field.public(key="key")
     body: Text = field.public("abc")"""
 FILL = "for key in range(400): self.rows.put(Row(str(key))); self.scores = dict.fromkeys(range(400), 1)"
 CLASSES = """
-import enum, functools, typing
+import csv, enum, functools, io, typing
 from collections.abc import Sized
+from typing import TypedDict
+from cluster import InvalidName
 
 Numbers = list[int]
+LONG_KEY = (1,) * 400
+TABLE = dict.fromkeys(range(880))
 
 class Plain:
     size: int = 0
 
     def __lt__(self, other):
         return False
+
+class Shape(TypedDict, total=False):
+    sides: int
 
 def helper(self, ctx):
     pass
@@ -41,6 +49,10 @@ def second(statements, format):
         "Numbers(range(800))",
         "[][:] = range(800)",
         "enum.Enum('Suit', 'HEART')",
+        "Shape(self.scores)",
+        "InvalidName(self.scores)",
+        "self.rows.get(name=LONG_KEY)",
+        "str.maketrans(TABLE)",
     ],
 )
 def test_only_new_code_pays_for_an_operation_that_was_free(statement):
@@ -59,6 +71,10 @@ def test_only_new_code_pays_for_an_operation_that_was_free(statement):
         "399 in (key for key in range(400))",
         "local = [1] * 400; local[:] = local[::-1]",
         "self.scores = dict.fromkeys(range(300), 2)",
+        "for key in range(20): Shape(sides=key)",
+        "for key in range(20): self.scores.get(key, key)",
+        "for key in range(20): str.maketrans('', '', '.,' * 50)",
+        "self.rows.where(state='new') and self.scores.clear()",
     ],
 )
 def test_an_operation_that_had_a_price_keeps_it(statement):
@@ -89,6 +105,55 @@ def test_a_runaway_over_the_state_uses_up_the_budget(statement):
 def test_a_handler_cannot_change_a_class_or_function(statement):
     assert "changes what all documents share" in second(statement, 4).error
     assert second(statement, 3).code is Code.OK
+
+
+def test_only_new_code_pays_for_the_buffer_of_a_csv_writer_and_only_once():
+    rows = "writer = csv.writer(io.StringIO()); writer.writerow('ab'); writer.writerow('cd')"
+    assert second(rows, 4).steps - second(rows, 3).steps == BUFFER_STEPS
+
+
+@pytest.mark.parametrize("format", [3, 4])
+def test_the_typed_dict_that_charges_behaves_like_that_of_python(format):
+    classes = """
+from typing import Generic, TypedDict, TypeVar
+
+T = TypeVar("T")
+
+class Shape(TypedDict):
+    sides: int
+
+class Tagged(Shape, Generic[T], total=False):
+    tag: T
+
+Point = TypedDict("Point", {"x": int}, total=False)
+
+def is_checked(kind):
+    try:
+        return isinstance({}, kind)
+    except TypeError:
+        return None
+"""
+    made = "Shape(sides=3), Tagged[str]({'sides': 4}, tag='a'), Point([('x', 1)]), Point.__name__, is_checked(Tagged)"
+    outcome = run(after_first(code_of(FIELDS, "pass", f"return repr(({made}))", classes, format)), "second")
+    assert outcome.answer == b"\"({'sides': 3}, {'sides': 4, 'tag': 'a'}, {'x': 1}, 'Point', None)\"", outcome.error
+
+
+@pytest.mark.parametrize(
+    ("statement", "use", "before"),
+    [
+        ("import collections.abc", "isinstance([], collections.abc.Sized) and collections.Counter('a')", Code.FAILED),
+        ("import urllib.parse", "urllib.parse.quote(' ')", Code.FAILED),
+        ("from collections.abc import Sized", "isinstance([], Sized)", Code.OK),
+    ],
+)
+def test_importing_a_module_of_a_package_binds_the_package(statement, use, before):
+    for format, code in ((3, before), (4, Code.OK)):
+        assert run(after_first(code_of(FIELDS, "pass", f"assert {use}; return ''", statement, format)), "second").code is code
+
+
+def test_a_module_of_a_package_can_be_imported_under_another_name():
+    code = code_of(FIELDS, "pass", "return parse.quote(' ')", "import urllib.parse as parse", 4)
+    assert run(after_first(code), "second").answer == b'"%20"'
 
 
 def test_a_handler_cannot_change_a_text_behind_the_journal():

@@ -3,13 +3,12 @@
 CI runs each recipe and a sample of the other calls. Set ALL_SEEDS=1 to run all of them, which takes some minutes.
 """
 
-import re
 import subprocess
 import sys
 
 import pytest
 
-from tests.documents.prices.sized_values import UNPRICED
+from tests.documents.prices.sized_values import PLANTED
 from tests.pythons import ROOT
 
 pytestmark = pytest.mark.slow
@@ -27,6 +26,7 @@ def surveyed(*arguments):
 def test_every_name_has_a_recipe_and_is_charged_for_its_work():
     findings, names = surveyed()
     assert names > 900
-    assert [(name, text) for name, text in findings if not re.search("|".join(UNPRICED), text)] == []
-    for unit in ("lines", "bytes"):
-        assert any(f" {unit} for " in text for _, text in findings), f"the count of {unit} finds the calls of UNPRICED"
+    planted = {statement: unit for unit, (statement, _) in PLANTED.items()}
+    assert [(name, text) for name, text in findings if name not in planted] == []
+    for statement, unit in planted.items():
+        assert any(name == statement and f" {unit} for " in text for name, text in findings), f"{unit} are not counted"

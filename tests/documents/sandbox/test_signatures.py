@@ -172,7 +172,7 @@ CONTAINERS = [(List, list), (Dict, dict), (PlainSet, set), (FrozenSet, frozenset
 CLASSES = [
     (ours, getattr(importlib.import_module(module), name))
     for module, held in NAMES.items()
-    if module not in ("cluster", "__future__")
+    if module not in ("cluster", "moot", "__future__")
     for name, ours in held.items()
     if isinstance(ours, type) and ours.__module__.startswith("cluster.")
 ]
