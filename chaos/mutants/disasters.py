@@ -27,6 +27,7 @@ from cluster.raft.lineage import Lineage
 from cluster.restore import consistency, past
 from cluster.restore.cut import Cut
 from cluster.restore.survivors import ArchiveSource
+from cluster.shard.apply import heals
 from cluster.shard.apply.applier import Applier
 from cluster.shard.archived import LogHold
 from cluster.shard.messages.halts import Progress
@@ -203,6 +204,11 @@ def archived_child_ignored(patch: Patch) -> None:
         return before(sources, shard, start) if is_restore or start == 0 else []
 
     before = patch.set(Sources, "_histories", histories)
+
+
+@mutant("a replica forgets that it has refused a heal", _in("uninformed-survivor"), checker="archives")
+def refused_heal_forgotten(patch: Patch) -> None:
+    patch.set(heals, "note_refusals", lambda *arguments: None)
 
 
 # -- restores and the archive ------------------------------------------------------------------------------------------------

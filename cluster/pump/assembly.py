@@ -37,6 +37,7 @@ from cluster.shard.reads.viewers import USUAL_CROWDS, CrowdLimits
 from cluster.shard.replica import ShardReplica
 from cluster.shard.system.program import SYSTEM_CODE, SystemInstance, SystemProgram
 from cluster.shardmap.map import MapState, ShardMap, bootstrap
+from cluster.storage import refused_heals
 from cluster.storage.bundles import BundleStore
 from cluster.storage.engine import Batch, Engine
 
@@ -184,6 +185,7 @@ def open_pump(around: PumpSurroundings) -> Pump:
         entropy=around.entropy,
         cluster_ahead_ms=node_metadata.cluster_ahead(around.engine),
         divergence_reports=node_metadata.divergence_reports(around.engine),
+        refused_heals=lambda: refused_heals.stored(around.engine),
         now_ms=now_ms,
     )
     return system.pump

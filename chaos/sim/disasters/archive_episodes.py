@@ -167,8 +167,21 @@ async def outvoted_survivor(stage: Stage) -> None:
     await _check_healed(stage)
 
 
-async def _diverge(stage: Stage, *odd: NodeId) -> None:
-    """Send a command whose handler sees something else on these machines. N1 leads."""
+async def uninformed_survivor(stage: Stage) -> None:
+    """An outvoted replica refuses the heal, and gets no report of the divergence. Then the majority is lost."""
+    await _diverge(stage, N3, informed=False)
+    leader = stage.world.nodes[N1].pump
+    await until(lambda: any(each.next_epoch for each in leader.divergences.reports.all()))
+    await stage.write()
+    await stage.ship()
+    await stage.housekeep()  # it begins the base that a heal calls for
+    await stage.ship()
+    stage.destroy(N1, N2)
+    await _check_healed(stage)
+
+
+async def _diverge(stage: Stage, *odd: NodeId, informed: bool = True) -> None:
+    """Send a command whose handler sees something else on these machines. N1 leads. informed: whether N3 gets reports."""
     world, traffic, space = stage.world, stage.traffic, divergence.SPACE
     for name in odd:
         world.nodes[name]._loader = LeakingLoader(divergence.MARKER, lambda: "another host", world.settings)
@@ -177,6 +190,8 @@ async def _diverge(stage: Stage, *odd: NodeId) -> None:
     await traffic.deploy_space(space, divergence.BUNDLE)
     await traffic.insist(Operation(0, Kind.CREATE, space, KEY, CLIENT, "", b"{}"))
     await stage.complete_archive()
+    if not informed:
+        stage.ignore_verdicts(N3)
     await _send(stage, space, "note", number=traffic.next_number(), seen=divergence.MARKER)
 
 

@@ -20,6 +20,7 @@ from cluster.ids import NodeId, ShardId
 from cluster.overview.calls import Place
 from cluster.overview.recovery import RecoveryInterrupted
 from cluster.pump.pump import Pump
+from cluster.shard.messages.divergence import VerdictItem
 from cluster.shard.messages.halts import AbortQuery
 from cluster.shard.replica import ShardReplica
 from cluster.shardmap.hashing import key_hash
@@ -108,8 +109,15 @@ class Stage:
 
     def ignore_inquiries(self, name: NodeId) -> None:
         """Until it restarts, a node does not answer questions about interrupted commands, as if they were lost."""
+        self._ignore(name, AbortQuery)
+
+    def ignore_verdicts(self, name: NodeId) -> None:
+        """Until it restarts, a node gets neither reports on diverged documents nor their repairs, as if they were lost."""
+        self._ignore(name, VerdictItem)
+
+    def _ignore(self, name: NodeId, kind: type) -> None:
         inbox = self.world.nodes[name].pump._inbox
-        inbox.rows = {**inbox.rows, AbortQuery: inbox.rows[AbortQuery]._replace(handle=lambda *_: None)}
+        inbox.rows = {**inbox.rows, kind: inbox.rows[kind]._replace(handle=lambda *_: None)}
 
     def postpone_rebuilds(self, *names: NodeId) -> None:
         """Until they restart, these nodes do not ask for the state of a replica that has applied what halts their own."""

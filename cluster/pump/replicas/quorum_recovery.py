@@ -50,6 +50,7 @@ from cluster.shard.model.entries import SEMANTICS_MIN, SPLIT_MARK, SplitEntry, d
 from cluster.shard.replica import ShardReplica
 from cluster.shardmap.hashing import key_hash
 from cluster.shardmap.map import Split
+from cluster.storage.refused_heals import RefusedHeal
 
 NOBODY = ReplicaId(0)
 UNAPPLIED_BYTES_MAX = 1024 * 1024
@@ -60,7 +61,13 @@ class QuorumRecovery:
     """Reports, bars and recovers, as an operator's recovery plan asks this node to."""
 
     def __init__(
-        self, context: PumpContext, held: HeldReplicas, lost_logs: LostLogs, outbox: Outbox, reports: DivergenceReports
+        self,
+        context: PumpContext,
+        held: HeldReplicas,
+        lost_logs: LostLogs,
+        outbox: Outbox,
+        reports: DivergenceReports,
+        refused_heals: Callable[[], list[RefusedHeal]],
     ) -> None:
         self._node = context.node
         self._peers = context.peers
@@ -76,6 +83,7 @@ class QuorumRecovery:
         self._lost_logs = lost_logs
         self._outbox = outbox
         self._reports = reports
+        self._refused_heals = refused_heals
 
     @property
     def opens_shards(self) -> bool:
@@ -97,12 +105,15 @@ class QuorumRecovery:
         registered = {each.node: each for each in decided.nodes}
         removed = {node for node, known in registered.items() if not known.belongs}
         members = [replica for _, replica in sorted(self._replicas.items()) if replica.raft.configuration.voters]
+        refused = []
+        with suppress(StorageDamaged):  # a damaged note must not keep the last copy from a recovery
+            refused = self._refused_heals()
         return Survey(
             self._node,
             frozenset(node for node in lost if node in self._connected and node not in silent),
             frozenset(self._barred),
             lost & (registered.keys() | placed | self._barred | {self._node, *self._peers}),
-            tuple(map(self._surveyed, members)),
+            tuple([self._surveyed(replica, refused) for replica in members]),
             shard_map.version,
             {shard.shard: tuple([place.node for place in shard.replicas]) for shard in shard_map.shards},
             frozenset(removed.union(*[each.lost for each in decided.recoveries])),
@@ -111,12 +122,22 @@ class QuorumRecovery:
             self._ceilings(),
         )
 
-    def _surveyed(self, replica: ShardReplica) -> SurvivingReplica:
+    def _surveyed(self, replica: ShardReplica, refused: list[RefusedHeal]) -> SurvivingReplica:
         """`surviving`, and what only the planner needs."""
         outvoted = [
             DocumentEntry(str(DocumentId(*each.name)), LogIndex(each.log_index))
             for each in self._reports.open.values()
-            if each.right and self._node in each.wrong and _has_document(replica, each) and not _has_left_epoch(replica, each)
+            if each.right
+            and self._node in each.wrong
+            and _has_document(replica, each)
+            and not _has_reached(replica, DocumentId(*each.name), each.epoch + 1)
+        ]
+        outvoted += [
+            DocumentEntry(str(each.document), each.index)
+            for each in refused
+            if replica.id != SYSTEM_SHARD
+            and replica.cache.owns(*each.document)
+            and not _has_reached(replica, each.document, each.epoch)
         ]
         return dataclasses.replace(
             surviving(replica),
@@ -270,11 +291,11 @@ def _overruled_commands(replica: ShardReplica) -> Iterator[DocumentEntry]:
             yield DocumentEntry(str(DocumentId(*name)), isolation.index)
 
 
-def _has_left_epoch(replica: ShardReplica, report: Divergence) -> bool:
-    """Whether a document is in a later epoch than its report. An outvoted replica only gets there with the majority's state."""
+def _has_reached(replica: ShardReplica, document: DocumentId, epoch: int) -> bool:
+    """Whether a document is in this epoch or a later one. An outvoted replica leaves its own only with the majority's state."""
     with suppress(StorageDamaged):
-        stored = replica.cache.stored(DocumentId(*report.name))
-        return stored is not None and decode_head(stored).epoch > report.epoch
+        stored = replica.cache.stored(document)
+        return stored is not None and decode_head(stored).epoch >= epoch
     return False
 
 

@@ -11,6 +11,8 @@ was down during the decision. The command changes the chain, so a second proposa
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from contextlib import suppress
 from typing import Final
 
 import msgspec
@@ -18,11 +20,13 @@ from msgspec import Struct
 
 from cluster.documents.runtime import HEAL_CHANNEL, Code, Outcome
 from cluster.errors import InvalidRequest, RejectedError
-from cluster.ids import DocumentId, Principal
+from cluster.ids import DocumentId, LogIndex, Principal
 from cluster.shard.apply.run import Run
 from cluster.shard.model.decoders import of_json
 from cluster.shard.model.document import LiveDocument, Record
 from cluster.shard.model.entries import CHAIN_MARK_BYTES, Command, CommandKind
+from cluster.storage import refused_heals
+from cluster.storage.engine import Batch
 
 HEALER: Final = str(Principal("heal", "moot"))
 """The sender of heals. No client can use it, because gateways accept no principal of the authority `moot`."""
@@ -52,6 +56,14 @@ def check(live: LiveDocument, run: Run) -> None:
     order = order_of(run.payload)
     if live.chain[:CHAIN_MARK_BYTES].hex() != order.chain or order.epoch <= live.epoch:
         raise RejectedError(f"{live.id} does not have the state that the majority agreed on")
+
+
+def note_refusals(live: LiveDocument, commands: Sequence[Command], index: LogIndex, batch: Batch) -> None:
+    """Store which heals a document has refused, given its commands in the entry that was just applied."""
+    for each in commands:
+        with suppress(InvalidRequest):  # every replica has refused that
+            if each.kind == CommandKind.HEAL and (epoch := order_of(each.payload).epoch) > live.epoch:
+                refused_heals.note(batch, refused_heals.RefusedHeal(live.id, index, epoch))
 
 
 def run(live: LiveDocument, run: Run) -> Outcome:

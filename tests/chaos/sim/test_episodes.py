@@ -21,6 +21,7 @@ RARER = (
     "pending_cession_given_up",
     "outdated_map_believed",
     "ranges_planned_once",
+    "refused_heal_forgotten",
     "emptied_archive_not_noticed",
     "copied_archive_trusted",
     "slow_emptying_not_noticed",

@@ -6,6 +6,8 @@ from cluster.archive.names import BASES, parse_base_name
 from cluster.placement.recovery_plan import Origin
 from cluster.pump.archiving.config import ArchiveConfig
 from cluster.pump.config import PumpConfig
+from cluster.shard.messages.divergence import VerdictItem
+from cluster.storage import refused_heals
 from tests.pump.archiving.store import Store
 from tests.pump.archiving.test_identity import until_complete
 from tests.pump.planting import MARKER, claim, leader_of, replica_of, state, with_one_that_differs
@@ -50,3 +52,32 @@ def test_without_such_a_base_the_plan_names_the_document(outvoted):
         if parse_base_name(name).shard == 1:
             del store.objects[name]
     assert recover(world, *lost, store=store).shards[1].caution.startswith("board/a may continue")
+
+
+@pytest.fixture
+def uninformed(monkeypatch):
+    """The world, and a node that has refused a heal. It gets no report and no repair until it restarts."""
+    monkeypatch.setattr("cluster.shard.model.directory.Decisions.upgraded", True)
+    world, odd, _ = with_one_that_differs(registry=True)
+    inbox = odd.pump._inbox
+    inbox.rows = {**inbox.rows, VerdictItem: inbox.rows[VerdictItem]._replace(handle=lambda *_: None)}
+    claim(world.client(leader_of(world).name), 1, MARKER)
+    world.run_until(lambda: refused_heals.stored(odd.engine))
+    assert odd.pump.divergences.reports.all() == []
+    return world, odd
+
+
+def test_the_plan_names_a_document_whose_heal_the_survivor_has_refused_without_a_report(uninformed):
+    world, odd = uninformed
+    lost = [name for name in world.nodes if name != odd.name]
+    lose(world, *lost)
+    assert planned(world, *lost).shards[1].caution.startswith("board/a may continue")
+
+
+def test_a_repair_ends_the_note_of_a_refused_heal(uninformed):
+    world, odd = uninformed
+    odd.crash(lose_unsynced=False)
+    odd.boot()
+    assert refused_heals.stored(odd.engine)
+    world.run_until(lambda: not refused_heals.stored(odd.engine))
+    assert state(odd) == state(leader_of(world))
