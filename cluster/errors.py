@@ -254,7 +254,7 @@ class UploadLost(RejectedError):
 
 
 class FileGone(RejectedError):
-    """The document named this file, and its bytes are erased: no document of the cluster names it any more."""
+    """Neither a node nor the archive has this file: it was erased when no document named it any more, or a disaster lost it."""
 
 
 class DocumentDeleted(RejectedError):
@@ -427,10 +427,10 @@ class IsolationUnsafe(RejectedError):
 
 
 class LossIncomplete(RejectedError):
-    """Some voters do not answer and were not said to be lost. With them the shard may have its quorum.
+    """Some nodes do not answer and were not named as lost. With them the shard may have its quorum, or a newer replica.
 
     shard: the shard's number.
-    missing: the nodes of these voters.
+    missing: these nodes.
     """
 
 

@@ -13,6 +13,7 @@ from chaos.sim.batch import SCRIPTED
 from cluster.errors import ApplyHalted, LossIncomplete
 from cluster.ids import LogIndex, ReplicaId, ShardId
 from cluster.overview import findings, recovery
+from cluster.placement import recovery as planner
 from cluster.placement import recovery_ranges
 from cluster.placement.recovery_sources import Sources
 from cluster.pump.archiving.archiver import Archiver
@@ -21,6 +22,7 @@ from cluster.pump.archiving.files import FileShipper
 from cluster.pump.archiving.identity import ArchiveIdentity
 from cluster.pump.archiving.logs import LogObject
 from cluster.pump.archiving.lost_code import LostCode
+from cluster.pump.deploy import decisions
 from cluster.pump.replicas import aborts, halts
 from cluster.pump.replicas.failures import ReplicaFailures
 from cluster.raft.lineage import Lineage
@@ -136,6 +138,17 @@ def silent_voter_counts(patch: Patch) -> None:
             return True
 
     before = patch.set(Sources, "has_quorum", has_quorum)
+
+
+@mutant("a recovery ignores a silent node that is no known voter", _in("silent-newer-replica"), checker="losses")
+def silent_node_ignored(patch: Patch) -> None:
+    patch.set(planner, "_check_all_answer", lambda *_: None)
+    patch.set(decisions, "missed_recovery", lambda *_: None)  # or the node would stop
+
+
+@mutant("a node that no recovery has surveyed joins the recovered cluster", _in("unknown-node-returns"), checker="losses")
+def unsurveyed_node_joins(patch: Patch) -> None:
+    patch.set(decisions, "missed_recovery", lambda *_: None)
 
 
 @mutant("a survivor from before a split keeps the range of the new shard", _in("missed-split"), checker="owners")

@@ -76,15 +76,18 @@ def _shards(data: dict[str, Any]) -> Iterator[Finding]:
     stopped = data["shards_without_quorum"]
     leaderless = [shard for shard in data["shards_leaderless"] if shard not in stopped]
     short = [shard for shard in data["shards_under_replicated"] if shard not in stopped]
+    away = {row["node_id"] for row in data["nodes"] if row["state"] != "alive"}  # a recovery must account for every node
     if stopped:
         text = f"{numbers(stopped)}: no majority of the voters is alive, so nothing is taken there"
-        missing = ",".join(data["voters_missing"])  # a node of release 0.3 does not name them
+        missing = ",".join(sorted(away.union(data["voters_missing"])))
         recover = f"moot shards recover --lost {missing} --dry-run" if missing else "moot shards list"
         choices = f"start the nodes that are down, and nothing is lost; if they are gone for good: {recover}"
         yield _finding("error", "quorum", text, choices)
     if lost := ",".join(data["recovery_unfinished"]):
         text = f"the recovery without {lost} is not finished"
-        yield _finding("error", "quorum", text, f"continue it: moot shards recover --lost {lost} --dry-run")
+        missing = ",".join(sorted(away.union(data["recovery_unfinished"])))
+        first = "" if missing == lost else "start the other nodes that are down; if they are gone too, "
+        yield _finding("error", "quorum", text, f"{first}continue it: moot shards recover --lost {missing} --dry-run")
     if leaderless:
         yield _finding("error", "leader", f"{numbers(leaderless)}: no leader", _without_leader(data))
     if short:

@@ -67,6 +67,8 @@ class Recovery:
         self._open_archive = open_archive
         self._survivors: dict[str, Place] = {}
         """By node id, the nodes that answered and are not lost."""
+        self._barring: set[str] = set()
+        """Those that this run has told to bar the lost nodes."""
         self._source: ArchiveSource | None = None
         self._on_step: Callable[[str], None] = lambda step: None
         self.archives = False
@@ -101,11 +103,19 @@ class Recovery:
 
     async def _survey(self) -> list[Survey]:
         places = await gateways(self._addresses)
-        answers = await ask_all(places, "SurveyReplicas", lost=sorted(self._lost))
-        surveys = [survey_of(answer) for answer in answers.values() if not isinstance(answer, ClusterError)]
+        surveys = await self._surveys_of(places)
+        for survey in surveys:  # it grows: the node that was reached first may not know the newest nodes
+            if survey.peers.difference(places, self._lost, survey.barred):
+                more = {node: place for node, place in (await gateways([places[survey.node]])).items() if node not in places}
+                places |= more
+                surveys += await self._surveys_of(more)
         barred = self._lost.union(*[survey.barred for survey in surveys])
         self._survivors = {survey.node: places[survey.node] for survey in surveys if survey.node not in barred}
         return surveys
+
+    async def _surveys_of(self, places: dict[str, Place]) -> list[Survey]:
+        answers = await ask_all(places, "SurveyReplicas", lost=sorted(self._lost))
+        return [survey_of(answer) for answer in answers.values() if not isinstance(answer, ClusterError)]
 
     async def _settled_plan(self, surveys: Sequence[Survey], line: int = 0) -> RecoveryPlan:
         """The plan for these surveys, or for later ones: it waits for recovered shards to split and to elect their leaders."""
@@ -126,14 +136,10 @@ class Recovery:
         Raises RecoveryInterrupted, or a ClusterError if nothing has changed.
         """
         self._on_step = on_step
-        begun = agreed.barred
         try:
-            for name, address in self._survivors.items():
-                await self._step(address, "BarNodes", f"{name} takes nothing from them any more", lost=agreed.lost)
-                begun = True
             return await self._run_rounds(agreed, reason)
         except ClusterError as error:
-            if not begun:
+            if not (agreed.barred or self._barring):
                 raise
             state = "the recovery stands half way, and the lost nodes cannot come back any more"
             raise RecoveryInterrupted(error.message, state, error.reason) from None
@@ -142,6 +148,7 @@ class Recovery:
         plan, idle = agreed, 0
         done = {each.shard: each for each in agreed.shards}
         while idle < IDLE_ROUNDS_MAX:
+            await self._bar(agreed.lost)
             try:
                 recovered = await self._run_round(replace(plan, dead=agreed.dead), reason)
             except StaleConfiguration:  # a log has grown since the plan was made, or a node is not ready
@@ -155,6 +162,13 @@ class Recovery:
             idle = idle + 1 if _state_of(plan) == _state_of(before) else 0
         lacking = numbers([each.shard for each in plan.shards])
         raise RecoveryInterrupted(f"shards still lack their majority: {lacking}", "the others go on", "NOT_DONE")
+
+    async def _bar(self, lost: Sequence[NodeId]) -> None:
+        """Nodes that join during the recovery must bar the lost ones too, or they would count as unsurveyed."""
+        for name, address in self._survivors.items():
+            if name not in self._barring:
+                await self._step(address, "BarNodes", f"{name} takes nothing from them any more", lost=lost)
+                self._barring.add(name)
 
     async def _run_round(self, plan: RecoveryPlan, reason: str) -> Sequence[ShardRecovery]:
         """Returns the shards that have a quorum now."""

@@ -34,6 +34,7 @@ def survey_of(answer: Any) -> Survey:
         LogIndex(answer.recorded),
         tuple([ShardStart(ShardId(each.shard_id), each.start, each.reported) for each in answer.starts]),
         Ceilings(ReplicaId(told.replica_id), Term(told.term), told.version) if answer.HasField("ceilings") else None,
+        _names(answer.peers),
     )
 
 

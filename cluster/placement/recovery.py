@@ -2,7 +2,7 @@
 
 No election can bring such a shard back. An operator may decide to continue from what is left, and entries that only the lost
 replicas had are lost then. So the planner refuses in case of doubt: no node may hear a node that is said to be lost, and every
-silent voter must be named as lost.
+silent node must be named as lost. The survivors may be from before a move, so any node can have the newest replica.
 
     1. Survey. Every node that answers reports its replicas, and which of the lost nodes it hears.
     2. Plan. Each hash range gets its best source (`cluster.placement.recovery_ranges`). Nothing has changed so far.
@@ -17,7 +17,7 @@ other survivors are rebuilt like any missing replicas.
 
 Invariant: the old replicas never form a quorum beside the recovered shard. All survivors bar the lost nodes, so none of them
 helps the lost nodes to a majority. If the lost nodes come back, the first survivor that they reach tells them that they were
-removed.
+removed. A node that no survivor knew stops too (`cluster.pump.replicas.unsurveyed`).
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ from dataclasses import replace
 
 from cluster.errors import (
     InvalidRequest,
+    LossIncomplete,
     NodeAlive,
     NothingSurvives,
     QuorumStands,
@@ -77,6 +78,8 @@ def plan_recovery(
     block = max(highest // SHARD_IDS_SKIPPED + 1, len(lost | begun)) * SHARD_IDS_SKIPPED
     next_shard = block if (system or unrecorded) and sources.ceilings is not None else 0
     ranged = plan_ranges(sources, ShardId(next_shard or highest + 1), only)
+    if system or ranged or unrecorded:
+        _check_all_answer(survivors, lost, begun, ranged[0].shard if ranged else SYSTEM_SHARD)
     dead = tuple(sorted(each.shard for each in ranged if each.origin is Origin.NOTHING))
     if named := sorted(only.intersection(dead)):
         raise NothingSurvives(f"every node with a replica of shard {named[0]} is lost", shards=", ".join(map(str, named)))
@@ -124,6 +127,18 @@ def _plan_system(
     if found is None:
         raise NothingSurvives("every node with a replica of shard 0 is lost", shards=SYSTEM_SHARD)
     return (found,), None
+
+
+def _check_all_answer(survivors: Sequence[Survey], lost: frozenset[NodeId], begun: frozenset[NodeId], shard: ShardId) -> None:
+    """Raise LossIncomplete unless every node that a survivor knows has answered or is lost. shard: one without a quorum."""
+    gone = lost.union(begun, *[survey.removed for survey in survivors])
+    known = frozenset[NodeId]().union(*[survey.peers for survey in survivors])
+    if silent := sorted(known - gone - {survey.node for survey in survivors}):
+        names, named = ", ".join(silent), ",".join(sorted(lost.union(silent)))
+        message = (
+            f"no answer from {names}: a replica of shard {shard} may have moved there. If that is lost too: --lost {named}"
+        )
+        raise LossIncomplete(message, missing=names, shard=shard)
 
 
 def _check_lost(

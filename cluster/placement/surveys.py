@@ -124,6 +124,7 @@ class Survey:
     recorded: the entry at which the system shard was last recovered, according to its own record.
     starts: of the shards that it holds, routes to, or knows a plan for.
     ceilings: None for a node before release 0.4, which can only continue a shard as its replica has it.
+    peers: the other nodes that belong to the cluster, as far as it knows; empty before release 0.4.
     """
 
     node: NodeId
@@ -137,6 +138,7 @@ class Survey:
     recorded: LogIndex
     starts: tuple[ShardStart, ...]
     ceilings: Ceilings | None = None
+    peers: frozenset[NodeId] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)

@@ -5128,6 +5128,7 @@ class SurveyReplicasResponse(_message.Message):
     RECORDED_FIELD_NUMBER: _builtins.int
     STARTS_FIELD_NUMBER: _builtins.int
     CEILINGS_FIELD_NUMBER: _builtins.int
+    PEERS_FIELD_NUMBER: _builtins.int
     node_id: _builtins.str
     """The node that answered."""
     shard_map_version: _builtins.int
@@ -5166,6 +5167,10 @@ class SurveyReplicasResponse(_message.Message):
     def ceilings(self) -> Global___Ceilings:
         """The highest numbers that it has seen. Not set before release 0.4."""
 
+    @_builtins.property
+    def peers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """All other nodes that belong to the cluster, as far as this node knows. Empty before release 0.4."""
+
     def __init__(
         self,
         *,
@@ -5180,10 +5185,11 @@ class SurveyReplicasResponse(_message.Message):
         recorded: _builtins.int = ...,
         starts: _abc.Iterable[Global___ShardStart] | None = ...,
         ceilings: Global___Ceilings | None = ...,
+        peers: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["ceilings", b"ceilings"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["barred", b"barred", "ceilings", b"ceilings", "heard", b"heard", "known", b"known", "node_id", b"node_id", "recorded", b"recorded", "removed", b"removed", "replicas", b"replicas", "shard_map_version", b"shard_map_version", "shards", b"shards", "starts", b"starts"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["barred", b"barred", "ceilings", b"ceilings", "heard", b"heard", "known", b"known", "node_id", b"node_id", "peers", b"peers", "recorded", b"recorded", "removed", b"removed", "replicas", b"replicas", "shard_map_version", b"shard_map_version", "shards", b"shards", "starts", b"starts"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -443,6 +443,14 @@ def test_a_shard_without_a_leader_may_have_moved_to_the_nodes_that_are_down(stat
     assert next_step.endswith(command)
 
 
+@pytest.mark.parametrize("known", [{"shards_without_quorum": [1], "voters_missing": ["n2"]}, {"recovery_unfinished": ["n2"]}])
+def test_the_recommended_recovery_names_every_node_that_is_down(known: dict[str, Any]) -> None:
+    found = findings({**cluster_of(node_id="n6", state="dead"), **known}, 0)
+    (advice,) = [each["next"] for each in found if each["about"] == "quorum"]
+    assert advice.startswith("start the ")
+    assert advice.endswith("--lost n2,n6 --dry-run")
+
+
 def test_an_unfinished_recovery_is_a_finding_with_the_command_that_continues_it() -> None:
     (found,) = findings({**cluster_of(), "recovery_unfinished": ["n2", "n3"]}, 0)
     assert (found["severity"], found["next"]) == ("error", "continue it: moot shards recover --lost n2,n3 --dry-run")

@@ -13,6 +13,7 @@ strikes.py     carries out the random disasters
 episodes.py    scripted disasters, by name
 archive_episodes.py  those in which an archive keeps its id
 isolation_episodes.py  those in which a command is isolated although the leader has run it
+plan_episodes.py  those in which a plan lacks a fact: of a silent node, a pack, or a lost split
 split_episodes.py  those in which the archive lacks one side of a split
 stage.py       the steps from which episodes are written
 traffic.py     clients, splits, moves and deployments

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from chaos.checkers.violation import Violation
-from chaos.sim.disasters import archive_episodes, isolation_episodes, split_episodes
+from chaos.sim.disasters import archive_episodes, isolation_episodes, plan_episodes, split_episodes
 from chaos.sim.disasters.plan import BACKLOG_BYTES, BACKLOG_COMMANDS
 from chaos.sim.disasters.traffic import KEYS
 from cluster.archive.names import BASES
@@ -367,6 +367,11 @@ async def named_shard(stage: Stage) -> None:
     stage.destroy(N2, N3)
     await stage.try_recovery(N2, N3, only=[SYSTEM_SHARD, FIRST])
     stage.resume_uploads(N1)
+
+
+_episode(nodes=5)(plan_episodes.silent_newer_replica)
+_episode()(plan_episodes.unknown_node_returns)
+_episode()(plan_episodes.unknown_majority)
 
 
 # -- restores ----------------------------------------------------------------------------------------------------------------

@@ -90,6 +90,11 @@ class Machines(Observer):
             node.kill(1.0, host_down=True)
             node.lost = "its machine is gone"
 
+    def give_up_spares(self, names: frozenset[NodeId]) -> None:
+        """Destroy those of these machines that have not started. The cluster has registered them, and their join timed out."""
+        self.destroy([self.world.nodes[name] for name in self._spares if name in names])
+        self._spares = [name for name in self._spares if name not in names]
+
     def revive(self, node: SimulatedNode) -> None:
         """A machine that was declared lost starts again with its old disk."""
         node.lost = ""

@@ -131,6 +131,7 @@ class DisasterOperator:
         Raises what the command raises.
         """
         lost = frozenset(map(NodeId, names.split(",")))
+        self._machines.give_up_spares(lost)
         if not lost <= self._machines.destroyed:
             return False  # a node that is only down comes back
         world = self._world

@@ -66,6 +66,7 @@ ADDED: Final = {
         "replicas.end": 2,
         "starts": 2,
         "ceilings": 3,
+        "peers": 3,
         "replicas.line": 3,
         "replicas.silent": 3,
         "replicas.halted_at": 3,

@@ -40,6 +40,7 @@ async def survey_replicas(context: AdminContext, request: Row) -> Row:
         "recorded": survey.recorded,
         "starts": [{"shard_id": each.shard, "start": each.start, "reported": each.reported} for each in survey.starts],
         "ceilings": {"replica_id": ceilings.replica, "term": ceilings.term, "version": ceilings.version},
+        "peers": sorted(survey.peers),
     }
 
 

@@ -197,8 +197,8 @@ class Membership:
         self, wake: Callable[[], None], register: Callable[[dict[str, object]], Awaitable[object]]
     ) -> None:
         """Introduce this node to another one after each start, which registers its current addresses and brings the newest
-        decisions. Do it again when no peer is connected, when one says that this node was removed, and when the secrets were
-        replaced. Runs for ever.
+        decisions. Do it again when no peer is connected, when one says that this node was removed or never answers, and when
+        the secrets were replaced. Runs for ever.
 
         wake: called when the pump has new decisions. register: sends a message to the system document; used by a cluster of
         one.
@@ -217,6 +217,8 @@ class Membership:
                 await self._get_secrets(others, wake)
             elif not self._introduced or not self._pump.connected or not self._announced:
                 self._introduced = await self._introduce_to_any(others, wake)
+            elif unanswering := [each for each in others if each.node in self._pump.unanswering]:
+                await self._introduce_to_any(unanswering, wake)  # a recovery may have lost this node's registration
             self._warn_unless_announced()
             settled = self._introduced and not self._lacks_secrets
             await self._pause_for(self._barred, RECHECK_S if settled else INTRODUCE_RETRY_S)

@@ -25,6 +25,7 @@ from cluster.pump.context import PumpContext
 from cluster.pump.deploy.compilations import CompilationExchange
 from cluster.pump.replicas.lifecycle import ReplicaLifecycle
 from cluster.pump.replicas.splits import SplitExecutor
+from cluster.pump.replicas.unsurveyed import missed_recovery, why_stopped
 from cluster.shard.messages.turn import DecisionsReply, DecisionsRequest
 from cluster.shard.model.directory import Decisions
 from cluster.shardmap.map import ShardMap
@@ -47,6 +48,7 @@ class DecisionSync:
         self._connected = context.connected
         self._replicas = context.replicas
         self._router = context.router
+        self._barred = context.barred
         self._directory = context.directory
         self._liveness = context.liveness
         self._schedule = context.schedule
@@ -56,6 +58,8 @@ class DecisionSync:
         self._compilations = compilations
         self.versions: dict[NodeId, int] = {}
         """Which version each peer had at its last heartbeat."""
+        self.fenced = ""
+        """Why this node must stop, and not use the newest decisions; empty while it may run."""
         self._asked_ms = float("-inf")
         self._behind_ms: float | None = None
         """Since when peers have newer decisions than this node's own replica of shard 0."""
@@ -71,7 +75,10 @@ class DecisionSync:
             self.versions = {node: version for node, version in self.versions.items() if node in self._peers}
 
     def take(self, decisions: Decisions) -> bool:
-        """Use and store newer decisions. Returns whether they were newer."""
+        """Use and store newer decisions. Returns whether they were used."""
+        if self._replicas and (recovery := missed_recovery(self._directory.decisions, decisions, self._node, self._barred)):
+            self.fenced = why_stopped(self._node, recovery)
+            return False
         peers, held = list(self._peers), self._directory.decisions.held_alarms
         if not self._directory.absorb(decisions):
             return False

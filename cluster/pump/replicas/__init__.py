@@ -16,4 +16,5 @@
 | `lost_logs.py` | takes down replicas that lost their logs, and has them replaced |
 | `quorum_recovery.py` | makes one replica the only voter of a shard that lost its majority for good |
 | `archived_replicas.py` | before that, gives the replica what only the archive has |
+| `unsurveyed.py` | stops a node that a recovery did not know of, before its replicas are erased |
 """

@@ -30,6 +30,7 @@ from cluster.pump.node_metadata import Held
 from cluster.pump.outbox import Outbox
 from cluster.pump.replicas.held import HeldReplicas
 from cluster.pump.replicas.lost_logs import LostLogs
+from cluster.pump.replicas.unsurveyed import follows_unknown_recovery
 from cluster.raft.events import Campaign
 from cluster.raft.messages import AppendEntries, Configuration, RequestVote, SnapshotOffer
 from cluster.shard.messages.turn import AbsentItem, InquiryItem, InviteItem, RaftItem, RemovedItem
@@ -54,6 +55,8 @@ class ReplicaLifecycle:
         self._node = context.node
         self._replicas = context.replicas
         self._router = context.router
+        self._directory = context.directory
+        self._barred = context.barred
         self._liveness = context.liveness
         self._schedule = context.schedule
         self._turn = context.turn
@@ -124,7 +127,7 @@ class ReplicaLifecycle:
         """Create an empty replica. If an older replica of the shard runs here, or its data are not erased yet, this invitation
         only removes it. The leader invites again.
         """
-        if self._lost_logs.may_create(item.shard.shard):
+        if self._lost_logs.may_create(item.shard.shard) and not self._awaits_record(item.shard.shard, item.term):
             self.create(item, now_ms)
 
     def create(self, item: InviteItem, now_ms: float) -> None:
@@ -209,13 +212,20 @@ class ReplicaLifecycle:
         is a member of that configuration, or of a later one.
         """
         replica = self._replicas.get(item.shard)
-        if replica is None or replica.replica != item.replica:
+        if replica is None or replica.replica != item.replica or self._awaits_record(item.shard, item.term):
             return
         raft = replica.raft
         known = (item.replica, self._node) in raft.committed_configuration.places
         if known and item.index <= raft.committed_configured_index:
             raise InvalidRequest(f"replica {item.replica} of shard {item.shard} is a member since after entry {item.index}")
         self._remove(item.shard, item.term, item.leader)
+
+    def _awaits_record(self, shard: ShardId, term: Term) -> bool:
+        """Whether a message of this term may not remove the replica here yet. The sender repeats it."""
+        replica = self._replicas.get(shard)
+        if replica is None or self._barred:
+            return False
+        return follows_unknown_recovery(term, replica.raft.term, replica.replica, self._directory.decisions)
 
     def _remove(self, shard: ShardId, term: Term, leader: NodeId) -> None:
         record = self._held.records[shard]

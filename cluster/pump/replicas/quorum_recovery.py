@@ -120,6 +120,7 @@ class QuorumRecovery:
             LogIndex([0, *[row.last_index + 1 for each in decided.recoveries for row in each.shards if not row.shard]][-1]),
             self._starts(),
             self._ceilings(),
+            frozenset(self._peers),
         )
 
     def _surveyed(self, replica: ShardReplica, refused: list[RefusedHeal]) -> SurvivingReplica:

@@ -1,0 +1,86 @@
+"""Episodes in which a plan lacks a fact: of a silent node, a pack, or a lost split. `episodes.py` registers them."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING
+
+from chaos.checkers.violation import Violation
+from chaos.sim.disasters.strikes import links_of, until
+from chaos.sim.disasters.traffic import PATIENCE_MS
+from cluster.ids import NodeId, ShardId
+
+if TYPE_CHECKING:
+    from chaos.sim.disasters.stage import Stage
+
+N1, N2, N3, N4, N5, N6 = (NodeId(f"n{number}") for number in range(1, 7))
+FIRST = ShardId(1)
+
+
+async def silent_newer_replica(stage: Stage) -> None:
+    """The survivor was replaced by a node that is restarting when the operator recovers without naming it."""
+    await stage.world.machines.add()  # N6 joins late, so that it is no voter of the system shard
+    await until(lambda: N6 in stage.world.nodes[N1].pump.peers)
+    stage.partition(N1)
+    await stage.move(FIRST, N1, N6)
+    await stage.write()
+    await stage.housekeep()  # N6 has received every entry
+    stage.expect_no_loss()
+    stage.world.nodes[N6].kill(1.0)
+    stage.destroy(N2, N3, N4, N5)
+    await stage.try_recovery(N2, N3, N4, N5)
+    stage.world.nodes[N6].restart()
+
+
+async def unknown_node_returns(stage: Stage) -> None:
+    """The survivor was replaced by a node that it has never heard of. That one returns after the recovery."""
+    (name,) = await _replace_by_newcomers(stage, N1)
+    node = stage.world.nodes[name]
+    node.kill(1.0)
+    stage.destroy(N2, N3)
+    await stage.try_recovery(N2, N3)
+    node.restart()
+    await _check_stops(stage, name)
+
+
+async def unknown_majority(stage: Stage) -> None:
+    """Two nodes that the survivor has never heard of keep a majority behind a partition, which ends after the recovery."""
+    world = stage.world
+    names = await _replace_by_newcomers(stage, N1, N2)
+    world.machines.destroy([world.nodes[N2], world.nodes[N3]])
+    world.machines.destroyed.update(names)  # they run, but neither the operator nor the clients reach them
+    stage.traffic.avoided.clear()
+    await asyncio.sleep(PATIENCE_MS / 1000)  # the calls that may still reach them end
+    await stage.try_recovery(N2, N3)
+    for link in links_of(N1, world.names):
+        world.network.mend(link)
+    await _check_stops(stage, *names)
+
+
+async def _replace_by_newcomers(stage: Stage, *leaving: NodeId) -> list[NodeId]:
+    """While N1 is partitioned, new nodes join and take the replicas of these. Returns their names."""
+    machines = stage.world.machines
+    stage.partition(N1)
+    joined = []
+    for name in leaving:
+        await machines.add()
+        joined.append(machines.existing[-1].name)
+        await stage.move(FIRST, name, joined[-1])
+    await stage.write()
+    return joined
+
+
+async def _check_stops(stage: Stage, *names: NodeId) -> None:
+    """Check that these nodes stop before they erase their replicas. The operator then gives them up."""
+    nodes = [stage.world.nodes[name] for name in names]
+    stage.world.story.leaving.update(names)
+    held = [(node, node.pump.replicas[FIRST].replica) for node in nodes]
+
+    def have_stopped() -> bool:
+        for node, replica in held:
+            if node.up and (FIRST not in node.pump.replicas or node.pump.replicas[FIRST].replica != replica):
+                raise Violation("losses", f"{node.name} has erased the last copy of commands, and no plan has named it")
+        return not any(node.up for node in nodes)
+
+    await until(have_stopped)
+    stage.destroy(*names)
