@@ -12,6 +12,7 @@ from chaos.mutants.reach import Reach
 from chaos.sim.batch import SCRIPTED
 from cluster.errors import ApplyHalted, LossIncomplete
 from cluster.ids import LogIndex, ReplicaId, ShardId
+from cluster.node import retention
 from cluster.overview import findings, recovery
 from cluster.placement import recovery as planner
 from cluster.placement import recovery_ranges
@@ -290,6 +291,21 @@ def rollback_forgotten(patch: Patch) -> None:
 def stale_file_note_trusted(patch: Patch) -> None:
     patch.set(FileShipper, "_named", FileShipper._note)
     _audit_nothing(patch)
+
+
+@mutant("a shard forgets log objects that were never checked", _in("rollback-while-unreadable"), checker="archives")
+def unchecked_logs_forgotten(patch: Patch) -> None:
+    before = patch.set(Auditor, "with_log", lambda *arguments: replace(before(*arguments), logs_dropped=False))
+
+
+@mutant("retention does not know that an old file was named again", _in("old-file-named-again"), checker="archives")
+def file_named_again_deleted(patch: Patch) -> None:
+    patch.set(retention, "parse_hint", lambda name: None)
+
+
+@mutant("retention lets a base from an abandoned run replace older ones", _in("abandoned-base-retained"), checker="archives")
+def abandoned_base_replaces_others(patch: Patch) -> None:
+    patch.set(retention, "parse_hint", lambda name: None)
 
 
 @mutant("a base from before a heal still counts", _in("restore-after-heal"), checker="archives")

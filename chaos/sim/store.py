@@ -138,6 +138,16 @@ class Bucket:
         """The names of all objects in a folder and those below it."""
         return [[{"path": path} for path in self.objects if path.startswith(f"{folder}/")]]
 
+    def list_with_delimiter(self, folder: str) -> dict[str, Iterable[str]]:
+        """The folders in a folder."""
+        start = folder.rstrip("/") + "/"
+        below = [path.removeprefix(start).partition("/") for path in self.objects if path.startswith(start)]
+        return {"common_prefixes": sorted({start + name for name, slash, _ in below if slash})}
+
+    def delete(self, path: str) -> None:
+        """Delete an object."""
+        self.objects.pop(path, None)
+
     def _trouble(self) -> str:
         """What goes wrong with a request. Empty if nothing does."""
         if self.healed or self._plan is None:

@@ -9,5 +9,6 @@ packs      records of documents that nobody uses
 history    old commands of documents
 files      large files that documents name
 erased     notes of what no restore may bring back
+hints      what retention must know of the log
 retention  what is still needed of all this
 """

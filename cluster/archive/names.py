@@ -10,6 +10,7 @@
     history/DOCUMENT/START-UNTIL-DAY-WRITER   commands that nodes have deleted from their disks (`cluster.archive.history`)
     file/HASH/PIECE-DAY                a large file that documents name (`cluster.archive.files`)
     erased/SHARD-LINE-ENTRY-OFFSET     notes that this command erased a document (`cluster.archive.erased`)
+    hint/KIND-...                      what retention must know of the log (`cluster.archive.hints`)
     restores/N                         notes that the cluster was restored for the Nth time
     key                                is encrypted if the archive is: who cannot read it has another key, and writes nothing
 
@@ -37,6 +38,7 @@ IDENTITY = f"{NODES}_archive"
 """No node can have this name. Older releases accept any object in that folder, and would report one elsewhere as foreign."""
 RESTORES = "restores/"
 ERASED = "erased/"
+HINTS = "hint/"
 KEY = "key"
 DAY_MS = 24 * 3600 * 1000
 _LOG = re.compile(r"log/(\d{4}-\d\d-\d\d)/([^/]+)-(\d{8,})-(\d{10,})")

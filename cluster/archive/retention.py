@@ -6,8 +6,9 @@ old enough, what follows it, and the entries behind it.
 A pack is kept while a base that is kept needs it. So are packs that shards may have begun to use behind the oldest of these
 bases.
 
-A large file is kept while a base names it that is still there, and for a while after it was stored: a document may have named
-it only between two bases. If a shard has had no base for long, that lasts as long as the log of those days is needed.
+A large file is kept while a base names it that is still there, and for a while after it was stored or named again: a document
+may have named it only between two bases. If a shard has had no base for long, that lasts as long as the log of those days is
+needed.
 
 Everything is kept while those bases lack documents. A shard that was split off or recovered without a majority has its past in
 older objects, some of them of other shards, until it has a base that is old enough itself. A shard whose split was lost in a

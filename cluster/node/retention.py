@@ -18,9 +18,10 @@ from typing import Final
 
 from cluster.archive.bases import BaseEnd, decode_end, decode_files
 from cluster.archive.files import parse_file_name
+from cluster.archive.hints import Abandoned, NamedAgain, parse_hint
 from cluster.archive.history import parse_history_name
 from cluster.archive.logs import LogPart, decode_parts
-from cluster.archive.names import BASES, FILES, HISTORY, LOGS, PACKS, BaseName, parse_base_name, parse_log_name
+from cluster.archive.names import BASES, FILES, HINTS, HISTORY, LOGS, PACKS, BaseName, parse_base_name, parse_log_name
 from cluster.archive.retention import Needed, needed_for
 from cluster.errors import ArchiveDamaged, ClusterError
 from cluster.logs import log_event
@@ -90,7 +91,9 @@ def judged(store: ObjectStore, cluster: str, days: int, now_ms: int, recovered_m
             body = store.read(base.end)
             complete[base] = decode_end(body, cluster, base)
             named |= decode_files(body, cluster, base)
-    needed = _needed(store, days, complete, now_ms, recovered_ms)
+    hints = list(map(parse_hint, store.names(HINTS)))
+    abandoned = [each for each in hints if isinstance(each, Abandoned)]
+    needed = _needed(store, days, complete, abandoned, now_ms, recovered_ms)
     if needed is None:
         return
     for base in bases:
@@ -112,20 +115,29 @@ def judged(store: ObjectStore, cluster: str, days: int, now_ms: int, recovered_m
         if day < PACKS + needed.packs_day:
             for page in store.pages(day):
                 yield from [(name, not needed.has_pack(name)) for name in page]
+    again = [each for each in hints if isinstance(each, NamedAgain)]
+    named.update([each.hash for each in again if each.day >= needed.files_day])
+    yield from [(str(each), each.day < needed.files_day) for each in again]
     for page in store.pages(FILES):
         files = [(name, parse_file_name(name)) for name in page]
         yield from [(name, file is not None and not needed.has_file(file, named)) for name, file in files]
 
 
-def _needed(store: ObjectStore, days: int, complete: dict[BaseName, BaseEnd], now_ms: int, recovered_ms: int) -> Needed | None:
-    """See `needed_for`. A base that has its end and lacks records or packs cannot replace older ones. Raises Unavailable."""
+def _needed(
+    store: ObjectStore, days: int, complete: dict[BaseName, BaseEnd], abandoned: list[Abandoned], now_ms: int, recovered_ms: int
+) -> Needed | None:
+    """See `needed_for`. A base cannot replace older ones if it lacks records or packs, or is from an abandoned run.
+
+    Raises Unavailable.
+    """
     usable = dict(complete)
     packs = set(store.names(PACKS)) if any(end.packs for end in complete.values()) else set()
     while (needed := needed_for(days, usable, now_ms, recovered_ms)) is not None:
         broken = [
             base
             for base in needed.oldest.values()
-            if not packs.issuperset(usable[base].packs)
+            if any(run.taints(base, usable[base]) for run in abandoned)
+            or not packs.issuperset(usable[base].packs)
             or not set(store.names(base.folder)).issuperset(map(base.records, range(usable[base].objects)))
         ]
         if not broken:

@@ -12,6 +12,7 @@ from typing import NamedTuple
 from msgspec.structs import astuple, replace
 
 from cluster.archive.bases import BaseEnd
+from cluster.archive.hints import Abandoned
 from cluster.archive.logs import LogPart
 from cluster.archive.names import BaseName
 from cluster.ids import LogIndex, ShardId
@@ -44,8 +45,7 @@ class AbandonedRun(NamedTuple):
 
     def taints(self, name: BaseName, end: BaseEnd) -> bool:
         """Whether a base may contain effects of the command."""
-        is_before_isolation = (name.line, name.point) < (self.line, self.until)
-        return name.shard == self.shard and end.through >= self.isolation.index and is_before_isolation
+        return Abandoned(self.shard, self.line, self.isolation.index, self.until).taints(name, end)
 
 
 def abandoned_runs(part: LogPart, run: Run) -> Iterator[AbandonedRun]:

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator
 
 from cluster.archive.bases import Records
 from cluster.archive.erased import decode_erased
+from cluster.archive.hints import parse_hint
 from cluster.archive.history import decode_history, parse_history_name
 from cluster.archive.names import BASES, CODE, ERASED, FILES, HISTORY, KEY, LOGS, NODES, PACKS, RESTORES, is_pack_name
 from cluster.errors import ArchiveDamaged
@@ -47,7 +48,7 @@ def verify_with_plan(archive: Archive) -> tuple[Catalog, Plan | None]:
         catalog.problems.setdefault(error.details["object"], error.message)
     for name in archive.names(""):
         known = name == KEY or name.startswith((LOGS, BASES, CODE, FILES, NODES, RESTORES, ERASED))
-        if not known and not is_pack_name(name) and parse_history_name(name) is None:
+        if not (known or is_pack_name(name) or parse_history_name(name) or parse_hint(name)):
             catalog.problems[name] = f"{name} is no name that a node gives"
     return catalog, plan
 

@@ -32,7 +32,7 @@ class Archived(Struct, frozen=True, array_like=True, order=True):
     base_folder, logs: the objects that an audit looks for (`cluster.pump.archiving.audit`). The logs are the newest object with
     entries after the base, an earlier one, and those between them that a rollback may have removed unnoticed.
     healed: the last archived entry with a heal; no earlier base counts. gap: the archive lacks entries, and has no base after
-    them yet.
+    them yet. logs_dropped: there were too many doubtful log objects for `logs`, so no audit can vouch for the base.
     """
 
     line: int = 0
@@ -47,6 +47,7 @@ class Archived(Struct, frozen=True, array_like=True, order=True):
     logs: tuple[str, ...] = ()
     healed: LogIndex = LogIndex(0)
     gap: bool = False
+    logs_dropped: bool = False
 
     def continues(self, other: Archived) -> bool:
         """Whether no leader has started over between `other` and this."""

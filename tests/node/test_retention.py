@@ -12,8 +12,10 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.archive.bases import decode_end, encode_end
+from cluster.archive.files import FileName
+from cluster.archive.hints import NamedAgain
 from cluster.archive.history import HistoryName, encode_history
-from cluster.archive.names import BASES, DAY_MS, FILES, LOGS, PACKS, day_of, pack_name, parse_base_name
+from cluster.archive.names import BASES, DAY_MS, FILES, HINTS, LOGS, PACKS, day_of, pack_name, parse_base_name
 from cluster.errors import InvalidRequest, Unavailable
 from cluster.node import retention
 from cluster.node.object_store import ObjectStore
@@ -145,6 +147,15 @@ def test_a_base_that_lacks_a_pack_replaces_no_older_one(written: Written, folder
     assert set(outdated(written, folder)) < set(before)
     folder.create(pack, b"")
     assert outdated(written, folder) == before
+
+
+def test_a_hint_keeps_an_old_file_for_as_long_as_a_new_one_would_stay(written: Written, folder: ObjectStore) -> None:
+    long_ago, today = day_of(written.now_ms - 2 * DAYS * DAY_MS), day_of(written.now_ms)
+    kept = [str(FileName("a" * 64, 0, long_ago)), str(NamedAgain("a" * 64, today))]
+    deleted = [str(FileName("b" * 64, 0, long_ago)), str(NamedAgain("b" * 64, long_ago))]
+    for name in kept + deleted:
+        folder.create(name, b"")
+    assert sorted(name for name in outdated(written, folder) if name.startswith((FILES, HINTS))) == deleted
 
 
 def test_old_commands_go_when_they_are_as_old_as_the_rest(written: Written, folder: ObjectStore) -> None:

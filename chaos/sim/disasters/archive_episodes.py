@@ -16,10 +16,15 @@ from chaos.sim.disasters.plan import BACKLOG_COMMANDS
 from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import CLIENT
 from chaos.sim.world import SPACES
-from cluster.archive.names import BASES, CODE, FILES, LOGS, NODES, PACKS, node_name
+from cluster.archive.files import parse_file_name
+from cluster.archive.names import BASES, CODE, DAY_MS, FILES, LOGS, NODES, PACKS, day_of, node_name
 from cluster.errors import ArchiveDamaged
 from cluster.ids import NodeId, ShardId
 from cluster.node.divergence_hook import LeakingLoader
+from cluster.node.object_store import ObjectStore
+from cluster.node.retention import judged
+from cluster.pump.archiving.audit import LOGS_MAX
+from cluster.restore.catalog import read_catalog
 from cluster.restore.restore import draft_restore, plan_restore
 from cluster.restore.verify import verify
 from cluster.session.operations import Kind, Operation
@@ -64,6 +69,21 @@ async def rollback_before_restart(stage: Stage) -> None:
     await until(lambda: due_ms != archiver.identity.deadline_ms < math.inf)
     await stage.write([KEY])
     await stage.ship()
+    await _roll_back_and_restart(stage)
+
+
+async def rollback_while_unreadable(stage: Stage) -> None:
+    """The same after the store has taken more log objects than a shard remembers, and has answered no check of them."""
+    await stage.write()
+    await stage.complete_archive()
+    stage.world.stores.unreadable = (LOGS,)
+    for _ in range(LOGS_MAX):
+        await stage.write([KEY])
+        await stage.ship()
+    await _roll_back_and_restart(stage)
+
+
+async def _roll_back_and_restart(stage: Stage) -> None:
     objects = stage.world.stores.bucket.objects
     before = set(objects)
     await stage.write([KEY])
@@ -73,6 +93,7 @@ async def rollback_before_restart(stage: Stage) -> None:
     await stage.write([KEY])
     await stage.ship()
     stage.restart(N1, N2, N3)
+    stage.world.stores.unreadable = ()
     stage.world.archives.exchanged(emptied=False)
     await stage.complete_archive()
 
@@ -140,6 +161,52 @@ async def file_named_again(stage: Stage) -> None:
         raise Violation("archives", "`moot status` calls the archive complete, but it lacks a file that a document names")
 
 
+async def old_file_named_again(stage: Stage) -> None:
+    """A command names a large file that was archived long ago. Its shard gets no base for days, while retention runs."""
+    world, store = stage.world, _store(stage)
+    await stage.traffic.deploy_space(uploading.SPACE, SPACES[uploading.SPACE])
+    await stage.complete_archive()
+    await _hang_picture(stage)
+    await until(lambda: bool(store.names(FILES)))
+    await stage.ship()
+    await _send(stage, uploading.SPACE, "take_down", name="picture")
+    for piece in filter(None, map(parse_file_name, store.names(FILES))):
+        store.create(str(piece._replace(day=day_of(world.true_wall_ms - 10 * DAY_MS))), store.read(str(piece)))
+        store.delete(str(piece))
+    await _hang_picture(stage)
+    world.archives.exchanged(emptied=False)
+    await stage.complete_archive()
+    await stage.ship()
+    _run_retention_days_later(stage)
+    if not verify(world.stores.archive_of(world.machines.cluster)).files:
+        raise Violation("archives", "retention has deleted a file that a document names")
+
+
+async def abandoned_base_retained(stage: Stage) -> None:
+    """A leader archives a base with a command that is then isolated without it. No other base arrives, while retention runs."""
+    world = stage.world
+    await stage.elect(FIRST, N1)
+    await stage.write()
+    await stage.complete_archive()
+    stage.postpone_rebuilds(N2, N3)
+    await stage.halt(FIRST, [N2, N3])
+    archive, halted_at = world.stores.archive_of(world.machines.cluster), world.nodes[N2].pump.replicas[FIRST].next_index
+    while draft_restore(archive).pasts[FIRST].point < halted_at:
+        await stage.write([KEY], times=4)
+        await stage.ship()
+    stage.stall_uploads(N2, N3, prefix=BASES)
+    stage.destroy(N1)
+    await stage.isolate(FIRST, on=N2)
+    await until(lambda: bool(read_catalog(archive).abandoned))
+    await stage.ship()
+    _run_retention_days_later(stage)
+    try:
+        plan_restore(archive)
+    except ArchiveDamaged as error:
+        raise Violation("archives", f"retention has deleted what a restore needs: {error.message}") from error
+    stage.resume_uploads(N2, N3)
+
+
 async def restore_after_heal(stage: Stage) -> None:
     """A replica is outvoted and healed. Then everything is lost, and the new machine behaves like that replica."""
     world = stage.world
@@ -205,6 +272,18 @@ async def _check_healed(stage: Stage) -> None:
 
 def _has_introduced(stage: Stage, name: NodeId) -> bool:
     return any(path.endswith(node_name(name)) for path in stage.world.stores.bucket.objects)
+
+
+def _store(stage: Stage) -> ObjectStore:
+    return stage.world.stores.store.of(stage.world.machines.cluster.hex())
+
+
+def _run_retention_days_later(stage: Stage) -> None:
+    """Delete what is outdated three days after `archive_days`. No run lasts so long, so the period ends in the future."""
+    world, store = stage.world, _store(stage)
+    for name, is_outdated in judged(store, world.machines.cluster.hex(), -3, world.true_wall_ms):
+        if is_outdated:
+            store.delete(name)
 
 
 def _delete(stage: Stage, *folders: str) -> None:

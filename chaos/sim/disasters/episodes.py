@@ -28,6 +28,7 @@ FIRST, SECOND = ShardId(1), ShardId(2)
 """The first shard begins on n1, n2 and n3."""
 PROMPT = ArchiveConfig(every_ms=100.0)
 SLOW_BASES = ArchiveConfig(every_ms=100.0, object_bytes=500, base_commands=30, base_bytes_per_second=2_000)
+FREQUENT_BASES = ArchiveConfig(every_ms=100.0, base_commands=8)
 COLD = ArchiveConfig(every_ms=100.0, base_every_ms=500.0, cold_after_ms=1_000.0, cold_bytes_min=0)
 SMALL_BACKLOG = ArchiveConfig(every_ms=100.0, backlog_bytes=BACKLOG_BYTES)
 
@@ -463,10 +464,13 @@ async def archive_emptied(stage: Stage) -> None:
 
 _episode(archive=PROMPT)(archive_episodes.archive_copied)
 _episode(archive=PROMPT)(archive_episodes.rollback_before_restart)
+_episode(archive=PROMPT)(archive_episodes.rollback_while_unreadable)
 _episode(archive=SLOW_BASES)(archive_episodes.base_ahead_of_log)
 _episode(archive=COLD)(archive_episodes.packs_deleted)
 _episode(archive=PROMPT)(archive_episodes.archive_emptied_slowly)
 _episode(archive=PROMPT)(archive_episodes.file_named_again)
+_episode(archive=PROMPT)(archive_episodes.old_file_named_again)
+_episode(archive=FREQUENT_BASES)(archive_episodes.abandoned_base_retained)
 _episode(archive=PROMPT)(archive_episodes.restore_after_heal)
 _episode(archive=PROMPT)(archive_episodes.outvoted_survivor)
 _episode(archive=PROMPT)(archive_episodes.uninformed_survivor)

@@ -8,6 +8,7 @@ from chaos.sim.disasters.admin import SimulatedAdmin, SimulatedWay
 from chaos.sim.membership import SimulatedMembership, join, listed
 from chaos.sim.observer import Observer
 from chaos.sim.store import Archiving, Bucket, SimulatedStore
+from cluster.archive.objects import Download
 from cluster.config import InitialNode
 from cluster.ids import NodeId
 from cluster.node.membership.bootstrap import as_initial_nodes
@@ -131,6 +132,7 @@ class Stores(Archiving):
     """The object stores. A process uses the one that was configured when it started.
 
     bucket: the one that is configured now. stalled: by node, the prefix of the objects whose uploads hang.
+    unreadable: the prefixes of the objects that no node can read.
     """
 
     def __init__(self, world: DisasterWorld) -> None:
@@ -138,6 +140,7 @@ class Stores(Archiving):
         self._machines = world.machines
         self._used: dict[NodeId, ObjectStore] = {}
         self.stalled: dict[NodeId, str] = {}
+        self.unreadable: tuple[str, ...] = ()
 
     def configure(self, node: SimulatedNode) -> None:
         """A process has started, and read its configuration."""
@@ -151,6 +154,12 @@ class Stores(Archiving):
             super()._create(node, life, store, name, body)
         elif life == node.lives:
             self._world.after(STALL_MS, "call", self._create, node, life, store, name, body)
+
+    def _read(self, node: SimulatedNode, life: int, store: ObjectStore, download: Download) -> None:
+        if not download.name.startswith(self.unreadable):
+            super()._read(node, life, store, download)
+        elif life == node.lives:
+            self._world.after(STALL_MS, "call", self._read, node, life, store, download)
 
     def replace(self) -> None:
         """Configure another, empty bucket."""

@@ -359,9 +359,9 @@ class Archiver:
                 self._bases.gap(part.shard, part.first)
             self._bases.log_arrived(shipped.name, part)
             has_entries = part.last >= max(part.first, base + 1)
-            logs = self._auditor.to_audit(before.logs, shipped.name) if has_entries else before.logs
+            audited = self._auditor.with_log(before, shipped.name) if has_entries else before
             healed = max(before.healed, shipped.healed.get(part.shard, before.healed))
-            archived = replace(before, through=max(before.through, part.last), base=base, logs=logs, healed=healed, gap=gap)
+            archived = replace(audited, through=max(before.through, part.last), base=base, healed=healed, gap=gap)
             self._note(replica, replica.archive, archived, shipped.began_ms)
             self.look_at(replica, now_ms)
         self.tell(told)

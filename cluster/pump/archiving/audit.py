@@ -4,7 +4,8 @@ An unchanged id does not prove that: a bucket can be rolled back to a backup, an
 stored since it removed the id. Both lose whole folders or everything after some moment, so a few objects are evidence enough.
 
 A rollback may be followed by further objects. So a log object is forgotten only when it was found after its successor had
-arrived. Until then `Archived.logs` names it, which survives restarts and elections.
+arrived. Until then `Archived.logs` names it, which survives restarts and elections. If there are too many to name, the
+shard starts over once the store answers again.
 
 A leader audits a shard before it confirms it. After that, each round audits a bounded number of shards, in rotation.
 """
@@ -19,6 +20,8 @@ from functools import partial
 from itertools import islice
 from string import digits
 from typing import Any, Final
+
+from msgspec.structs import replace
 
 from cluster.archive.bases import BaseEnd, decode_end
 from cluster.archive.names import FILES, BaseName, parse_base_name
@@ -117,11 +120,12 @@ class Auditor:
         if previous is not None:
             self._look_for(previous)
 
-    def to_audit(self, logs: tuple[str, ...], newest: str) -> tuple[str, ...]:
-        """A shard's `Archived.logs` after another object of this process has arrived."""
-        writer = newest.rstrip(digits)
+    def with_log(self, archived: Archived, newest: str) -> Archived:
+        """What is to be audited of a shard after another object of this process has arrived."""
+        logs, writer = archived.logs, newest.rstrip(digits)
         doubtful = [name for name in logs[1:] if name in self._logs or not name.startswith(writer)]
-        return (*logs[:1], *doubtful[: LOGS_MAX - 2], newest)
+        dropped = archived.logs_dropped or len(doubtful) > LOGS_MAX - 2
+        return replace(archived, logs=(*logs[:1], *doubtful[: LOGS_MAX - 2], newest), logs_dropped=dropped)
 
     def start_over(self) -> None:
         """The store is another archive, which has none of this node's log objects."""
@@ -227,7 +231,7 @@ class Auditor:
             return
         if replica is not audit.replica or not audit.stands:
             self._plan(replica)
-        elif audit.lost:
+        elif audit.lost or (audit.archived.logs_dropped and not audit.failed):
             self._lost(replica, now_ms)
             self._doubt_all()
         elif audit.failed:

@@ -20,6 +20,7 @@ from functools import partial
 from typing import Final
 
 from cluster.archive.files import FileName, Piece, encode_piece, parse_file_name
+from cluster.archive.hints import NamedAgain, upload_of
 from cluster.archive.names import DAY_MS, FILES, day_of
 from cluster.archive.objects import Download, Upload
 from cluster.errors import StorageDamaged
@@ -41,8 +42,8 @@ LATE_MS: Final = DAY_MS / 2
 @dataclass(slots=True)
 class _Shipment:
     """A file that is being shipped. parts: those of the present piece that are read. done: parts of earlier pieces. name,
-    named_ms: of the piece that is on its way; None if none is. in_doubt: the store is to be asked first whether it has the
-    file. asked: its answer is awaited. withdrawn: replicas may have withdrawn their notes that it is archived.
+    named_ms: of the piece or hint that is on its way; None if none is. in_doubt: the store is to be asked first whether it has
+    the file. asked: its answer is awaited. withdrawn: replicas may have withdrawn their notes that it is archived.
     """
 
     hash: str
@@ -50,7 +51,7 @@ class _Shipment:
     file: StoredFile
     parts: list[bytes] = field(default_factory=list)
     done: int = 0
-    name: FileName | None = None
+    name: FileName | NamedAgain | None = None
     named_ms: float = 0.0
     in_doubt: bool = False
     asked: bool = False
@@ -181,15 +182,27 @@ class FileShipper:
             self._due_ms = now_ms + RETRY_MS
             return
         shipment.in_doubt = False
+        if self._shipment is not shipment:
+            return
         replica = self._replicas.get(shipment.shard)
-        if shipment.withdrawn and replica is not None:
-            # Retention may delete older pieces before a base names the file again.
-            day = day_of(max(0.0, self._context.clocks.time_of(replica, now_ms) - self._kept_ms))
-            names = [name for name in names if (piece := parse_file_name(name)) is not None and piece.day >= day]
-        if self._shipment is shipment and has_pieces(shipment.file, names):
+        if not shipment.withdrawn or replica is None:
+            if has_pieces(shipment.file, names):
+                self._shipment = None
+            return
+        # Retention may be deleting older pieces right now. It keeps the others once it has the hint.
+        time_ms = self._context.clocks.time_of(replica, now_ms)
+        day = day_of(max(0.0, time_ms - self._kept_ms))
+        if has_pieces(shipment.file, [name for name in names if (piece := parse_file_name(name)) and piece.day >= day]):
+            shipment.name, shipment.named_ms = NamedAgain(shipment.hash, day_of(time_ms)), now_ms
+            upload = upload_of(self._context.directory.cluster_id.hex(), shipment.name)
+            self._uploads.add(upload, partial(self._hinted, shipment))
+
+    def _hinted(self, shipment: _Shipment, now_ms: float) -> None:
+        """The hint has arrived that a file was named again. If that took long, the pieces may be gone."""
+        shipment.name, shipment.in_doubt = None, now_ms - shipment.named_ms >= LATE_MS
+        if not shipment.in_doubt:
             self._shipment = None
-            if shipment.withdrawn:
-                self._tell(shipment)
+            self._tell(shipment)
 
     def _hear(self) -> None:
         """Take note of files that have got names, or are not waited for any more, since the last call."""

@@ -11,8 +11,10 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterator, Set
 from functools import partial
+from itertools import chain
 from typing import NamedTuple
 
+from cluster.archive.hints import Abandoned, upload_of
 from cluster.archive.logs import LogPart, Piece, encode_log, part_of
 from cluster.archive.names import log_name
 from cluster.archive.objects import Upload
@@ -22,6 +24,7 @@ from cluster.pump.archiving.erasures import notes_of
 from cluster.pump.archiving.uploads import Uploads
 from cluster.raft.messages import Run
 from cluster.shard.apply.kinds import NEED_CODE
+from cluster.shard.isolations import logged_in
 from cluster.shard.model.directory import Directory
 from cluster.shard.model.entries import SPLIT_MARK, Command, CommandKind, decode_entry
 from cluster.shard.replica import ShardReplica
@@ -222,7 +225,7 @@ class LogShipper:
         name = log_name(at_ms, self._node, self._boot, self._number)
         cluster = self._directory.cluster_id.hex()
         encode = partial(encode_log, cluster, self._directory.semantics, pieces)
-        notes = list(notes_of(cluster, pieces, self._replicas))
+        notes = [*notes_of(cluster, pieces, self._replicas), *[upload_of(cluster, hint) for hint in _abandoned_in(pieces)]]
         stored = partial(self._stored, LogObject(name, [part for part, _ in pieces], self._healed, self._began_ms), next_ms)
         codes, self._codes, self._healed = self._codes, set(), {}
         self._hand_out(
@@ -240,7 +243,7 @@ class LogShipper:
             self._held, self.deadline_ms = held, now_ms + LOOK_FOR_CODE_MS
 
     def _note(self, notes: list[Upload], stored: Callable[[float], None], now_ms: float) -> None:
-        """An object has arrived. It counts only when there is a note of everything that its entries have erased."""
+        """An object has arrived. It counts only when the notes of its erasures and the hints of its isolations have too."""
         if notes:
             self._uploads.add(notes[0], partial(self._note, notes[1:], stored))
         else:
@@ -261,6 +264,14 @@ class LogShipper:
         self._on_its_way = self._hurried = False
         self._arrived(shipped, now_ms)
         self.deadline_ms = max(now_ms, next_ms if self.behind else self._called_ms + ROLL_CALL_MS)
+
+
+def _abandoned_in(pieces: list[Piece]) -> Iterator[Abandoned]:
+    """The unsafe isolations in these entries."""
+    for part, runs in pieces:
+        for each in chain.from_iterable(map(logged_in, runs)):
+            if each.isolation.epoch:
+                yield Abandoned(part.shard, part.lineage.until(each.index).line, each.isolation.index, each.index)
 
 
 def _commands_in(runs: list[Run]) -> Iterator[tuple[LogIndex, Command]]:

@@ -8,7 +8,7 @@ from typing import Any
 
 from cluster.archive.bases import BaseEnd, Records, decode_end, decode_records
 from cluster.archive.logs import decode_log
-from cluster.archive.names import BASES, CODE, ERASED, LOGS, NODES, BaseName, parse_base_name
+from cluster.archive.names import BASES, CODE, ERASED, HINTS, LOGS, NODES, BaseName, parse_base_name
 from cluster.archive.objects import Download, ObjectGone
 from cluster.errors import ArchiveDamaged, Unavailable
 from cluster.ids import NodeId, ShardId
@@ -31,7 +31,7 @@ class Store:
         self.world = world
         self.objects: dict[str, bytes] = {}
         self.away = False
-        self.repeated: tuple[str, ...] = (CODE, NODES, ERASED)
+        self.repeated: tuple[str, ...] = (CODE, NODES, ERASED, HINTS)
         self.refuses: Callable[[str], bool] = lambda name: False
         self.unreadable: Callable[[str], bool] = lambda name: False
 

@@ -1,0 +1,61 @@
+"""Hints for retention: what it must know of the log, which is too large for it to read. A restore needs none of them.
+
+A hint says everything in its name, so every node writes the same bytes.
+"""
+
+from __future__ import annotations
+
+import re
+from functools import partial
+from typing import Final, NamedTuple
+
+from cluster.archive.bases import BaseEnd
+from cluster.archive.names import HINTS, BaseName
+from cluster.archive.objects import Upload, seal
+from cluster.ids import LogIndex, ShardId
+
+_ABANDONED: Final = re.compile(r"hint/abandoned-(\d{5,})-(\d{4,})-(\d{12,})-(\d{12,})")
+_NAMED: Final = re.compile(r"hint/named-([0-9a-f]{64})-(\d{4}-\d\d-\d\d)")
+
+
+class Abandoned(NamedTuple):
+    """The entry `until`, in this line, is an unsafe isolation of a command in the entry `first` (docs/internals/halts.md)."""
+
+    shard: ShardId
+    line: int
+    first: LogIndex
+    until: LogIndex
+
+    def __str__(self) -> str:
+        return f"{HINTS}abandoned-{self.shard:05d}-{self.line:04d}-{self.first:012d}-{self.until:012d}"
+
+    def taints(self, name: BaseName, end: BaseEnd) -> bool:
+        """Whether a base may contain effects of the command."""
+        return name.shard == self.shard and end.through >= self.first and (name.line, name.point) < (self.line, self.until)
+
+
+class NamedAgain(NamedTuple):
+    """On this day, a command named a large file that the archive already had."""
+
+    hash: str
+    day: str
+
+    def __str__(self) -> str:
+        return f"{HINTS}named-{self.hash}-{self.day}"
+
+
+Hint = Abandoned | NamedAgain
+
+
+def parse_hint(name: str) -> Hint | None:
+    """None if no node gave this name."""
+    if found := _ABANDONED.fullmatch(name):
+        return Abandoned(ShardId(int(found[1])), int(found[2]), LogIndex(int(found[3])), LogIndex(int(found[4])))
+    if found := _NAMED.fullmatch(name):
+        return NamedAgain(found[1], found[2])
+    return None
+
+
+def upload_of(cluster: str, hint: Hint) -> Upload:
+    """The object with a hint."""
+    return Upload(str(hint), partial(seal, cluster, 0, None, []))
