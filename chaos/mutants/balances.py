@@ -10,7 +10,8 @@ from cluster.documents.runtime import Code, Outcome
 from cluster.ids import DocumentId
 from cluster.pump.clients.balances import Balances
 from cluster.session.operations import Operation, Reply
-from cluster.shard.apply.applier import Applier, _Task
+from cluster.shard.apply.applier import Applier
+from cluster.shard.apply.task import Task
 from cluster.shard.messages.turn import Turn
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import Command
@@ -33,7 +34,7 @@ def failures_free(patch: Patch) -> None:
 
 @mutant("every replica charges for a command", TILLS)
 def followers_charge(patch: Patch) -> None:
-    def remember(applier: Applier, task: _Task, turn: Turn) -> list[LiveDocument]:
+    def remember(applier: Applier, task: Task, turn: Turn) -> list[LiveDocument]:
         if task.origins is None:
             for live, ran in task.rows:
                 applier._directory.usage.charge(live.id, ran.commands, ran.outcomes)

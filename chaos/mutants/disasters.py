@@ -30,6 +30,7 @@ from cluster.raft.lineage import Lineage
 from cluster.restore import consistency, past
 from cluster.restore.cut import Cut
 from cluster.restore.survivors import ArchiveSource
+from cluster.shard import applying
 from cluster.shard.apply import heals
 from cluster.shard.apply.applier import Applier
 from cluster.shard.archived import LogHold
@@ -123,7 +124,7 @@ def parked_document_blocks_its_shard(patch: Patch) -> None:
     def apply_some(replica: ShardReplica, *arguments: Any) -> bool:
         return not replica.cache.parked and bool(before(replica, *arguments))
 
-    before = patch.set(ShardReplica, "_apply_some", apply_some)
+    before = patch.set(applying, "_apply_some", apply_some)
     waits = patch.set(ShardReplica, "apply_waits", property(lambda replica: not replica.cache.parked and waits.fget(replica)))
 
 

@@ -12,7 +12,7 @@ from chaos.mutants.reach import SENDS, SENDS_AND_FORKS
 from cluster.documents.handlers.outbox import OUTBOX_FIELD, DocumentOutbox
 from cluster.documents.runtime import ABSENT, Item, ItemId
 from cluster.session.operations import Reply
-from cluster.shard.apply import applier, forks, kinds
+from cluster.shard.apply import forks, kinds, runner
 from cluster.shard.messages.items import Fence, Memory, decode_memory
 from cluster.shard.model.deduplication import HeardItems, Verdict
 from cluster.shard.model.document import LiveDocument
@@ -90,7 +90,7 @@ def outbox_deleted(patch: Patch) -> None:
         original(live, command)
         live.parting = parting
 
-    original = patch.set(applier, "_end_changes", end_changes)
+    original = patch.set(runner, "_end_changes", end_changes)
 
 
 @mutant("an item that comes late creates its target again after that was deleted", SENDS)

@@ -8,7 +8,8 @@ import msgspec
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import SETTINGS
-from cluster.shard.apply.applier import Applier, _Task
+from cluster.shard.apply.runner import CommandRunner
+from cluster.shard.apply.task import Task
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import Command
 from cluster.shard.proposals.batcher import Batcher
@@ -18,11 +19,11 @@ MUTANTS, mutant = collector()
 
 @mutant("replicas take the limits that they know, and not those in the log", SETTINGS)
 def own_limits(patch: Patch) -> None:
-    def run_share(applier: Applier, live: LiveDocument, offsets: list[int], task: _Task) -> None:
-        task.entry = msgspec.structs.replace(task.entry, limits=applier._directory.settings.limits or None)
-        original(applier, live, offsets, task)
+    def run(runner: CommandRunner, live: LiveDocument, offsets: list[int], task: Task) -> None:
+        task.entry = msgspec.structs.replace(task.entry, limits=runner._directory.settings.limits or None)
+        original(runner, live, offsets, task)
 
-    original = patch.set(Applier, "_run_share", run_share)
+    original = patch.set(CommandRunner, "run", run)
 
 
 @mutant("leaders do not log the limits of a space", SETTINGS)

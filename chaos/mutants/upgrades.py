@@ -15,6 +15,7 @@ from cluster.session.table import SessionTable
 from cluster.shard.apply import upgrades
 from cluster.shard.apply.applier import Applier
 from cluster.shard.apply.run import Run
+from cluster.shard.apply.runner import CommandRunner
 from cluster.shard.apply.upgrades import Upgrades
 from cluster.shard.messages.turn import StreamKey
 from cluster.shard.model.deployments import Plan, Space
@@ -137,11 +138,11 @@ def last_part_forgotten(patch: Patch) -> None:
 
 @mutant("a replica follows the newest semantics as soon as it may write them, and not from the first such entry on", OLDER_CODE)
 def semantics_of_the_replica(patch: Patch) -> None:
-    def run_share(applier: Applier, live: LiveDocument, offsets: list[int], task: Any) -> None:
-        task.entry = msgspec.structs.replace(task.entry, semantics=applier._directory.semantics)
-        original(applier, live, offsets, task)
+    def run(runner: CommandRunner, live: LiveDocument, offsets: list[int], task: Any) -> None:
+        task.entry = msgspec.structs.replace(task.entry, semantics=runner._directory.semantics)
+        original(runner, live, offsets, task)
 
-    original = patch.set(Applier, "_run_share", run_share)
+    original = patch.set(CommandRunner, "run", run)
 
 
 @mutant("code for some keys goes to all documents", ROLLOUTS)

@@ -140,7 +140,7 @@ BOUNDS: Final = (
     Bound("shard.reads.subscribers", "SUBSCRIBERS_AT_ONCE", 1),
     Bound("shard.reads.totals", "OUTDATED_MAX", 2),
     Bound("shard.reads.totals", "UPGRADED_AT_ONCE", 1),
-    Bound("shard.replica", "APPLY_READ_BYTES", 1, ("shard.divergence",)),
+    Bound("shard.applying", "APPLY_READ_BYTES", 1, ("shard.divergence",)),
     Bound("storage.engine", "SCAN_PAIRS", 2),
     Bound("storage.files", "FILES_AT_ONCE", 1),
     Bound("storage.log", "SCAN_ENTRIES", 2),

@@ -23,7 +23,8 @@ from cluster.pump.snapshot.transfers import TransferConfig, Transfers
 from cluster.raft.config import RaftConfig
 from cluster.raft.messages import Configuration
 from cluster.router import Router
-from cluster.shard.apply.applier import HandlerFailure, RunningMarker
+from cluster.shard.apply.applier import HandlerFailure
+from cluster.shard.apply.runner import RunningMarker
 from cluster.shard.assembly import Surroundings, open_replica
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.members import Members

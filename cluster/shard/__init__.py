@@ -4,6 +4,7 @@ a `Turn`, which the pump carries out.
 Read in this order:
 
     replica              the replica: step, apply, housekeeping
+    applying             reads committed entries, has them applied, and stops at a fault
     health               what can be wrong with a replica, what it may still do, and what ends it
     halted               what a replica can tell about a command that has halted its shard
     isolations           the isolated commands in the log, and promises not to run a command

@@ -12,7 +12,8 @@ from cluster.raft.core import Raft
 from cluster.raft.events import Liveness
 from cluster.raft.messages import Configuration
 from cluster.shard.amnesia import Amnesia
-from cluster.shard.apply.applier import Applier, HandlerFailure, RunningMarker
+from cluster.shard.apply.applier import Applier, HandlerFailure
+from cluster.shard.apply.runner import RunningMarker
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.isolations import Isolations
 from cluster.shard.members import Members

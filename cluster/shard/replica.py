@@ -3,7 +3,7 @@
 The pump calls it. What it wants done (writes, messages, answers) goes into a `Turn`. A turn of a replica has two parts:
 
 1. `step` takes messages, proposals and reads, and may ask to persist something.
-2. After the node's write, `apply` applies committed entries, which produces answers and deltas.
+2. After the node's write, `apply` applies committed entries (`cluster.shard.applying`), which produces answers and deltas.
 
 The bytes of an entry are encoded once: the same bytes go to the followers, to the log, and later to apply.
 
@@ -12,7 +12,7 @@ What a replica may still do when something is wrong with it is in `cluster.shard
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection
 
 from cluster.empty import NO_ENTRIES, NO_ITEMS
 from cluster.errors import ApplyHalted, CodeMissing, InvalidRequest, PositionRewound, StorageDamaged
@@ -35,9 +35,9 @@ from cluster.session.operations import Operation
 from cluster.shard import parking
 from cluster.shard.amnesia import Amnesia
 from cluster.shard.apply.applier import Applier
+from cluster.shard.applying import apply_committed
 from cluster.shard.archived import LogHold
 from cluster.shard.compaction import NOTHING_RETAINED, CompactionConfig, safe_floor
-from cluster.shard.halted import discard_if_overruled
 from cluster.shard.health import WELL, HealthEvent
 from cluster.shard.intake import Intake
 from cluster.shard.isolations import Isolations
@@ -48,7 +48,6 @@ from cluster.shard.messages.turn import RaftItem, StreamKey, Turn
 from cluster.shard.model.digest import AppliedDigest
 from cluster.shard.model.directory import Isolated
 from cluster.shard.model.document import LiveDocument
-from cluster.shard.model.entries import ISOLATING_MARK, SPLIT_MARK, Abort, Isolation, isolations_in
 from cluster.shard.model.parked import Parked
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.snapshot import ShardMetadata, StoredShard
@@ -59,14 +58,12 @@ from cluster.shard.reads.reader import Reader
 from cluster.shard.reads.totals import Totals
 from cluster.shard.removal import is_on_disk, short_log_of, tell_removed
 from cluster.shard.slewed_clock import SlewedClock
-from cluster.shard.split import Child, apply_split, is_unconfirmed
+from cluster.shard.split import Child, is_unconfirmed
 from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE, Shard
 from cluster.storage.log import ShardLog
 
 _NEVER = float("inf")
 LEADERS_KEPT = 4
-APPLY_READ_BYTES = 256 * 1024
-"""Log bytes read at a time for apply."""
 
 
 class ShardReplica:
@@ -76,19 +73,17 @@ class ShardReplica:
     """
 
     __slots__ = (
-        "_applier",
         "_compact_looked_at",
         "_compaction",
         "_leader_transfer",
         "_messages",
         "_must_campaign",
         "_old",
-        "_on_decisions",
         "_removed",
-        "_replay_to",
         "amnesia",
         "announced_leader",
         "applied",
+        "applier",
         "archive",
         "cache",
         "child",
@@ -103,8 +98,10 @@ class ShardReplica:
         "malformed_messages",
         "members",
         "node",
+        "on_decisions",
         "raft",
         "recent_leaders",
+        "replay_to",
         "replica",
         "resting",
         "retention",
@@ -160,7 +157,7 @@ class ShardReplica:
         """Whether it was at rest when the pump last looked at it, and has had the same role, term and leader since."""
 
         self.applied = log.snapshot.index
-        self._replay_to = self.applied
+        self.replay_to = self.applied
         """The last entry before the one at which apply halted. A halted replica replays its log up to here."""
         self.isolations = isolations
         self.amnesia = amnesia
@@ -169,8 +166,8 @@ class ShardReplica:
         self.stored = stored
         self.cache = cache
         self.fanout = fanout
-        self._applier = applier
-        self._on_decisions = on_decisions
+        self.applier = applier
+        self.on_decisions = on_decisions
         clock = SlewedClock(stored.metadata().now_ms, now_ms)
         self.intake = Intake(self, batcher, applier, reader, fanout, clock)
 
@@ -222,7 +219,7 @@ class ShardReplica:
     @property
     def next_index(self) -> LogIndex:
         """The entry that apply waits for, or has halted at."""
-        return LogIndex(max(self.applied, self._replay_to) + 1)
+        return LogIndex(max(self.applied, self.replay_to) + 1)
 
     @property
     def settled(self) -> LogIndex:
@@ -243,7 +240,7 @@ class ShardReplica:
     @property
     def digest(self) -> AppliedDigest:
         """What apply did here, for comparison with other replicas."""
-        return self._applier.digest
+        return self.applier.digest
 
     @property
     def leader_node(self) -> NodeId | None:
@@ -253,12 +250,12 @@ class ShardReplica:
 
     @property
     def commands_run(self) -> int:
-        return self._applier.commands_run
+        return self.applier.commands_run
 
     @property
     def sessions_refused_ms(self) -> int:
         """See Applier."""
-        return self._applier.sessions_refused_ms
+        return self.applier.sessions_refused_ms
 
     @property
     def time_ms(self) -> int:
@@ -290,7 +287,7 @@ class ShardReplica:
     @property
     def applied_ms(self) -> int:
         """The time of the last entry that was applied here; 0 if that is not known since the start or a snapshot."""
-        return 0 if self.cache.parked else self._applier.now_ms
+        return 0 if self.cache.parked else self.applier.now_ms
 
     @property
     def due_ms(self) -> float:
@@ -319,7 +316,7 @@ class ShardReplica:
         """Whether there are committed entries that can be applied now."""
         if self.health.may_apply:
             return self.applied < self.raft.commit_index
-        return self.applied < self._replay_to and self.health.may_replay
+        return self.applied < self.replay_to and self.health.may_replay
 
     @property
     def catching_up(self) -> list[Parked]:
@@ -565,12 +562,8 @@ class ShardReplica:
             self.fanout.flush(turn, expired)
             if self.fanout.unfinished:
                 return
-        if self.cache.parked:
-            self._catch_up(now_ms, turn, expired)
-        while self.apply_waits:
-            if not self._apply_some(now_ms, turn, expired) or expired():
-                break
-        self.intake.clock.raise_to(self._applier.now_ms, now_ms)
+        apply_committed(self, now_ms, turn, expired)
+        self.intake.clock.raise_to(self.applier.now_ms, now_ms)
         self.fanout.flush(turn, expired)
         if self.fanout.unfinished:
             return
@@ -584,132 +577,6 @@ class ShardReplica:
             self.intake.lead(self.raft.term)
         if self.applied - self._compact_looked_at >= self._compaction.every_entries:
             self.compact(now_ms, turn)
-
-    def _catch_up(self, now_ms: float, turn: Turn, expired: Callable[[], bool]) -> None:
-        """Let parked documents apply what they lack, until `expired()`."""
-        for parked in self.catching_up:
-            try:
-                parking.catch_up(self, parked, self._applier, now_ms, turn, expired)
-            except (ApplyHalted, CodeMissing, StorageDamaged) as error:
-                self._stop_at(parked.next_index, error, now_ms, turn)
-                return
-            if expired():
-                return
-
-    def give_up(self, parked: Parked, now_ms: float, turn: Turn) -> None:
-        """Halt at a command that another replica has applied, and that this one cannot finish."""
-        self._stop_at(parked.command.entry, parking.giving_up(parked), now_ms, turn)
-
-    def _stop_at(self, index: LogIndex, error: ApplyHalted | CodeMissing | StorageDamaged, now_ms: float, turn: Turn) -> None:
-        """A parked document cannot apply an entry that the others have passed. The whole replica returns to that entry."""
-        self.applied = LogIndex(index - 1)
-        self.cache.discard()
-        self._applier.within_entry = True
-        self._stop_apply(error, now_ms, turn)
-
-    def _apply_some(self, now_ms: float, turn: Turn, expired: Callable[[], bool]) -> bool:
-        """Apply the entries of one read of the log. False when apply must stop for this turn."""
-        first = LogIndex(self.applied + 1)
-        last = self.raft.commit_index if self.health.may_apply else self._replay_to
-        applied_before = self.raft.applied_index
-        try:
-            runs = self.raft.entries(first, last, APPLY_READ_BYTES)
-        except StorageDamaged as error:
-            self.silence(error, turn)
-            return False
-        for run in runs:
-            for place, payload in enumerate(run.payloads):
-                index = LogIndex(run.first_index + place)
-                if not payload:
-                    self.cache.pass_recoveries(self.raft.configuration_at(index).lineage)
-                elif not self._apply_entry(index, run.term, payload, now_ms, turn):
-                    return False
-                self.applied = index
-                if index >= applied_before:
-                    self.raft.applied_to(index)
-                if self.archive is not None and index > applied_before:
-                    self.archive.grew(index, len(payload))
-                if self.interval_changed:
-                    return False  # no later entry may be answered before the pump has recorded the split
-                if expired() and index > self.cache.written_through:  # skipping entries is cheaper than reading them again
-                    return False
-        return True
-
-    def _apply_entry(self, index: LogIndex, term: Term, payload: bytes, now_ms: float, turn: Turn) -> bool:
-        """False when the entry cannot be applied now; `health` says why."""
-        proposed = self.intake.proposed_at(index, term)
-        try:
-            if payload[0] == SPLIT_MARK:
-                if self.cache.parked:
-                    self.health = self.health.after(HealthEvent.DOCUMENT_PARKED, parking.SPLIT_WAITS)
-                    return False
-                return apply_split(self, index, term, payload, turn)
-            isolated: Mapping[int, Isolation] = NO_ENTRIES
-            undecided: Mapping[int, Abort] = NO_ENTRIES
-            if self.isolations.logged or self.isolations.promises or payload[0] == ISOLATING_MARK:
-                isolated = self._look_ahead(index, term, payload, turn)
-                if self.health.damaged:
-                    return False
-                undecided = self.isolations.undecided_aborts(index, term, self.raft.commit_index)
-            self._applier.patience = parking.patience_of(self)
-            origins = proposed.origins if proposed else None
-            changed = self._applier.apply(index, payload, origins, turn, now_ms, isolated, undecided)
-        except (ApplyHalted, CodeMissing, StorageDamaged) as error:
-            self._stop_apply(error, now_ms, turn)
-            return False
-        turn.complete = len(turn.batch.operations)  # clients are answered, so the history must have the entry
-        for interrupted in self._applier.interrupted:
-            parking.park(self, interrupted, turn)
-        if proposed is not None:
-            self.intake.applied(proposed, turn)
-        for live in changed:
-            self.fanout.changed(live)
-            self.intake.changed(live, turn)
-            if self._on_decisions is not None and live.id.key == SYSTEM_KEY:
-                self._on_decisions(live, turn)
-        return True
-
-    def _look_ahead(self, index: LogIndex, term: Term, payload: bytes, turn: Turn) -> Mapping[int, Isolation]:
-        """The isolated commands of an entry. If the entry isolates an earlier command, check that this replica has not run it.
-
-        Raises ApplyHalted or StorageDamaged.
-        """
-        for isolation in isolations_in(payload):
-            # Behind a recovery or restore, all replicas descend from one state.
-            if isolation.index < index and self.raft.configuration.lineage.fork < index:
-                discard_if_overruled(self, isolation, turn)
-            self.isolations.newest = isolation
-            if isolation.epoch:
-                self.isolations.unsafe_at = index
-        return self.isolations.of_entry(index, term, payload, self.raft.commit_index)
-
-    def _stop_apply(self, error: ApplyHalted | CodeMissing | StorageDamaged, now_ms: float, turn: Turn) -> None:
-        """The next entry cannot be applied."""
-        if isinstance(error, CodeMissing):
-            self.health = self.health.after(HealthEvent.CODE_MISSING, error.message)
-            self.raft.apply_stalled()
-        elif isinstance(error, StorageDamaged):
-            self.found_unreadable(error.message, turn)
-        else:
-            suspect = error.details.get("suspect")
-            self._replay_to = self.applied
-            self.isolation_ready = False
-            self.health = self.health.after(HealthEvent.APPLY_FAILED, error.message, None if suspect is None else int(suspect))
-            self.intake.answer_all(turn)
-        if self._applier.within_entry:
-            self._rewind(now_ms, turn)
-
-    def _rewind(self, now_ms: float, turn: Turn) -> None:
-        """Return to the stored records and replay the log, as after a restart: the cache was discarded within an entry."""
-        self.intake.clock.raise_to(self._applier.now_ms, now_ms)
-        self.intake.stop_leading()
-        self.intake.answer_all(turn)
-        self.applied = self.log.snapshot.index
-        self.cache.lineage = self.raft.configuration_at(self.applied).lineage
-        self.split_staging = self.cache.on_change = None
-        self._applier.now_ms = 0
-        self._applier.within_entry = False
-        self.digest.restart(self.applied)
 
     def set_room(self, no_room: str) -> None:
         """no_room: why the node's disk takes no entries now; empty if it does."""
@@ -755,8 +622,8 @@ class ShardReplica:
         """
         self.retry_apply()
         try:
-            if self._on_decisions is not None:
-                self._on_decisions(self.cache.get(SYSTEM_SPACE, SYSTEM_KEY), turn)
+            if self.on_decisions is not None:
+                self.on_decisions(self.cache.get(SYSTEM_SPACE, SYSTEM_KEY), turn)
             if self.cache.totals is not None and not self.cache.unfinished:  # it counts housekeepings, not slices of them
                 self.cache.totals.housekeep()
         except CodeMissing:
@@ -817,10 +684,10 @@ class ShardReplica:
         if not resets_log:  # else Raft learns of it with the snapshot
             self.raft.applied_to(meta.index)
         self._compact_looked_at = meta.index
-        self._applier.now_ms = 0
+        self.applier.now_ms = 0
         self.intake.clock.raise_to(metadata.now_ms, now_ms)
         self.health = self.health.after(HealthEvent.SNAPSHOT_INSTALLED)
-        self._replay_to = meta.index
+        self.replay_to = meta.index
         self.isolations.snapshot_installed(meta.index, turn.batch)
         self.digest.restart(meta.index)
 

@@ -27,7 +27,7 @@ def test_the_function_and_the_document_are_named_but_no_value() -> None:
     assert client.insist(Kind.CREATE, "one").failure is None
     world.run(1_000)
     assert seen
-    assert all(each.startswith("Applier.") and each.endswith(" of tally/one") for each in seen)
+    assert all(each.startswith("CommandRunner.") and each.endswith(" of tally/one") for each in seen)
 
 
 def test_a_long_turn_is_logged_once_and_later_ones_are_counted(caplog: pytest.LogCaptureFixture) -> None:

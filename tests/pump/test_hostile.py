@@ -305,7 +305,7 @@ def test_a_document_deleted_and_created_in_one_entry_has_one_history_row_an_epoc
     )
     world.run_until(lambda: len(client.replies) == 4)
     replica = world.leader("a").pump.replicas[SHARD]
-    history = replica._applier._history
+    history = replica.applier._history
     rows = {
         epoch: [
             (first, len(decode_row(body).commands)) for first, _, body in history.read(DocumentId("tally", "a"), epoch, 1, 99)

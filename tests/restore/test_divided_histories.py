@@ -18,7 +18,7 @@ from cluster.pump.config import PumpConfig
 from cluster.restore.catalog import Archive
 from cluster.restore.restore import plan_restore
 from cluster.session.operations import Kind
-from cluster.shard.replica import ShardReplica
+from cluster.shard import applying
 from cluster.shardmap.hashing import key_hash
 from tests.pump.archiving.store import Store
 from tests.pump.moving import move
@@ -225,9 +225,9 @@ def test_a_child_keeps_the_entries_of_its_parent_only_up_to_the_split(split_in: 
         if world.leader_of(PARENT) is survivor:
             survivor.pump.changes.transfer(PARENT, "n2", world.now_ms)
             world.run(500)
-        apply_some = ShardReplica._apply_some
+        apply_some = applying._apply_some
         stopped = survivor.pump.replicas[PARENT]
-        monkeypatch.setattr(ShardReplica, "_apply_some", lambda self, *rest: self is not stopped and apply_some(self, *rest))
+        monkeypatch.setattr(applying, "_apply_some", lambda self, *rest: self is not stopped and apply_some(self, *rest))
     cluster.split()
     (division,) = cluster.plan().catalog.divisions[CHILD]
     cluster.add(8, HIGH, LOW, LOW, LOW)

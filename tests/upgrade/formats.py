@@ -230,7 +230,7 @@ INTERNAL: Mapping[str, str] = {
     "cluster.session.client_events": "events inside one client",
     "cluster.session.operations:Counted": "an answer between a node's pump and its gateway",
     "cluster.session.operations:Found": "likewise",
-    "cluster.shard.apply.applier": "work inside one process",
+    "cluster.shard.apply.task": "work inside one process",
     "cluster.shard.messages.turn": "what one turn does, inside one process",
     "cluster.shard.model.causes:_EntryCauses": "the end of an entry",
     "cluster.shard.model.document:Ran": "work inside one process",

@@ -19,7 +19,7 @@ from cluster.ids import DocumentId, LogIndex, NodeId, ReplicaId, ShardId
 from cluster.pump.context import PumpContext
 from cluster.pump.replicas.halts import REPLY_MS
 from cluster.raft.events import Propose
-from cluster.shard import parking
+from cluster.shard import applying, parking
 from cluster.shard.apply.kinds import KINDS, Trait
 from cluster.shard.halted import command_at, isolating_entry, members_since, progress_of
 from cluster.shard.isolations import Promise
@@ -160,7 +160,7 @@ class Aborts:
         if not parked.retried and (stands or progress_of(replica, inquiry.query) is not Progress.PROMISED):
             parking.retry(replica, parked, turn)
         elif stands:
-            replica.give_up(parked, now_ms, turn)
+            applying.give_up(replica, parked, now_ms, turn)
         elif decides and parked.live is not None and parked.next_index == parked.command.entry:
             self._abort(replica, inquiry, now_ms)
 

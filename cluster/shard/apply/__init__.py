@@ -1,6 +1,8 @@
 """Turns committed entries into document states, answers, events and history. Every replica does the same.
 
-applier      runs the commands of an entry
+applier      applies one entry: its documents, their history, and the answers
+runner       runs the commands that an entry has for one document
+task         one entry while it is applied
 kinds        the table of the kinds of commands, by which leaders, apply and replays go
 run          one command that is about to run
 drafts       the leader makes commands from operations

@@ -48,9 +48,10 @@ from cluster.session.operations import Cause, Failure, Kind, Operation, Reply
 from cluster.session.table import Answer, Verdict
 from cluster.shard.apply import forks
 from cluster.shard.apply.answers import DENIED_BY, Origin, of_stranger, reply_to_verdict
-from cluster.shard.apply.applier import PRINCIPALS_KEPT_MAX, HandlerFailure
+from cluster.shard.apply.applier import HandlerFailure
 from cluster.shard.apply.drafts import NO_PARAMETERS, check_handler
 from cluster.shard.apply.kinds import ASKED, KINDS, Trait, kinds_with
+from cluster.shard.apply.runner import PRINCIPALS_KEPT_MAX
 from cluster.shard.apply.upgrades import Upgrades
 from cluster.shard.messages.turn import NOBODY, StreamKey, Turn
 from cluster.shard.model.causes import UNKNOWN, newest

@@ -290,7 +290,7 @@ def test_old_code_answers_no_read_because_its_shard_waits_for_other_code(monkeyp
     leader = world.leader("a")
     client, replica = world.client(leader.name), leader.pump.replicas[ShardId(1)]
     deploy(world, client, SECOND)
-    monkeypatch.setattr(type(replica._applier), "apply", Mock(side_effect=CodeMissing("it is being compiled")))
+    monkeypatch.setattr(type(replica.applier), "apply", Mock(side_effect=CodeMissing("it is being compiled")))
     read = client.submit(Kind.READ, "a")
     client.submit(Kind.SEND, "b", "add", {"amount": 1})  # its entry stalls just before the read is confirmed
     world.run_until(lambda: bool(replica.health.stalled))

@@ -22,7 +22,7 @@ from cluster.placement.recovery_plan import Origin
 from cluster.pump.archiving.config import ArchiveConfig
 from cluster.pump.config import PumpConfig
 from cluster.session.operations import Consistency, Kind
-from cluster.shard.replica import ShardReplica
+from cluster.shard import applying
 from cluster.shardmap.hashing import HASH_SPACE, key_hash
 from tests.pump.archiving.store import Store, add, started
 from tests.pump.moving import move
@@ -208,13 +208,13 @@ def test_entries_that_were_never_committed_are_not_read_in_the_old_epoch() -> No
     lose(world, *lost)
     recover(world, *lost, steps=3)
     (order,) = planned(world, *lost).shards
-    apply_some = ShardReplica._apply_some
+    apply_some = applying._apply_some
 
     def stop_before_fork(replica, now_ms, turn, expired):
         is_last = replica.id == PARENT and replica.applied == order.last_index
         return not is_last and apply_some(replica, now_ms, turn, lambda: True)
 
-    with mock.patch.object(ShardReplica, "_apply_some", stop_before_fork):
+    with mock.patch.object(applying, "_apply_some", stop_before_fork):
         go_on(world, order)
         world.run_until(lambda: survivor.pump.replicas[PARENT].applied == order.last_index)
         read = client.submit(Kind.READ, "a", consistency=Consistency.ANY)

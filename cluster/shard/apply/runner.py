@@ -1,0 +1,278 @@
+"""Runs the commands that one entry has for one document, and makes an answer of each outcome.
+
+Each command is atomic: if its handler fails, the document stays as it was. A command's answer comes only from the author's code
+or from counted limits, so it is the same on all replicas.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Protocol
+
+from cluster.documents.execution.author_errors import error_id_at
+from cluster.documents.runtime import ADDED_CHANNEL, Code, Invocation, Limits, Outcome, Settings
+from cluster.errors import ApplyHalted, ClusterError, DocumentFrozen, Overloaded, PermissionDenied
+from cluster.ids import Principal, ShardId
+from cluster.session.failures import failure_of
+from cluster.session.operations import Reply
+from cluster.session.table import Answer, Verdict, payload_digest
+from cluster.session.trace_context import Context
+from cluster.shard.apply import aborts, deliveries, upgrades
+from cluster.shard.apply.answers import failure_of_outcome, of_stranger, reply_to_verdict
+from cluster.shard.apply.events import note_events
+from cluster.shard.apply.kinds import KINDS, NEED_CODE, Trait, kinds_with
+from cluster.shard.apply.run import Run
+from cluster.shard.apply.task import Task
+from cluster.shard.model.directory import Directory
+from cluster.shard.model.document import FREEZE_AFTER_POISON, LiveDocument, Ran
+from cluster.shard.model.entries import RULES, Command, CommandKind, Isolation
+from cluster.shard.persistence.cache import DocumentCache
+
+PRINCIPALS_KEPT_MAX = 4096
+"""Parsed principals that a shard keeps. They are only a cache."""
+
+_SEND, _DELETE, _ERASE = int(CommandKind.SEND), int(CommandKind.DELETE), int(CommandKind.ERASE)
+_DELIVER = int(CommandKind.DELIVER)
+_KEEPS_EXISTENCE = kinds_with(Trait.KEEPS_EXISTENCE)
+_ENDS_CHANGES = kinds_with(Trait.ENDS_CHANGES)
+_REPLACES_CHAIN = kinds_with(Trait.REPLACES_CHAIN)
+_OK, RUN = Code.OK, Verdict.RUN
+_BEFORE_THE_GATE = frozenset((Verdict.GAP, Verdict.REUSED, Verdict.INVALID, Verdict.FULL))
+"""Verdicts on commands that have not run."""
+_NO_PROGRAM = Settings()
+"""Stands for the settings of a document without code. No command runs under them."""
+
+
+class RunningMarker(Protocol):
+    """Notes which command is running, in a place that survives the death of the process. So a command that kills the process is
+    found after the restart.
+    """
+
+    def note(self, shard: int, index: int, offset: int, command: Command) -> None:
+        """This command runs next."""
+        ...
+
+    def clear(self) -> None:
+        """No command runs."""
+        ...
+
+    def suspected(self, shard: int, index: int) -> int | None:
+        """The offset in this entry of a command that ended the process twice, if there is one."""
+        ...
+
+
+class CommandRunner:
+    """Runs commands on the documents of one shard. report: called with each command whose handler has failed."""
+
+    __slots__ = ("_cache", "_directory", "_limits", "_marker", "_principals", "_report", "_shard", "sessions_refused_ms")
+
+    def __init__(
+        self,
+        shard: ShardId,
+        cache: DocumentCache,
+        directory: Directory,
+        marker: RunningMarker,
+        report: Callable[[LiveDocument, Command, Outcome, Context], None],
+    ) -> None:
+        self._shard = shard
+        self._cache = cache
+        self._directory = directory
+        self._marker = marker
+        self._report = report
+        self._principals: dict[str, Principal] = {}
+        self._limits: Limits | None = None
+        """Under which the space of the running command has it run."""
+        self.sessions_refused_ms = 0
+        """Up to when a document refuses new sessions, if one was refused for that; the latest of these times."""
+
+    def run(self, live: LiveDocument, offsets: list[int], task: Task) -> None:
+        """Run and record the commands of one document.
+
+        Every message runs through this loop on every replica, so it contains nothing that can be done once per entry. Only
+        messages for which there is nothing to check run here; `_check_and_run` takes the others.
+        """
+        commands, seeds, digests, origins = task.entry.commands, task.seeds, task.digests, task.origins
+        shard, index, now_ms, note = self._shard, task.index, task.entry.now_ms, self._marker.note
+        known = task.entry.limits
+        self._limits = limits = None if known is None else known.get(live.id.space)
+        settings = _NO_PROGRAM if live.program is None else live.program.settings
+        unchecked = _unchecked_code(live, task)
+        ran: Ran | None = None
+        size, existence_touched = 0, False
+        # A new leader may not know yet that the cluster is upgraded. What is kept already is kept all the same.
+        rules = RULES[task.entry.semantics]
+        many_sessions = rules.many_sessions
+        keeps_keys = rules.keeps_keys or live.sessions.forgotten_keys is not None
+        live.sessions.now_ms = now_ms if keeps_keys else 0
+        for offset in offsets:
+            task.offset = offset
+            command, digest = commands[offset], digests[offset]
+            session, payload = command.session, command.payload
+            if session:
+                # A thaw in this entry may have brought other sessions.
+                verdict, stored, expected = live.sessions.judge(session, command.sequence, digest)
+                if verdict is not RUN and offset in task.isolated:
+                    session = b""  # the session keeps the answer that it has
+                elif verdict is not RUN:
+                    if verdict is Verdict.UNKNOWN and not expected:
+                        self.sessions_refused_ms = max(self.sessions_refused_ms, live.sessions.forgotten_before_ms)
+                    if verdict is Verdict.REUSED and stored is not None and upgrades.spelt_otherwise(live, command, stored):
+                        verdict = Verdict.REPEAT
+                    if origins is not None:
+                        reply = reply_to_verdict(origins[offset][1], command.kind, live, verdict, stored, expected)
+                        denied = stored is not None and stored.code == Code.DENIED and command.kind == _DELETE
+                        if (denied or verdict in _BEFORE_THE_GATE) and (refused := _of_stranger(live, command)) is not None:
+                            reply.failure = failure_of(refused)
+                        task.replies[offset] = reply
+                    continue
+            instance, sender = live.instance, self._principals.get(command.principal)
+            usual = command.code_hash == unchecked and command.kind == _SEND
+            if usual and instance is not None and sender is not None:
+                note(shard, index, offset, command)
+                outcome = instance.run(
+                    Invocation(command.channel, payload, sender, now_ms, seeds[offset], live.index + 1, live.epoch, limits)
+                )
+            else:
+                found = self._check_and_run(live, command, offset, task, digest, ran)
+                if found is None:
+                    continue
+                outcome, digest = found
+                if rules.marks_spelling and command.code_hash != live.code_hash:
+                    digest = b""  # the document's own code may spell a repeat otherwise
+                if live.program is not None:
+                    settings = live.program.settings
+                elif command.kind in NEED_CODE:
+                    settings = self._directory.program(command.code_hash).settings
+                unchecked = _unchecked_code(live, task)
+                existence_touched |= command.kind not in _KEEPS_EXISTENCE
+                # One entry can delete a document and create it again. What is erased is in rows of its own.
+                if ran is not None and (ran.epoch != live.epoch or command.kind == _ERASE):
+                    ran = None
+            if outcome.error:
+                self._report(live, command, outcome, dict(task.entry.traces or ()).get(offset, b""))
+            live.index += 1
+            if session:
+                answer = Answer(command.sequence, digest, outcome.code, outcome.answer, live.epoch, live.index)
+                keys_max = settings.keys_max
+                most = settings.sessions_max if many_sessions else max(keys_max, len(live.sessions))
+                live.sessions.record(session, command.acked_through, answer, settings.session_window, most, keys_max)
+            elif command.kind == _DELIVER:
+                deliveries.remember(live, command, outcome)
+            if command.kind in _ENDS_CHANGES and outcome.code is _OK:
+                _end_changes(live, command)
+            else:
+                live.push_change(outcome, settings.change_ring_bytes)
+                if outcome.emitted is not None:
+                    note_events(live, outcome.emitted)
+            if ran is None:
+                ran = Ran(live.epoch, live.index, now_ms, seeds[offset])
+                task.rows.append((live, ran))
+            ran.offsets.append(offset)
+            ran.commands.append(command)
+            ran.outcomes.append(outcome)
+            size += len(payload) + 64
+            if origins is not None:
+                failure = None if outcome.code is _OK else failure_of_outcome(command.kind, outcome.code, outcome.answer)
+                if outcome.code is Code.DENIED and command.kind == _DELETE and _of_stranger(live, command) is not None:
+                    failure = failure_of_outcome(_SEND, Code.DENIED, b"")  # it was the gate
+                task.replies[offset] = Reply(origins[offset][1], live.epoch, live.index, outcome.answer, failure)
+        if size and rules.limits_answers:
+            live.sessions.limit_answers(bodies_alone=not many_sessions)
+        if size and self._cache.changed(live, index, size, existence_touched=existence_touched):
+            task.due.append(live)
+
+    def _check_and_run(
+        self, live: LiveDocument, command: Command, offset: int, task: Task, digest: bytes, ran: Ran | None
+    ) -> tuple[Outcome, bytes] | None:
+        """Run a command if the document takes it. Returns the outcome, and the digest of the payload that ran. Returns None if
+        the document does not take it; then its client is answered.
+
+        digest: of the command's payload. ran: the document's earlier commands in this entry.
+        """
+        if offset in task.isolated:
+            return _isolate(live, task.isolated[offset], offset, task), digest
+        try:
+            sender = self._sender(command)
+            if command.kind == _DELIVER and not live.frozen and (heard := deliveries.first_answer(live, command)) is not None:
+                if task.origins is not None:
+                    failure = failure_of_outcome(_DELIVER, heard.code, heard.answer)
+                    task.replies[offset] = Reply(task.origins[offset][1], live.epoch, live.index, heard.answer, failure)
+                return None
+            run = Run(
+                command,
+                sender,
+                command.payload,
+                task.entry.now_ms,
+                self._directory.program,
+                task.seeds[offset],
+                self._limits,
+                self._shard,
+                task.index,
+                task.entry.semantics,
+            )
+            KINDS[command.kind].check(live, run)
+        except ApplyHalted:
+            if not task.is_isolated(offset):
+                raise
+            live.frozen = FREEZE_AFTER_POISON
+            return Outcome(Code.POISONED, b"{}"), digest
+        except ClusterError as error:
+            task.refused_here |= isinstance(error, DocumentFrozen) or command.kind == CommandKind.HEAL
+            if task.origins is not None:
+                failure = failure_of(_of_stranger(live, command) or error)
+                task.replies[offset] = Reply(task.origins[offset][1], live.epoch, live.index, b"", failure)
+                if command.kind == _DELIVER and isinstance(error, Overloaded):  # its sender waits until another is forgotten
+                    self._cache.touch((command.space, command.key))
+            return None
+        if run.payload != command.payload:
+            digest = payload_digest(command.kind, command.channel, run.payload)
+        if task.is_isolated(offset):
+            live.frozen = FREEZE_AFTER_POISON
+            return Outcome(Code.POISONED, b"{}"), digest
+        self._marker.note(self._shard, task.index, offset, command)
+        if command.kind in _REPLACES_CHAIN and ran is not None:
+            for document, earlier in task.rows if RULES[task.entry.semantics].ends_chain else [(live, ran)]:
+                if document is live:
+                    live.extend_chain(earlier)  # earlier commands belong to the old one
+        return KINDS[command.kind].run(live, run), digest
+
+    def _sender(self, command: Command) -> Principal:
+        """The sender. Raises InvalidName for a name that no leader should have logged. All replicas raise it alike."""
+        sender = self._principals.get(command.principal)
+        if sender is None:
+            if len(self._principals) >= PRINCIPALS_KEPT_MAX:
+                self._principals = {}
+            sender = self._principals[command.principal] = Principal.parse(command.principal)
+        return sender
+
+
+def _isolate(live: LiveDocument, isolation: Isolation, offset: int, task: Task) -> Outcome:
+    """Abort or isolate a command without even checking it: the checks run the author's code too."""
+    if isolation.epoch:
+        task.overruled.append((live, isolation.before))
+    if (command := task.entry.commands[offset]).kind == CommandKind.UPGRADE:
+        upgrades.give_up(live, command)
+    if isolation.abort is None:
+        return aborts.isolate(live, isolation.epoch)
+    outcome = aborts.abort(live, isolation.abort, isolation.epoch, task.entry.now_ms)
+    outcome.error_id = error_id_at(task.seeds[offset], live.index + 1)
+    return outcome
+
+
+def _of_stranger(live: LiveDocument, command: Command) -> PermissionDenied | None:
+    """What the sender is told in place of another refusal, if the document does not admit who sends or deletes."""
+    if command.kind not in (_SEND, _DELETE) or command.channel == ADDED_CHANNEL:
+        return None
+    return of_stranger(live, Principal.parse(command.principal))
+
+
+def _unchecked_code(live: LiveDocument, task: Task) -> bytes | None:
+    """The code whose messages the document takes without further checks; None if all must be checked."""
+    return None if live.frozen or task.isolates else live.code_hash
+
+
+def _end_changes(live: LiveDocument, command: Command) -> None:
+    """After a command that makes earlier changes useless. A deleted document loses its state here."""
+    live.clear_ring()
+    if command.kind == _DELETE:
+        live.part()

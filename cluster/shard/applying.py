@@ -1,0 +1,175 @@
+"""Reads a replica's committed entries, and gives each to the code that applies it: the applier, a split or an isolation.
+
+A fault stops apply before its entry. If it came within the entry, the replica returns to its stored records and replays the
+log, so no part of an entry is ever saved or read.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING
+
+from cluster.empty import NO_ENTRIES
+from cluster.errors import ApplyHalted, CodeMissing, StorageDamaged
+from cluster.ids import LogIndex, Term
+from cluster.shard import parking
+from cluster.shard.halted import discard_if_overruled
+from cluster.shard.health import HealthEvent
+from cluster.shard.messages.turn import Turn
+from cluster.shard.model.entries import ISOLATING_MARK, SPLIT_MARK, Abort, Isolation, isolations_in
+from cluster.shard.model.parked import Parked
+from cluster.shard.split import apply_split
+from cluster.shardmap.map import SYSTEM_KEY
+
+if TYPE_CHECKING:
+    from cluster.shard.replica import ShardReplica
+
+APPLY_READ_BYTES = 256 * 1024
+"""Log bytes read at a time for apply."""
+
+
+def apply_committed(replica: ShardReplica, now_ms: float, turn: Turn, expired: Callable[[], bool]) -> None:
+    """Apply entries until there are none or `expired()`. Parked documents catch up first."""
+    if replica.cache.parked:
+        _catch_up(replica, now_ms, turn, expired)
+    while replica.apply_waits:
+        if not _apply_some(replica, now_ms, turn, expired) or expired():
+            break
+
+
+def _catch_up(replica: ShardReplica, now_ms: float, turn: Turn, expired: Callable[[], bool]) -> None:
+    """Let parked documents apply what they lack, until `expired()`."""
+    for parked in replica.catching_up:
+        try:
+            parking.catch_up(replica, parked, replica.applier, now_ms, turn, expired)
+        except (ApplyHalted, CodeMissing, StorageDamaged) as error:
+            _stop_at(replica, parked.next_index, error, now_ms, turn)
+            return
+        if expired():
+            return
+
+
+def give_up(replica: ShardReplica, parked: Parked, now_ms: float, turn: Turn) -> None:
+    """Halt at a command that another replica has applied, and that this one cannot finish."""
+    _stop_at(replica, parked.command.entry, parking.giving_up(parked), now_ms, turn)
+
+
+def _stop_at(
+    replica: ShardReplica, index: LogIndex, error: ApplyHalted | CodeMissing | StorageDamaged, now_ms: float, turn: Turn
+) -> None:
+    """A parked document cannot apply an entry that the others have passed. The whole replica returns to that entry."""
+    replica.applied = LogIndex(index - 1)
+    replica.cache.discard()
+    replica.applier.within_entry = True
+    _stop_apply(replica, error, now_ms, turn)
+
+
+def _apply_some(replica: ShardReplica, now_ms: float, turn: Turn, expired: Callable[[], bool]) -> bool:
+    """Apply the entries of one read of the log. False when apply must stop for this turn."""
+    first = LogIndex(replica.applied + 1)
+    last = replica.raft.commit_index if replica.health.may_apply else replica.replay_to
+    applied_before = replica.raft.applied_index
+    try:
+        runs = replica.raft.entries(first, last, APPLY_READ_BYTES)
+    except StorageDamaged as error:
+        replica.silence(error, turn)
+        return False
+    for run in runs:
+        for place, payload in enumerate(run.payloads):
+            index = LogIndex(run.first_index + place)
+            if not payload:
+                replica.cache.pass_recoveries(replica.raft.configuration_at(index).lineage)
+            elif not _apply_entry(replica, index, run.term, payload, now_ms, turn):
+                return False
+            replica.applied = index
+            if index >= applied_before:
+                replica.raft.applied_to(index)
+            if replica.archive is not None and index > applied_before:
+                replica.archive.grew(index, len(payload))
+            if replica.interval_changed:
+                return False  # no later entry may be answered before the pump has recorded the split
+            if expired() and index > replica.cache.written_through:  # skipping entries is cheaper than reading them again
+                return False
+    return True
+
+
+def _apply_entry(replica: ShardReplica, index: LogIndex, term: Term, payload: bytes, now_ms: float, turn: Turn) -> bool:
+    """False when the entry cannot be applied now; `health` says why."""
+    proposed = replica.intake.proposed_at(index, term)
+    try:
+        if payload[0] == SPLIT_MARK:
+            if replica.cache.parked:
+                replica.health = replica.health.after(HealthEvent.DOCUMENT_PARKED, parking.SPLIT_WAITS)
+                return False
+            return apply_split(replica, index, term, payload, turn)
+        isolated: Mapping[int, Isolation] = NO_ENTRIES
+        undecided: Mapping[int, Abort] = NO_ENTRIES
+        if replica.isolations.logged or replica.isolations.promises or payload[0] == ISOLATING_MARK:
+            isolated = _look_ahead(replica, index, term, payload, turn)
+            if replica.health.damaged:
+                return False
+            undecided = replica.isolations.undecided_aborts(index, term, replica.raft.commit_index)
+        replica.applier.patience = parking.patience_of(replica)
+        origins = proposed.origins if proposed else None
+        changed = replica.applier.apply(index, payload, origins, turn, now_ms, isolated, undecided)
+    except (ApplyHalted, CodeMissing, StorageDamaged) as error:
+        _stop_apply(replica, error, now_ms, turn)
+        return False
+    turn.complete = len(turn.batch.operations)  # clients are answered, so the history must have the entry
+    for interrupted in replica.applier.interrupted:
+        parking.park(replica, interrupted, turn)
+    if proposed is not None:
+        replica.intake.applied(proposed, turn)
+    for live in changed:
+        replica.fanout.changed(live)
+        replica.intake.changed(live, turn)
+        if replica.on_decisions is not None and live.id.key == SYSTEM_KEY:
+            replica.on_decisions(live, turn)
+    return True
+
+
+def _look_ahead(replica: ShardReplica, index: LogIndex, term: Term, payload: bytes, turn: Turn) -> Mapping[int, Isolation]:
+    """The isolated commands of an entry. If the entry isolates an earlier command, check that this replica has not run it.
+
+    Raises ApplyHalted or StorageDamaged.
+    """
+    for isolation in isolations_in(payload):
+        # Behind a recovery or restore, all replicas descend from one state.
+        if isolation.index < index and replica.raft.configuration.lineage.fork < index:
+            discard_if_overruled(replica, isolation, turn)
+        replica.isolations.newest = isolation
+        if isolation.epoch:
+            replica.isolations.unsafe_at = index
+    return replica.isolations.of_entry(index, term, payload, replica.raft.commit_index)
+
+
+def _stop_apply(replica: ShardReplica, error: ApplyHalted | CodeMissing | StorageDamaged, now_ms: float, turn: Turn) -> None:
+    """The next entry cannot be applied."""
+    if isinstance(error, CodeMissing):
+        replica.health = replica.health.after(HealthEvent.CODE_MISSING, error.message)
+        replica.raft.apply_stalled()
+    elif isinstance(error, StorageDamaged):
+        replica.found_unreadable(error.message, turn)
+    else:
+        suspect = error.details.get("suspect")
+        replica.replay_to = replica.applied
+        replica.isolation_ready = False
+        replica.health = replica.health.after(
+            HealthEvent.APPLY_FAILED, error.message, None if suspect is None else int(suspect)
+        )
+        replica.intake.answer_all(turn)
+    if replica.applier.within_entry:
+        _rewind(replica, now_ms, turn)
+
+
+def _rewind(replica: ShardReplica, now_ms: float, turn: Turn) -> None:
+    """Return to the stored records and replay the log, as after a restart: the cache was discarded within an entry."""
+    replica.intake.clock.raise_to(replica.applier.now_ms, now_ms)
+    replica.intake.stop_leading()
+    replica.intake.answer_all(turn)
+    replica.applied = replica.log.snapshot.index
+    replica.cache.lineage = replica.raft.configuration_at(replica.applied).lineage
+    replica.split_staging = replica.cache.on_change = None
+    replica.applier.now_ms = 0
+    replica.applier.within_entry = False
+    replica.digest.restart(replica.applied)
