@@ -125,6 +125,7 @@ def _apply_entry(replica: ShardReplica, index: LogIndex, term: Term, payload: by
         replica.intake.changed(live, turn)
         if replica.on_decisions is not None and live.id.key == SYSTEM_KEY:
             replica.on_decisions(live, turn)
+            turn.complete = len(turn.batch.operations)  # the node may have written for other shards
     return True
 
 

@@ -41,13 +41,15 @@ class ReplicaFailures:
     def work_for(self, replica: ShardReplica) -> Iterator[None]:
         """Contain an exception in a block that changes only this replica. The code after the block runs in either case.
 
-        The turn's batch must be consistent when the block begins: an exception drops only the writes that follow.
+        The turn's batch must be consistent when the block begins: an exception drops only the writes that follow. The writes
+        of a finished block stay, even if a block around it fails later.
         """
         self._turn.complete = len(self._turn.batch.operations)
         try:
             yield
         except Exception as error:
             self.contain(replica, error)
+        self._turn.complete = len(self._turn.batch.operations)
 
     def contain(self, replica: ShardReplica, error: Exception) -> None:
         """Stop a replica that has raised, or raise the error if it concerns the node. The caller has set `Turn.complete`

@@ -15,6 +15,7 @@ from cluster.pump.deploy.decisions import DecisionSync
 from cluster.pump.lanes import Lane
 from cluster.pump.replicas.halts import Halts
 from cluster.session.operations import Kind
+from cluster.shard.health import HealthEvent
 from cluster.shard.intake import Intake
 from cluster.shard.messages.halts import HaltQuery, HaltReply
 from cluster.shard.persistence.cache import DocumentCache
@@ -138,6 +139,25 @@ def test_nothing_incomplete_or_later_is_written_but_what_was_answered_is(monkeyp
     monkeypatch.undo()
     world.restart_all(lose_unsynced=False)
     assert world.client().result(Kind.SEND, "a", "add", {"amount": 1}) == 6
+
+
+@pytest.mark.parametrize("nested", ["work", "change"])
+def test_a_failed_replica_drops_no_writes_of_another_that_it_has_called(nested):
+    world, client, other = cluster(nodes=1)
+    client.result(Kind.SEND, other, "add", {"amount": 1})
+    pump = client.node.pump
+    failing, called = (pump.replicas[world.shard_of(key)] for key in ("a", other))
+    with pump.failures.work_for(failing):
+        if nested == "work":
+            pump.save_records(called.id)
+        else:
+            called.health, called.resting = called.health.after(HealthEvent.STATE_WRONG, "it was overruled"), False
+            pump.replica_changed(called, world.now_ms)
+        written = list(pump._turn.batch.operations)
+        raise KeyError("a bug")
+    assert list(pump.failures.failed) == [failing.id]
+    assert called.id in {keys.shard_of(family, key) for family, key, _, _ in written}
+    assert pump._turn.batch.operations == written
 
 
 @pytest.mark.slow
