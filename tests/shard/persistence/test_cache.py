@@ -17,7 +17,7 @@ from cluster.errors import CodeMissing, InvalidBundle, StorageDamaged
 from cluster.ids import DocumentId, LogIndex
 from cluster.raft.lineage import Lineage
 from cluster.session.table import SESSION_MEMORY_BYTES, Answer
-from cluster.shard.model.document import DOCUMENT_MEMORY_BYTES, LiveDocument
+from cluster.shard.model.document import DOCUMENT_MEMORY_BYTES, FREEZE_AFTER_POISON, LiveDocument
 from cluster.shard.model.entries import CommandKind
 from cluster.shard.persistence.cache import CHECKPOINT_BYTES_MIN, IDLE_MS, IDLE_MS_MAX, WEIGHED_AT_ONCE
 from cluster.shard.persistence.walk import Walk
@@ -46,6 +46,20 @@ def test_creation_and_deletion_are_written_at_once_and_a_message_is_not() -> Non
     assert stored(parts) == created
     parts.apply(parts.command(CommandKind.DELETE, "a"))
     assert stored(parts) == parts.live("a").record() != created
+
+
+@pytest.mark.parametrize(("indexed", "recorded"), [(True, True), (True, False), (False, True)])
+def test_a_document_is_listed_as_frozen_if_the_index_and_its_record_agree(indexed: bool, recorded: bool) -> None:
+    parts = with_tally()
+    parts.apply(parts.add("a", 1))
+    live, batch = parts.live("a"), Batch()
+    live.frozen = FREEZE_AFTER_POISON if indexed else ""
+    parts.cache.save_all(batch)
+    live.frozen = FREEZE_AFTER_POISON if recorded else ""
+    parts.records.put(batch, parts.cache.generation, A, live.record())  # as releases before 0.4 do: without the index
+    parts.engine.write(batch)
+    parts.cache.discard()
+    assert parts.cache.frozen(10) == ([A] if indexed and recorded else [])
 
 
 def test_a_record_is_written_when_the_commands_since_outweigh_it() -> None:
