@@ -46,7 +46,10 @@ def command_at(replica: ShardReplica, place: CommandPlace) -> Command:
 
 
 def members_since(replica: ShardReplica, index: LogIndex) -> dict[ReplicaId, NodeId]:
-    """The replicas that may have applied a committed entry: the members at that entry and at any later one."""
+    """The replicas that may have applied a committed entry: the members at that entry and at any later one.
+
+    It visits each configuration since then once, and reads no entries.
+    """
     members: dict[ReplicaId, NodeId] = {}
     at = replica.raft.last_index
     while at >= index:
