@@ -16,7 +16,7 @@ import pytest
 FUZZ_SEED = "FUZZ_SEED"
 """The environment variable that replaces the fixed seed of the run."""
 ALL_SEEDS = "ALL_SEEDS"
-"""The environment variable that makes `share` return every case."""
+"""The environment variable that makes `share` and `stride` select every case."""
 FIXED_SEED = 1
 NEW_SEEDS = (1_000, 1 << 40)
 """The range of generated seeds. It is above most seeds that tests and pages name."""
@@ -48,6 +48,11 @@ def share(cases: Collection[T], most: int) -> list[T]:
     if fuzz_seed() is None:
         return ordered[:most]
     return sorted(chance().sample(ordered, most), key=ordered.index)
+
+
+def stride(in_ci: int) -> int:
+    """The n of a test that takes one in n cases of a generated space: `in_ci`, or 1 with `ALL_SEEDS` and in `make fuzz`."""
+    return in_ci if fuzz_seed() is None and not os.environ.get(ALL_SEEDS) else 1
 
 
 def tiered(cases: Iterable[object]) -> list[Any]:

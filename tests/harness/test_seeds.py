@@ -28,6 +28,7 @@ def _gating_run(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_a_gating_run_has_fixed_seeds() -> None:
     assert seeds.first_seed() == 623_347_348_957
     assert seeds.share("abcdef", 2) == ["a", "b"]
+    assert seeds.stride(8) == 8
 
 
 def test_all_fixed_seeds_run_and_only_the_first_is_fast() -> None:
@@ -38,6 +39,7 @@ def test_all_fixed_seeds_run_and_only_the_first_is_fast() -> None:
 def test_all_seeds_selects_every_case(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv(seeds.ALL_SEEDS, "1")
     assert seeds.share("abcdef", 2) == list("abcdef")
+    assert seeds.stride(8) == 1
 
 
 def test_fuzzing_draws_fresh_seeds_and_reaches_every_case(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -48,6 +50,7 @@ def test_fuzzing_draws_fresh_seeds_and_reaches_every_case(monkeypatch: pytest.Mo
         cases.update(seeds.share("abcdef", 2))
     assert len(drawn) == 40
     assert cases == set("abcdef")
+    assert seeds.stride(8) == 1
 
 
 @pytest.mark.slow

@@ -1,11 +1,12 @@
 """Calls everything that author code can reach with edge values, and prints what an author would observe.
 
-    python probes.py names                      the attributes and keywords that this interpreter knows, as JSON
-    python probes.py run FORMAT SEED < NAMES    one line for each probe: the expression, a tab, and its outcome
+    python probes.py names                             the attributes and keywords that this interpreter knows, as JSON
+    python probes.py run FORMAT SEED STRIDE < NAMES    one line for each probe: the expression, a tab, and its outcome
 
 A probe runs through the real instrumentation under the rules of a bundle format. Its outcome is the value or the error as the
 author sees it, the arguments afterwards, and the steps. The package `cluster` comes from the working directory, so that an
-earlier release can be probed too.
+earlier release can be probed too. A STRIDE above 1 shortens the run: it still probes every name and operator, but with the most
+common arguments and only one in STRIDE of the others.
 """
 
 import builtins
@@ -42,6 +43,12 @@ SAMPLES = int(os.environ.get("PROBE_SAMPLES", 60))
 """Random calls of each function, after the systematic ones."""
 EVERY_VALUE = list(itertools.chain(*VALUES.values()))
 COMMON_KINDS = list(VALUES)[:12]
+COMMON_ARGUMENTS = [
+    (),
+    *((VALUES[kind][0],) for kind in COMMON_KINDS),
+    *itertools.product([VALUES[kind][0] for kind in ("int", "str")], repeat=2),
+]
+"""What every function is called with, whatever the stride."""
 KIND_OF = {value: kind for kind, values in VALUES.items() for value in values}
 
 OBSERVER = """
@@ -200,13 +207,19 @@ def needs_receiver(kind, name):
 
 
 class Run:
-    """One pass over all probes."""
+    """One pass over the probes."""
 
-    def __init__(self, format, seed, known):
+    def __init__(self, format, seed, stride, known):
         self._author = Author(format)
-        self._format, self._seed = format, seed
+        self._format, self._seed, self._stride = format, seed, stride
+        self._samples = SAMPLES // stride
         self._natives = {one: self._author.native(one) for one in EVERY_VALUE}
         self._attributes, self._keywords = known["attributes"], known["keywords"]
+
+    def thinned(self, cases, subject):
+        """One in `stride` of the cases. Each subject gets a different selection, which is the same under every interpreter."""
+        random = Random(f"{self._seed} cases of {subject}")
+        return [case for case in cases if random.random() * self._stride < 1]
 
     def report(self, label, outcome):
         sys.stdout.write(f"{label}\t{outcome}\n")
@@ -230,17 +243,18 @@ class Run:
         tried = [(), *((one,) for one in (EVERY_VALUE if not owner else [values[0] for values in VALUES.values()]))]
         tried += [*itertools.product(typical[:9], repeat=2), *itertools.product(typical[:2], repeat=3)]
         tried += [(*pair, third) for pair in [("2", "2"), ("[3, 1, 2]", "2"), ("double", "[3, 1, 2]")] for third in typical]
-        accepted = [(arguments, {}) for arguments in tried if self.call(owner, name, arguments, {})]
+        chosen = {*COMMON_ARGUMENTS, *self.thinned(tried, f"{owner} {name}")}
+        accepted = [(arguments, {}) for arguments in tried if arguments in chosen and self.call(owner, name, arguments, {})]
         first = accepted[0][0] if accepted else ()
         for keyword, count in itertools.product(self._keywords.get(name, ()), range(len(first) + 1)):
-            values = first[count : count + 1] or typical
+            values = first[count : count + 1] or self.thinned(typical, f"{name} {keyword}")
             accepted += [
                 (first[:count], {keyword: one}) for one in values if self.call(owner, name, first[:count], {keyword: one})
             ]
-        for other in owners[1:] if accepted else ():
+        for other in self.thinned(owners[1:], name) if accepted else ():
             self.call(other, name, *accepted[0])
         takers = [each for each in accepted if each != ((), {})]
-        for arguments, keywords in random.choices(takers, k=SAMPLES) if takers else ():
+        for arguments, keywords in random.choices(takers, k=self._samples) if takers else ():
             keywords = keywords | random.choice(takers)[1]
             varied = [biased(VALUES[KIND_OF[one]], random) for one in (*arguments, *keywords.values())]
             named = dict(zip(keywords, varied[len(arguments) :], strict=True))
@@ -298,6 +312,7 @@ class Run:
                 if count == 2:
                     operands += [pair for values in VALUES.values() for pair in itertools.product(values[:10], repeat=2)]
                     operands += [tuple(random.choices(EVERY_VALUE, k=2)) for _ in range(10 * SAMPLES)]
+                    operands = self.thinned(operands, expression)
                 function = author.function(expression, ", ".join("ab"[:count]))
                 for given in operands:
                     outcome = author.observe(function, [author.value(one) for one in given], {})
@@ -306,7 +321,7 @@ class Run:
     def texts(self):
         author, random = self._author, Random(self._seed)
         for generator, times, expressions in TEXT_TAKERS:
-            for _ in range(times * SAMPLES):
+            for _ in range(times * self._samples):
                 text, number = generator(random), random.choice(NUMBERS)
                 for expression in expressions:
                     outcome = author.observe(author.function(expression, "a, b"), [text, author.value(number)], {})
@@ -319,7 +334,7 @@ class Run:
         author = self._author
         for expression in OF_LETTER:
             function = author.function(f"[{expression} for a in block]", "block")
-            for first in LETTERS + (IDEOGRAPHS if "numeric" in expression else []):
+            for first in self.thinned(LETTERS + (IDEOGRAPHS if "numeric" in expression else []), expression):
                 block = [chr(code) for code in range(first, first + 256)]
                 found = zip(block, author.metered(function, block), strict=True)
                 notable = {letter: result for letter, result in found if result not in (False, letter, [letter])}
@@ -332,7 +347,7 @@ def main(arguments):
     if arguments == ["names"]:
         json.dump(names(), sys.stdout)
         return
-    run = Run(int(arguments[1]), int(arguments[2]), json.load(sys.stdin))
+    run = Run(*map(int, arguments[1:]), json.load(sys.stdin))
     run.programs()
     run.functions()
     run.attributes()

@@ -1,7 +1,8 @@
 """Everything that author code can call has one outcome under every supported Python, and released code keeps its own.
 
 probes.py generates the calls. Each interpreter reports the attributes and keywords that it has, and all are probed with the
-union, so whatever a Python adds is tried on the others too.
+union, so whatever a Python adds is tried on the others too. New code gets every call under this Python and the newest
+other one. In CI, the other comparisons call every name with a fixed share of the arguments.
 """
 
 import functools
@@ -17,13 +18,14 @@ import pytest
 
 from cluster.documents.deploy.bundle import FORMAT
 from tests.pythons import OTHERS, OWN, ROOT, interpreter
-from tests.seeds import first_seed, share
+from tests.seeds import first_seed, share, stride
 from tests.upgrade.release import packed, unpacked
 
 pytestmark = pytest.mark.slow
 
 PROBES = Path(__file__).with_name("probes.py")
 RELEASED_FORMAT = 3
+STRIDE = stride(8)
 NEVER_STABLE = re.compile(r"__members__, .*(keys|items)\(\)|( |%20)at( |%20)0x")
 """Outcomes of released formats that differ from process to process: a set in hash order, or an address."""
 NOT_EMULATED = re.compile(
@@ -56,9 +58,10 @@ def outcomes():
     union = json.dumps(known, default=sorted, sort_keys=False)
 
     @functools.lru_cache(3)
-    def run(version, format, seed, code=ROOT):
-        lines = probes(interpreter(version), "run", str(format), str(seed), known=union, code=code).split("\n")[:-1]
-        assert len(lines) > 250_000
+    def run(version, format, seed, every=STRIDE, code=ROOT):
+        printed = probes(interpreter(version), "run", str(format), str(seed), str(every), known=union, code=code)
+        lines = printed.split("\n")[:-1]
+        assert len(lines) > (250_000 if every == 1 else 60_000)
         return dict(line.split("\t", 1) for line in lines)
 
     return run
@@ -72,7 +75,8 @@ def differences(ours, theirs, *ignored):
 
 @pytest.mark.parametrize("version", share(OTHERS[::-1], 2))
 def test_new_code_has_the_same_outcomes_under_another_python(outcomes, version):
-    ours, theirs = (outcomes(each, FORMAT, first_seed()) for each in (OWN, version))
+    every = 1 if version == OTHERS[-1] else STRIDE
+    ours, theirs = (outcomes(each, FORMAT, first_seed(), every) for each in (OWN, version))
     assert differences(ours, theirs) == []
     assert sorted(ours.keys() ^ theirs.keys())[:20] == []
 
@@ -81,7 +85,7 @@ def test_released_code_has_the_outcomes_of_its_release(outcomes, request):
     (release,) = [each for each in packed() if each.version == "0.3.0"]
     code = unpacked(release, Path(request.config.cache.mkdir("releases")))
     version = OWN if sys.version_info < (3, 14) else "3.13"
-    today, then = outcomes(version, RELEASED_FORMAT, 1), outcomes(version, RELEASED_FORMAT, 1, code)
+    today, then = outcomes(version, RELEASED_FORMAT, 1), outcomes(version, RELEASED_FORMAT, 1, code=code)
     assert differences(today, then, NEVER_STABLE) == []
 
 
