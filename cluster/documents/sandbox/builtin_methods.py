@@ -30,7 +30,14 @@ from cluster.documents.portable.searches import search
 from cluster.documents.portable.sorting import sort
 from cluster.documents.sandbox import date_formats, formatting, moments, text_encodings
 from cluster.documents.sandbox.author_types import GUARDS_BY_TYPE, PREFIX, TYPES_BY_GUARD, ChargingAlias, name_of
-from cluster.documents.sandbox.costs import COMPARED_PER_STEP, FUNCTION_STEPS, SCALAR_TYPES, charge_hash, charge_traversal
+from cluster.documents.sandbox.costs import (
+    COMPARED_PER_STEP,
+    FUNCTION_STEPS,
+    SCALAR_TYPES,
+    charge_hash,
+    charge_traversal,
+    is_small,
+)
 from cluster.documents.sandbox.format_1 import named_as_in_format_1
 from cluster.documents.sandbox.instrument import AMBIENT_METHODS, IMPORTING_METHODS, METHODS_SINCE_4
 from cluster.documents.sandbox.iteration import charge_copy, list_of
@@ -43,8 +50,6 @@ from cluster.documents.state.node import Node
 _Guard = Callable[..., Any]
 _LETTERS = unicodedata.ucd_3_2_0
 _UNKNOWN: Final = "\ufffd"
-_ENTRIES_FREE: Final = 128
-"""Entries that `str.maketrans` makes for the steps of its call."""
 
 
 def guarded_method(value: Any, name: str) -> Any:
@@ -53,6 +58,8 @@ def guarded_method(value: Any, name: str) -> Any:
     guards = _GUARDS.get(kind)
     if guards is not None and (guard := guards.get(name)) is not None:
         return MethodType(guard, value)
+    if kind in _KEYED_TYPES and name in _LOOKUP_METHODS and METER.semantics >= 4:
+        return _of_keyed(getattr(value, name), name, 0)
     if isinstance(value, _DECLARED) and name != "__name__" and not callable(value):  # such as a field that is named `count`
         found = getattr(value, name)
         return (
@@ -66,8 +73,8 @@ def guarded_method(value: Any, name: str) -> Any:
         if name == "fromhex" and kind is bytes and METER.semantics >= PORTABLE_SINCE:
             return _uncharged_fromhex
         return getattr(value, name)
-    if name in _LOOKUP_METHODS and (kind in _KEYED_TYPES or value is Table or value is OrderedSet) and METER.semantics >= 4:
-        return _of_keyed(value, name)
+    if name in _LOOKUP_METHODS and (value is Table or value is OrderedSet) and METER.semantics >= 4:
+        return _of_keyed(getattr(value, name), name, 1)
     if kind is range and name == "index" and METER.semantics >= PORTABLE_SINCE:
         return MethodType(search, value.index)
     if name == "__name__":
@@ -114,13 +121,16 @@ def keyed_method(value: Any, name: str) -> Any:
     return getattr(value, name)
 
 
-def _of_keyed(value: Any, name: str) -> _Guard:
-    """A method of a Table, Dict or OrderedSet, or of its class, that charges for the hash of each key that it looks up."""
-    method, place = getattr(value, name), 1 if isinstance(value, type) else 0
+def _of_keyed(method: _Guard, name: str, place: int) -> _Guard:
+    """A method of a Table, Dict or OrderedSet that charges for the hash of each large key that it looks up.
+
+    place: the position of the key among the arguments.
+    """
 
     def hashing(*items: Any, **named: Any) -> Any:
         for key in named.values() if name in _QUERIES or len(items) <= place else (items[place],):
-            charge_hash(key)
+            if key.__class__ not in SCALAR_TYPES and not is_small(key):
+                charge_hash(key)
         return method(*items, **named)
 
     return hashing
@@ -304,10 +314,7 @@ def _entries(table: Any, letters: Iterable[str]) -> dict[int, Any]:
 
 def _maketrans(native: Callable[..., Any]) -> _Guard:
     def guarded(*given: Any) -> Any:
-        sizes = tuple(len(each) for each in given)
-        charge(1 + sum(sizes) // COMPARED_PER_STEP)
-        if native is str.maketrans and METER.semantics >= 4:  # older code pays for reading the arguments, but not for the table
-            charge_items(max(sum(sizes[::2]) - _ENTRIES_FREE, 0))
+        charge(1 + sum(len(each) for each in given) // COMPARED_PER_STEP)
         given = tuple(each._items if isinstance(each, Dict) and each._type.flat else each for each in given)
         plain = (each if each.__class__ is dict or not isinstance(each, dict | Dict) else dict(each.items()) for each in given)
         return native(*plain)

@@ -14,7 +14,7 @@ from collections.abc import Set
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from types import NoneType
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 from uuid import UUID
 
 from cluster.documents.meter import CHECKED_PER_STEP, METER, charge, charge_checked
@@ -27,6 +27,8 @@ T = TypeVar("T")
 NESTING_MAX: Final = 64
 COMPARED_PER_STEP: Final = 64
 """Characters that are compared or hashed for one step."""
+SMALL_PARTS_MAX: Final = 8
+"""Parts of a key, at all depths together, that the price of a query includes."""
 FUNCTION_STEPS: Final = 256
 """Steps for an exponential or a logarithm."""
 DECIMAL_BYTES: Final = Decimal(0).__sizeof__()
@@ -62,6 +64,22 @@ def charge_hash(value: T) -> T:
         return value
     charge_traversal(value)
     return value
+
+
+def is_small(key: Any) -> bool:
+    """Whether a key has at most `SMALL_PARTS_MAX` parts, and no long text among them."""
+    parts = [key]
+    for part in parts:
+        kind = part.__class__
+        if kind is str or kind is bytes:
+            if len(part) >= CHECKED_PER_STEP:
+                return False
+        elif kind not in SCALAR_TYPES:
+            below = part if kind is tuple or isinstance(part, (list, List, Set)) else _parts(part)
+            if len(parts) - 1 + len(below) > SMALL_PARTS_MAX:
+                return False
+            parts.extend(below)
+    return True
 
 
 def size_of(number: object) -> int:

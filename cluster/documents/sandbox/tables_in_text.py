@@ -11,10 +11,11 @@ from __future__ import annotations
 import csv
 import io
 from collections.abc import Iterable, Iterator, Mapping
+from functools import lru_cache
 from types import SimpleNamespace
 from typing import Any, Final
 
-from cluster.documents.meter import ITEMS_PER_STEP, METER, charge, charge_items, enter_call, leave_call
+from cluster.documents.meter import ITEMS_PER_STEP, charge, charge_items, enter_call, leave_call
 from cluster.documents.sandbox.builtin_methods import guarded_method
 from cluster.documents.sandbox.costs import charge_traversal
 from cluster.documents.sandbox.formatting import text_of
@@ -23,8 +24,6 @@ from cluster.documents.state.iterables import affordable_list
 
 FIELD_CHARACTERS_MAX: Final = 131_072
 """Of a field that is read, as in Python unless a process says otherwise."""
-BUFFER_STEPS: Final = 32
-"""Steps for the buffer of 128 KiB that Python allocates for the first row of a writer."""
 
 _DIALECTS: Final[dict[str, dict[str, Any]]] = {
     "excel": {},
@@ -33,6 +32,7 @@ _DIALECTS: Final[dict[str, dict[str, Any]]] = {
 }
 _QUOTING: Final = (csv.QUOTE_MINIMAL, csv.QUOTE_ALL, csv.QUOTE_NONE)
 _LINE_END: Final = "\r\n"
+_WRITING_OPTIONS: Final = ("delimiter", "quotechar", "escapechar", "doublequote", "quoting")
 
 
 def _options(dialect: Any, given: dict[str, Any]) -> dict[str, Any]:
@@ -106,31 +106,38 @@ class DictReader(csv.DictReader):  # type: ignore[type-arg]  # Python 3.11 does 
         return super().__next__()
 
 
+def _native_writer(**options: Any) -> Any:
+    """A writer of Python whose `writerow` returns the line."""
+    # Which fields are quoted depends on the end of the line, in some versions of Python: it is always the same here.
+    return csv.writer(SimpleNamespace(write=str), lineterminator=_LINE_END, **options)
+
+
+@lru_cache(maxsize=1)
+def _shared_writer(options: tuple[Any, ...]) -> Any:
+    """The native writer for these values of `_WRITING_OPTIONS`. It is shared because its first row allocates 128 KiB."""
+    return _native_writer(**dict(zip(_WRITING_OPTIONS, options, strict=True)))
+
+
 class Writer:
     """csv.writer."""
 
-    __slots__ = ("_end", "_moot_has_buffer", "_native", "_write", "_written")
+    __slots__ = ("_end", "_moot_options", "_write")
 
     def __init__(self, csvfile: Any, /, dialect: str = "excel", **options: Any) -> None:
         chosen = _options(dialect, options)
         self._end: str = chosen.pop("lineterminator", _LINE_END)
         chosen.pop("skipinitialspace", None)  # only some versions of Python quote spaces because of it
         self._write = guarded_method(csvfile, "write")
-        self._written: list[str] = []
-        self._moot_has_buffer = False
-        # Which fields are quoted depends on the end of the line, in some versions of Python: it is always the same here.
-        self._native = csv.writer(SimpleNamespace(write=self._written.append), lineterminator=_LINE_END, **chosen)
+        checked = _native_writer(**chosen).dialect
+        self._moot_options = tuple([getattr(checked, name) for name in _WRITING_OPTIONS])
 
     def writerow(self, row: Iterable[Any], /) -> Any:
         """Write one row."""
         texts = ["" if item is None else text_of(item) for item in list_of(row)]
         charge(1 + len(texts) + sum(map(len, texts)) // 2)
         charge_items(len(self._end))
-        if not self._moot_has_buffer and METER.semantics >= 4:
-            charge(BUFFER_STEPS)
-            self._moot_has_buffer = True
-        self._native.writerow(texts)
-        return self._write(self._written.pop().removesuffix(_LINE_END) + self._end)
+        line = _shared_writer(self._moot_options).writerow(texts)
+        return self._write(line.removesuffix(_LINE_END) + self._end)
 
     def writerows(self, rows: Iterable[Iterable[Any]], /) -> None:
         """Write several rows."""

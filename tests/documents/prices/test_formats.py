@@ -1,9 +1,10 @@
 """Code of format 4 pays for what earlier formats got for nothing. Deployed code keeps its outcomes."""
 
+import json
+
 import pytest
 
 from cluster.documents.runtime import Code
-from cluster.documents.sandbox.tables_in_text import BUFFER_STEPS
 from tests.documents.state.test_loaded_or_not import after_first, code_of, run
 
 FIELDS = """rows: Table[Row] = field.public(key="key")
@@ -26,6 +27,11 @@ class Plain:
 
     def __lt__(self, other):
         return False
+
+@dataclasses.dataclass(frozen=True)
+class Point:
+    x: int
+    y: int
 
 class Shape(TypedDict, total=False):
     sides: int
@@ -52,7 +58,7 @@ def second(statements, format):
         "Shape(self.scores)",
         "InvalidName(self.scores)",
         "self.rows.get(name=LONG_KEY)",
-        "str.maketrans(TABLE)",
+        "self.rows.get(name=(LONG_KEY,))",
     ],
 )
 def test_only_new_code_pays_for_an_operation_that_was_free(statement):
@@ -73,7 +79,9 @@ def test_only_new_code_pays_for_an_operation_that_was_free(statement):
         "self.scores = dict.fromkeys(range(300), 2)",
         "for key in range(20): Shape(sides=key)",
         "for key in range(20): self.scores.get(key, key)",
-        "for key in range(20): str.maketrans('', '', '.,' * 50)",
+        "for key in range(20): str.maketrans(TABLE)",
+        "for key in range(20): csv.writer(io.StringIO()).writerow('ab')",
+        "self.rows.find(state=(1, ('a', 2), [3])) or self.rows.count(state=Point(1, 2))",
         "self.rows.where(state='new') and self.scores.clear()",
     ],
 )
@@ -107,9 +115,11 @@ def test_a_handler_cannot_change_a_class_or_function(statement):
     assert second(statement, 3).code is Code.OK
 
 
-def test_only_new_code_pays_for_the_buffer_of_a_csv_writer_and_only_once():
-    rows = "writer = csv.writer(io.StringIO()); writer.writerow('ab'); writer.writerow('cd')"
-    assert second(rows, 4).steps - second(rows, 3).steps == BUFFER_STEPS
+def test_csv_writers_that_take_turns_keep_their_own_options():
+    writers = "out = io.StringIO(); one, other = csv.writer(out), csv.writer(out, 'unix', delimiter=';')"
+    rows = "one.writerow('ab'); other.writerow('cd'); one.writerow('ef')"
+    outcome = second(f"{writers}; {rows}; return out.getvalue()", 4)
+    assert json.loads(outcome.answer) == 'a,b\r\n"c";"d"\ne,f\r\n'
 
 
 @pytest.mark.parametrize("format", [3, 4])
