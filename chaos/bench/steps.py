@@ -79,6 +79,7 @@ OPERATIONS: Final = (
     "dataclasses.replace(row)",
     "unique - {0}",
     "str.maketrans(table)",
+    "str.maketrans('', '', letters)",
 )
 SOURCE: Final = """
 import collections, copy, dataclasses, math, statistics, textwrap
@@ -118,6 +119,7 @@ HANDLER: Final = """
         name, number, few, local = "ann", 17, [3, 1, 2], list(self.numbers)
         row, huge = self.rows["1"], Decimal("1e600")
         unique, table = set(local), dict.fromkeys(local)
+        letters = "".join(map(chr, range(len(local), 2 * len(local))))
         while True:
             {operation}
 """
