@@ -181,7 +181,12 @@ def unwell_survivor_ignored(patch: Patch) -> None:
 
 @mutant("a recovery silently stops at a damaged object of the archive", _in("damaged-log-object"), checker="losses")
 def damaged_object_ends_the_log(patch: Patch) -> None:
-    patch.set(ArchiveSource, "check_readable", lambda *arguments: None)
+    patch.set(ArchiveSource, "hidden_entries", lambda *arguments: iter(()))
+
+
+@mutant("a recovery shelves a survivor's documents although their pack is damaged", _in("damaged-pack"), checker="losses")
+def damaged_pack_trusted(patch: Patch) -> None:
+    patch.set(recovery, "endangered_documents", lambda *arguments: iter(()))
 
 
 @mutant("the archive replaces a survivor that has the last copy of another range", _in("named-shard"), checker="losses")

@@ -16,7 +16,7 @@ import typer
 from rich.text import Text
 
 from cluster.cli.archive_place import ArchivePlace, KeyFile, MachineCredentials
-from cluster.cli.backup_plan import cut_fields, say_cut, say_shards, shard_rows
+from cluster.cli.backup_plan import cut_fields, say_cut, say_shards, say_unarchived, shard_rows
 from cluster.cli.output import (
     Exit,
     Refused,
@@ -103,9 +103,7 @@ def verify(store: Store, cluster: ClusterId = "", key_file: KeyFile = "", machin
         say(f"{cluster} is sound: {counted(row['shards'], 'shard')} up to {moment(row['newest_ms'], seconds=True)} UTC")
         if catalog.files:
             say(f"and {counted(catalog.files, 'file')} of more than 256 KiB, together {size(catalog.file_bytes)}")
-    if catalog.files_unarchived:
-        files = counted(catalog.files_unarchived, "file")
-        say(f"the archive lacks {files} that recent commands bring: still on the way, refused by a document, or lost", "yellow")
+    say_unarchived(catalog.files_unarchived)
     say_cut(row)
     return Exit.DONE if sound else Exit.NO
 
@@ -170,7 +168,9 @@ def restore(
             raise WrongUsage(error.message, next_step="name a later moment with --at") from None
     row = _row(cluster, plan.catalog, plan) | {"directory": str(directory), "plan": shard_rows(plan), "dry_run": dry_run}
     extent = f"{counted(row['shards'], 'shard')} up to {moment(row['newest_ms'], seconds=True)} UTC"
+    row["files_unarchived"] = plan.catalog.files_unarchived
     _say_wrong(row)
+    say_unarchived(plan.catalog.files_unarchived)
     if dry_run:
         if_json(row)
         say_shards(row["plan"])

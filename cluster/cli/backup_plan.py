@@ -61,6 +61,13 @@ def say_shards(rows: list[dict[str, Any]]) -> None:
     out.print(shown)
 
 
+def say_unarchived(count: int) -> None:
+    """Warn of large files that replayed commands bring, and the archive lacks."""
+    if count:
+        files = counted(count, "file")
+        say(f"the archive lacks {files} that recent commands bring: still on the way, refused by a document, or lost", "yellow")
+
+
 def say_cut(row: dict[str, Any], prefix: str = "") -> None:
     """Print `cut_fields`."""
     for each in row["before_gaps"]:

@@ -14,6 +14,7 @@ import typer
 
 from cluster.archive.erased import ErasedName
 from cluster.cli.archive_place import ArchivePlace, KeyFile, MachineCredentials
+from cluster.cli.backup_plan import say_unarchived
 from cluster.cli.output import CommandFailed, Refused, WrongUsage, changing, if_json, out, progress, say, styled, table
 from cluster.cli.reach import Cluster, run
 from cluster.errors import InvalidRequest, NothingSurvives
@@ -90,6 +91,7 @@ def recover(
         plan = run(work.plan(skip_unreadable=skip_unreadable))
     for _, problem in sorted(work.problems.items()):
         say(f"archive: {problem}", "yellow")
+    say_unarchived(work.files_unarchived)
     if not (give_up or dry_run or plan.done):
         _check_none_dead(plan, offer=not archive and work.archives)
     _show(plan, work.lost_erasures, offer=not archive and work.archives)
@@ -99,7 +101,8 @@ def recover(
     if not dry_run:
         cluster.forget(plan.lost)
     erasures = [each._asdict() for each in work.lost_erasures]
-    if_json({**_row(plan, done=not dry_run), "lost_erasures": erasures, "archive_problems": dict(work.problems)})
+    lacks = {"archive_problems": dict(work.problems), "files_unarchived": work.files_unarchived}
+    if_json({**_row(plan, done=not dry_run), "lost_erasures": erasures, **lacks})
     if dry_run:
         say("\nnothing changed", hint="--unsafe --reason TEXT instead of --dry-run does it")
     else:

@@ -23,8 +23,9 @@ from cluster.placement.recovery import plan_recovery
 from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
 from cluster.placement.surveys import Survey
 from cluster.restore.catalog import Archive
-from cluster.restore.code import check_sources
-from cluster.restore.past import Past, Stretch
+from cluster.restore.dependencies import find_lacks
+from cluster.restore.past import Past
+from cluster.restore.recovery_checks import cautioned, check_code, endangered_documents, loads_of, refuse_unreadable
 from cluster.restore.survivors import ArchiveSource
 
 STEP_TIMEOUT_S: Final = 60.0
@@ -51,7 +52,7 @@ class Recovery:
     only: the shards to recover; empty for all that need it. open_archive: returns the archive of a cluster, by its id; None if
     the archive is not to be used. archives: whether the cluster has an archive, once there is a plan.
     lost_erasures: those that the archive has notes of and the plan does not keep. problems: what is wrong with
-    objects of the archive, by their names.
+    objects of the archive, by their names. files_unarchived: see `Lacks`.
     """
 
     def __init__(
@@ -74,11 +75,12 @@ class Recovery:
         self.archives = False
         self.lost_erasures: list[ErasedName] = []
         self.problems: Mapping[str, str] = {}
+        self.files_unarchived = 0
 
     async def plan(self, *, skip_unreadable: bool = False) -> RecoveryPlan:
         """Make the plan, and read everything that it needs from the archive. This changes nothing.
 
-        skip_unreadable: give up the entries that unreadable objects may have.
+        skip_unreadable: give up the entries and documents that unreadable objects may have.
         Raises what `plan_recovery` raises, ArchiveDamaged and Unavailable.
         """
         surveys = await self._survey()
@@ -90,16 +92,21 @@ class Recovery:
             starts = {each.shard: each.start for survey in surveys for each in survey.starts}
             self._source = ArchiveSource(self._open_archive(status.cluster_id), starts)
         plan = await self._settled_plan(surveys)
-        if self._source is not None:
-            self.problems = self._source.problems
-            if not skip_unreadable:
-                self._source.check_readable(plan)
-            loaded = [each for each in plan.shards if each.archived and each.origin is not Origin.PARENT]
-            sources = {each.shard: self._source.missing(each) for each in loaded}
-            check_sources(self._source.archive, list(sources.values()))
-            plan = replace(plan, shards=tuple([_cautioned(each, sources.get(each.shard)) for each in plan.shards]))
-            self.lost_erasures = self._source.lost_erasures(plan)
-        return plan
+        return plan if self._source is None else await self._checked(self._source, plan, skip_unreadable=skip_unreadable)
+
+    async def _checked(self, source: ArchiveSource, plan: RecoveryPlan, *, skip_unreadable: bool) -> RecoveryPlan:
+        """The plan with cautions for what the archive lacks. Raises ArchiveDamaged if the plan would make that worse."""
+        loads = loads_of(source, plan)
+        lacks = find_lacks(source.archive, loads, shelves=True)
+        self.problems = {**source.problems, **lacks.problems}
+        self.files_unarchived = lacks.files_unarchived
+        if lacks.code:
+            answers = await ask_all(self._survivors, "SurveyReplicas", lost=sorted(self._lost), codes=sorted(lacks.code))
+            check_code(lacks, {code for each in answers.values() if not isinstance(each, ClusterError) for code in each.codes})
+        if not skip_unreadable:
+            refuse_unreadable([source.hidden_entries(plan), endangered_documents(plan, lacks)], len(self.problems))
+        self.lost_erasures = source.lost_erasures(plan)
+        return cautioned(plan, loads, lacks)
 
     async def _survey(self) -> list[Survey]:
         places = await gateways(self._addresses)
@@ -218,11 +225,3 @@ def _state_of(plan: RecoveryPlan) -> object:
 
 def _ranges_of(plan: RecoveryPlan) -> object:
     return [(each.shard, each.end, each.cessions) for each in plan.next_shards if each.origin is Origin.SURVIVOR]
-
-
-def _cautioned(order: ShardRecovery, source: Past | list[Stretch] | None) -> ShardRecovery:
-    """Add a warning if the archive can only give a shard's documents at different moments."""
-    if not (isinstance(source, Past) and source.is_torn):
-        return order
-    torn = "its base was read while commands ran, and the archived log lacks some of them: its documents may disagree"
-    return order.warned(torn)

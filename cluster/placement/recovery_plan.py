@@ -53,7 +53,7 @@ class ShardRecovery:
     start, end: the range with which it continues. cessions: what the source has beyond that, the highest hashes first.
     archived: what the archive contributes; None if nothing. halted_at: see SurvivingReplica.
     log_start: the first hash of the shard whose log is kept. It is below `start` if that is an ancestor.
-    splits: those that the source has yet to apply.
+    splits: those that the source has yet to apply. has_replica: whether any survivor has documents of this range.
     """
 
     shard: ShardId
@@ -78,6 +78,7 @@ class ShardRecovery:
     halted_at: LogIndex = NOWHERE
     log_start: int = 0
     splits: tuple[LoggedSplit, ...] = ()
+    has_replica: bool = False
 
     @property
     def kept(self) -> tuple[int, LogIndex]:

@@ -221,6 +221,8 @@ class Sources:
     def _replacing(self, order: ShardRecovery, history: ArchivedHistory) -> ShardRecovery:
         """The order with a complete history as its source, in place of all replicas."""
         order = replace(order, origin=Origin.ARCHIVE, end=history.end, log_start=history.start, archived=history)
+        ancestors = [self.replicas(shard)[node] for node, shard in self.replicas_at[order.start]]
+        order = replace(order, has_replica=self._survives(order.shard) or not all(map(self._is_loaded, ancestors)))
         order = _warned_of_outvoted(order, [each for each in history.heals if each.index > history.point])
         if order.shard == SYSTEM_SHARD or not self._survives(order.shard):
             return order
@@ -268,6 +270,7 @@ class Sources:
             end=best.end,
             halted_at=best.halted_at,
             splits=best.splits,
+            has_replica=self._survives(shard),
         )
 
     def _order(self, shard: ShardId, source: NodeId) -> ShardRecovery:

@@ -1,21 +1,22 @@
 """Restores a lost cluster from its archive, as the data of one node. The command line gives it an object store and an engine.
 
-catalog     what an archive has of each shard, and which objects are wrong
-past        what one shard is restored from: a base, and the entries behind it
-sources     which hashes each past has documents for
-layout      the shards of a restored cluster, by the planner of a recovery
-gaps        ends shards before their gaps, if the operator asks for that
-cut         the newest consistent cut through the logs of all shards
-orphans     shards whose split the archive lacks
-consistency ends a restore at that cut, and reports what it omits
-decisions   the system document: replayed, and changed for a cluster of one node
-abandoned   which objects an unsafe isolation has outdated
-erased      what no restore may bring back
-code        checks that records and entries are readable and have their code
-replayed    the heals and uploaded files in the entries that are replayed
-restore     writes records, logs, code and decisions
-survivors   what an archive has, and the survivors of a shard lack
-unreadable  which unreadable objects may have entries that a recovery lacks
-history     old commands of a document, for nodes that have deleted them
-verify      reads everything, and says what is wrong
+catalog          what an archive has of each shard, and which objects are wrong
+past             what one shard is restored from: a base, and the entries behind it
+sources          which hashes each past has documents for
+layout           the shards of a restored cluster, by the planner of a recovery
+gaps             ends shards before their gaps, if the operator asks for that
+cut              the newest consistent cut through the logs of all shards
+orphans          shards whose split the archive lacks
+consistency      ends a restore at that cut, and reports what it omits
+decisions        the system document: replayed, and changed for a cluster of one node
+abandoned        which objects an unsafe isolation has outdated
+erased           what no restore may bring back
+dependencies     reads every object on which a plan depends: bases, logs, code, packs and large files
+replayed         the heals and uploaded files in the entries that are replayed
+restore          writes records, logs, code and decisions
+survivors        what an archive has, and the survivors of a shard lack
+unreadable       which unreadable objects may have entries that a recovery lacks
+recovery_checks  refuses a recovery that an unreadable object would make worse, and reports the rest
+history          old commands of a document, for nodes that have deleted them
+verify           reads everything, and says what is wrong
 """

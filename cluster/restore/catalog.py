@@ -121,9 +121,9 @@ class Archive:
         """The hashes of all code in the archive."""
         return {bytes.fromhex(name.removeprefix(CODE)) for name in self.names(CODE) if _CODE_NAME.fullmatch(name)}
 
-    def bundles(self) -> Iterator[tuple[str, bytes | ArchiveDamaged]]:
-        """All code, as `each` gives it. It has the hash that its name says."""
-        return self.each(self.names(CODE), self._decode_bundle)
+    def bundles(self, names: Iterable[str]) -> Iterator[tuple[str, bytes | ArchiveDamaged]]:
+        """Code, as `each` gives it. It has the hash that its name says."""
+        return self.each(names, self._decode_bundle)
 
     def _decode_log(self, name: str, body: bytes) -> list[Piece]:
         return decode_log(name, body, self.cluster)
@@ -175,7 +175,7 @@ class Catalog:
     cuts: dict[tuple[ShardId, int], LogIndex] = field(default_factory=dict)
     mapped: list[ShardId] = field(default_factory=list)
     files_unarchived: int = 0
-    """How many files the replayed commands bring that the archive lacks, if all objects were read."""
+    """How many files the replayed commands bring that the archive lacks, once a plan was checked."""
     heals: dict[tuple[ShardId, int], set[Heal]] = field(default_factory=dict)
     """By shard and line."""
     abandoned: dict[ShardId, list[AbandonedRun]] = field(default_factory=dict)

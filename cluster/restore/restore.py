@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import dataclasses
 import math
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from functools import partial
@@ -25,7 +25,7 @@ import msgspec
 from msgspec.structs import asdict, replace
 
 from cluster.archive.bases import LastRow
-from cluster.archive.names import FILES, BaseName, code_name
+from cluster.archive.names import FILES, code_name
 from cluster.errors import ArchiveDamaged, InvalidRequest, Overloaded, StorageDamaged
 from cluster.ids import SYSTEM_SHARD, DocumentId, LogIndex, NodeId, ShardId, Term
 from cluster.pump import node_metadata
@@ -34,13 +34,13 @@ from cluster.raft.lineage import restored_line
 from cluster.raft.messages import Configuration, HardState, Run, SnapshotMeta
 from cluster.restore.abandoned import carrying
 from cluster.restore.catalog import Archive, Catalog, read_catalog, sound
-from cluster.restore.code import check_sources
 from cluster.restore.consistency import LeftOut, end_at_cut, end_at_latest, newest_restored_ms
 from cluster.restore.decisions import REPLICA, SystemDocument, replay_decisions, restored_decisions
+from cluster.restore.dependencies import Lacks, Load, find_lacks
 from cluster.restore.erased import Erased, erased_later
 from cluster.restore.gaps import end_ranges_before_gaps, end_system_before_gap
 from cluster.restore.layout import arrange
-from cluster.restore.past import Base, Past, Stretch, past_of
+from cluster.restore.past import Past, Stretch, past_of
 from cluster.shard.apply.shelving import whole_record
 from cluster.shard.isolations import IsolationNote, LoggedIsolation, logged_in, store_note
 from cluster.shard.model.directory import Decisions
@@ -61,6 +61,7 @@ PACKS_KEPT = 16
 """Packs that stay in memory: documents whose names follow each other are in the same few."""
 BATCH_BYTES = 16 * 1024 * 1024
 """One object may have the stubs of very many documents."""
+_REPAIR = "put the object back from a copy, or restore an earlier moment with --at"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -124,7 +125,7 @@ def plan_restore(archive: Archive, at_ms: float = math.inf, *, latest: bool = Fa
 
 
 def draft_restore(archive: Archive, at_ms: float = math.inf, *, latest: bool = False, before_gaps: bool = False) -> Plan:
-    """The same without `check_plan`, which reads every base."""
+    """The same without `check_plan`, which reads every base and large file."""
     catalog = read_catalog(archive, at_ms=at_ms)
     if not catalog.whole:
         with suppress(ArchiveDamaged):
@@ -170,8 +171,7 @@ def planned(archive: Archive, catalog: Catalog, *, latest: bool = False, before_
     arranged = partial(arrange, catalog, system)
     ending = (end_at_latest if latest else end_at_cut)(archive, catalog, arranged, system.decisions)
     shard_map, pasts = ending.layout.shard_map, ending.layout.pasts
-    codes = system.bundles.keys() | archive.codes
-    for code_hash in {deployed.code_hash for space in system.decisions.spaces for deployed in space.walked} - codes:
+    for code_hash in _deployed(system) - archive.codes:
         raise ArchiveDamaged(f"{code_name(code_hash)} is missing", object=code_name(code_hash))
     decisions = replace(system.decisions, isolated=(newest or system.decisions).isolated)
     restored = [(each, pasts[each.shard]) for each in ending.layout.shards]
@@ -183,17 +183,41 @@ def planned(archive: Archive, catalog: Catalog, *, latest: bool = False, before_
     return Plan(catalog, system, decisions, shard_map, pasts, erased, files, newest_ms, ending.left_out, ending.unverified)
 
 
-def check_plan(archive: Archive, plan: Plan) -> None:
-    """Read the records, packs and entries of a plan. Raises ArchiveDamaged if one is missing or damaged, or lacks its code."""
-    shards: dict[BaseName, list[Shard]] = {}
-    for shard in plan.others:
-        if (base := plan.pasts[shard.shard].base) is not None:
-            shards.setdefault(base.name, []).append(shard)
+def check_plan(archive: Archive, plan: Plan, files: Container[str] | None = None) -> None:
+    """Read every object on which a plan depends. files: see `find_lacks`.
 
-    def unpacks(base: Base, document: DocumentId) -> bool:
-        return any(plan.restores(shard, document) for shard in shards[base.name])
+    Raises ArchiveDamaged if a base, a log object, a pack or needed code is missing or damaged. The catalog notes what the
+    restore can do without: large files, and code that nothing needs.
+    """
+    loads = [Load(shard.shard, plan.pasts[shard.shard], partial(plan.restores, shard)) for shard in plan.others]
+    lacks = find_lacks(archive, loads, shelves=False, files=files)
+    plan.catalog.problems |= {name: what for name, what in lacks.problems.items() if name not in plan.catalog.problems}
+    plan.catalog.files_unarchived = lacks.files_unarchived
+    _check_code(plan, lacks)
+    if lacks.stubs:
+        stub = lacks.stubs[0]
+        raise ArchiveDamaged(f"{lacks.problems[stub.pack]}, and {stub.document} is shelved there; {_REPAIR}", object=stub.pack)
 
-    check_sources(archive, [plan.pasts[shard.shard] for shard in plan.others], plan.system.bundles, unpacks)
+
+def _check_code(plan: Plan, lacks: Lacks) -> None:
+    """Raise ArchiveDamaged if documents, spaces or commands need unreadable code that no replayed deployment carries."""
+    lacking = {code_hash: each for code_hash, each in lacks.code.items() if code_hash not in plan.system.bundles}
+    for code_hash, each in lacking.items():
+        if each.document is not None:
+            raise ArchiveDamaged(f"{each.problem}, and {each.document} needs it; {_REPAIR}", object=code_name(code_hash))
+    for code_hash in sorted(_deployed(plan.system) - lacks.bundles):
+        name = code_name(code_hash)
+        raise ArchiveDamaged(f"{lacks.problems.get(name, f'{name} is missing')}, and a space needs it; {_REPAIR}", object=name)
+    if lacking:
+        code_hash, first = min(lacking.items(), key=lambda each: each[1].since_ms)
+        before = f"{datetime.fromtimestamp((first.since_ms - 1) // 1000, UTC):%Y-%m-%d %H:%M:%S}"
+        what = f"{first.problem}, and commands need it; --at '{before}' ends before them"
+        raise ArchiveDamaged(what, object=code_name(code_hash))
+
+
+def _deployed(system: SystemDocument) -> set[bytes]:
+    """The code of all spaces, except what the replayed deployments carry."""
+    return {deployed.code_hash for space in system.decisions.spaces for deployed in space.walked} - system.bundles.keys()
 
 
 def _newest_decisions(archive: Archive, catalog: Catalog) -> Decisions | None:
@@ -263,9 +287,12 @@ class Restore:
                 self._pause(error.retry_after_ms)
 
     def _write_code(self) -> None:
-        """All code that was ever deployed: a document that nobody used since then still has it."""
+        """All code that was ever deployed: a document that nobody used since then still has it. `check_plan` has made sure that
+        nothing needs a bundle with a problem.
+        """
         bundles = BundleStore(self._engine)
-        archived = ((bundle_hash(bundle), bundle) for _, bundle in sound(self._archive.bundles()))
+        names = [name for name in map(code_name, sorted(self._archive.codes)) if name not in self._plan.catalog.problems]
+        archived = ((bundle_hash(bundle), bundle) for _, bundle in sound(self._archive.bundles(names)))
         for code_hash, bundle in chain(self._plan.system.bundles.items(), archived):
             batch = Batch()
             bundles.put(batch, code_hash, bundle)

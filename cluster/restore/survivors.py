@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from itertools import chain, pairwise
+from typing import NamedTuple
 
 from cluster.archive.bases import Records
 from cluster.archive.erased import ErasedName, parse_erased_name
@@ -30,6 +31,13 @@ PORTION_BYTES = 1024 * 1024
 """Entries or records that are sent to a node at a time, unless a single one is larger."""
 _UNKNOWN_TERM = Term(1 << 62)
 _CREATIONS = (CommandKind.CREATE, CommandKind.FORK)
+
+
+class Unreadable(NamedTuple):
+    """An object that a recovery gives up only if the operator says so. reason: what that costs."""
+
+    name: str
+    reason: str
 
 
 class ArchiveSource:
@@ -64,8 +72,8 @@ class ArchiveSource:
         }
         self.histories += self._pasts
 
-    def check_readable(self, plan: RecoveryPlan) -> None:
-        """Raise ArchiveDamaged if an unreadable object may keep a plan from later entries of one of its shards."""
+    def hidden_entries(self, plan: RecoveryPlan) -> Iterator[Unreadable]:
+        """For each shard of a plan, an unreadable object that may keep it from later entries."""
         known = self._known.union(each.shard for each in self.histories)
         ends = {each.shard: (each.line, each.last_index) for each in sorted(self.histories, key=lambda each: each.recency)}
         for order in [each for each in plan.shards if not each.halted_at] if self.problems else ():
@@ -77,10 +85,8 @@ class ArchiveSource:
             else:
                 continue
             name = min(hiding or self.problems)
-            raise ArchiveDamaged(
-                f"the archive {later}, and only those up to {order.kept[1]} can be used: {self.problems[name]}. Repair the "
-                f"archive, or add --skip-unreadable to give up what cannot be read (objects: {len(self.problems)})",
-                object=name,
+            yield Unreadable(
+                name, f"the archive {later}, and only those up to {order.kept[1]} can be used: {self.problems[name]}"
             )
 
     def lost_erasures(self, plan: RecoveryPlan) -> list[ErasedName]:

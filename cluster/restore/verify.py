@@ -10,9 +10,8 @@ from cluster.archive.hints import parse_hint
 from cluster.archive.history import decode_history, parse_history_name
 from cluster.archive.names import BASES, CODE, ERASED, FILES, HISTORY, KEY, LOGS, NODES, PACKS, RESTORES, is_pack_name
 from cluster.errors import ArchiveDamaged
-from cluster.restore.catalog import Archive, Catalog, read_catalog, sound
-from cluster.restore.past import Stretch
-from cluster.restore.replayed import files_in
+from cluster.restore.catalog import Archive, Catalog, read_catalog
+from cluster.restore.dependencies import complete_files, note_missing_files
 from cluster.restore.restore import Plan, check_plan, planned
 from cluster.shard.model.document import packs_of
 
@@ -34,7 +33,7 @@ def verify_with_plan(archive: Archive) -> tuple[Catalog, Plan | None]:
     _note_wrong(catalog, archive.packs(packs))
     for name in used.difference(packs):
         catalog.problems[name] = f"{name} is missing, and no disk has the documents in it"
-    _note_wrong(catalog, archive.bundles())
+    _note_wrong(catalog, archive.bundles(archive.names(CODE)))
     old = [name for name in archive.names(HISTORY) if parse_history_name(name) is not None]
     _note_wrong(catalog, archive.each(old, lambda name, body: decode_history(name, body, archive.cluster)))
     _note_wrong(catalog, archive.each(archive.names(ERASED), lambda name, body: decode_erased(name, body, archive.cluster)))
@@ -42,8 +41,7 @@ def verify_with_plan(archive: Archive) -> tuple[Catalog, Plan | None]:
     plan = None
     try:
         plan = planned(archive, catalog)
-        check_plan(archive, plan)
-        catalog.files_unarchived = len(_replayed_files(archive, plan) - files)
+        check_plan(archive, plan, files)
     except ArchiveDamaged as error:
         catalog.problems.setdefault(error.details["object"], error.message)
     for name in archive.names(""):
@@ -55,32 +53,12 @@ def verify_with_plan(archive: Archive) -> tuple[Catalog, Plan | None]:
 
 def _verify_files(archive: Archive, catalog: Catalog) -> set[str]:
     """Read all large files, and find out whether those are complete that the newest bases name. Returns the complete ones."""
-    sizes: dict[str, int] = {}
-    here: dict[str, dict[int, int]] = {}
-    for name, piece in archive.files(archive.names(FILES)):
-        if isinstance(piece, ArchiveDamaged):
-            catalog.note_wrong(name, piece)
-        else:
-            sizes[piece.hash] = piece.size
-            here.setdefault(piece.hash, {})[piece.number] = piece.here
-    complete = {hash for hash, size in sizes.items() if sum(here[hash].values()) == size}
-    catalog.files, catalog.file_bytes = len(complete), sum([sizes[hash] for hash in complete])
+    sizes = complete_files(archive, archive.names(FILES), catalog.note_wrong)
+    catalog.files, catalog.file_bytes = len(sizes), sum(sizes.values())
     newest = {base.name.shard: base for _, line in sorted(catalog.lines.items()) for base in sorted(line.bases)}
-    missing = {hash for base in newest.values() for hash in archive.named_files(base)} - complete
-    if missing:
-        what = f"{len(missing)} files of more than 256 KiB are missing, or still on their way; documents name them"
-        catalog.problems[FILES] = what
-    return complete
-
-
-def _replayed_files(archive: Archive, plan: Plan) -> set[str]:
-    """The uploaded files in the entries after the bases. Raises ArchiveDamaged."""
-    wanted: dict[str, list[Stretch]] = {}
-    for shard in plan.others:
-        for stretch in plan.pasts[shard.shard].entries:
-            wanted.setdefault(stretch.name, []).append(stretch)
-    runs = (run for name, pieces in sound(archive.logs(wanted)) for stretch in wanted[name] for run in stretch.cut(pieces))
-    return {hash for run in runs for hash in files_in(run)}
+    named = {hash for base in newest.values() for hash in archive.named_files(base)}
+    note_missing_files(list(named - sizes.keys()), catalog.problems)
+    return set(sizes)
 
 
 def _noting_packs(

@@ -7,14 +7,18 @@ from typing import TYPE_CHECKING
 
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters.strikes import links_of, until
-from chaos.sim.disasters.traffic import PATIENCE_MS
+from chaos.sim.disasters.traffic import KEYS, PATIENCE_MS
+from cluster.archive.names import PACKS
 from cluster.ids import NodeId, ShardId
+from cluster.shard.model.document import packs_of
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage
 
 N1, N2, N3, N4, N5, N6 = (NodeId(f"n{number}") for number in range(1, 7))
 FIRST = ShardId(1)
+SHELVING_ROUNDS = 5
+"""Bounds the wait for a pack: busy clients may keep every document in use."""
 
 
 async def silent_newer_replica(stage: Stage) -> None:
@@ -55,6 +59,37 @@ async def unknown_majority(stage: Stage) -> None:
     for link in links_of(N1, world.names):
         world.network.mend(link)
     await _check_stops(stage, *names)
+
+
+async def damaged_pack(stage: Stage) -> None:
+    """A replaced survivor has documents that were shelved since, and their packs are damaged. The operator repairs those."""
+    objects = stage.world.stores.bucket.objects
+    await stage.elect(FIRST, N2)
+    stage.partition(N1)
+    await stage.move(FIRST, N1, N4)  # a leader shelves nothing while a node of its shard is away
+    intact = await _shelve(stage)
+    stage.destroy(N2, N3, N4)
+    objects |= {path: body[:-5] for path, body in intact.items()}
+    await stage.try_recovery(N2, N3, N4)
+    await stage.ship()
+    replica = stage.world.nodes[N1].pump.replicas[FIRST]
+    needed = packs_of([body for _, body in replica.stored.read(replica.cache.generation, b"", 1 << 30)])
+    if damaged := needed.intersection(path.partition("/")[2] for path in intact):
+        raise Violation("losses", f"{N1} has replaced the last copy of a document by a stub, and {min(damaged)} is damaged")
+    objects |= intact
+
+
+async def _shelve(stage: Stage) -> dict[str, bytes]:
+    """Wait until unused documents are shelved, and the archive has these entries. Returns the new packs by their paths."""
+    objects, packs = stage.world.stores.bucket.objects, {}
+    older = set(objects)
+    for _ in range(SHELVING_ROUNDS):
+        await stage.write(KEYS[:1])  # a document is cold once a later base is old enough
+        await stage.housekeep()
+        if packs := {path: body for path, body in objects.items() if f"/{PACKS}" in path and path not in older}:
+            break
+    await stage.ship()
+    return packs
 
 
 async def _replace_by_newcomers(stage: Stage, *leaving: NodeId) -> list[NodeId]:

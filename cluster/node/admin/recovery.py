@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from cluster.errors import InvalidRequest, NodeAlive
+from cluster.errors import InvalidRequest, NodeAlive, StorageDamaged
 from cluster.gossip.messages import State
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.node.admin.context import AdminContext, Row, make_durable, wait_until
@@ -19,6 +19,7 @@ from cluster.pump.replicas.archived_replicas import BasePoint
 from cluster.raft.lineage import Lineage
 from cluster.raft.messages import Run
 from cluster.shardmap.hashing import HASH_SPACE
+from cluster.storage.bundles import BundleStore
 
 
 async def survey_replicas(context: AdminContext, request: Row) -> Row:
@@ -41,7 +42,15 @@ async def survey_replicas(context: AdminContext, request: Row) -> Row:
         "starts": [{"shard_id": each.shard, "start": each.start, "reported": each.reported} for each in survey.starts],
         "ceilings": {"replica_id": ceilings.replica, "term": ceilings.term, "version": ceilings.version},
         "peers": sorted(survey.peers),
+        "codes": [code_hash for code_hash in request.get("codes", ()) if _has_bundle(context, code_hash)],
     }
+
+
+def _has_bundle(context: AdminContext, code_hash: bytes) -> bool:
+    try:
+        return BundleStore(context.engine).get(code_hash) is not None
+    except StorageDamaged:
+        return False
 
 
 async def bar_nodes(context: AdminContext, request: Row) -> Row:

@@ -100,9 +100,14 @@ def unshelve_command(document: DocumentId, body: bytes, code_hash: bytes, row: S
 # -- apply -----------------------------------------------------------------------------------------------------------------
 
 
+def shelve_order(command: Command) -> ShelveOrder:
+    """The payload of a SHELVE. Raises StorageDamaged."""
+    return _decode_order(command.payload)
+
+
 def shelve(live: LiveDocument, command: Command, cluster: bytes) -> bool:
     """Keep only a stub, if the document is as the pack has it, and waits for nothing. Returns whether that is so."""
-    order = _decode_order(command.payload)
+    order = shelve_order(command)
     if live.chain != order.chain or order.cluster != cluster or live.instance is None or live.frozen:
         return False
     if live.waiting != NOT_WAITING:

@@ -19,6 +19,7 @@ RARER = (
     "silent_node_ignored",
     "unsurveyed_node_joins",
     "damaged_object_ends_the_log",
+    "damaged_pack_trusted",
     "unnamed_range_stranded",
     "pending_cession_given_up",
     "outdated_map_believed",

@@ -1,0 +1,208 @@
+"""Reads every archived object on which the plan of a restore or a recovery depends, before that plan changes anything.
+
+    bases, logs     are the plan's sources. If one cannot be read, there is no plan.
+    code            is named by records and commands. A shard would wait for it for ever.
+    packs           have the documents that a base or a SHELVE leaves as stubs.
+    large files     are named by bases and commands. Nodes fetch them later, so a plan can do without them.
+
+Only the caller knows which other copies exist, so it decides what a lack of code or of a pack means.
+
+Nodes ship code before the commands that name it. But these do not wait for ever, and earlier releases left the code to the log
+of the system shard, which another node may ship.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from cluster.archive.files import parse_file_name
+from cluster.archive.names import FILES, code_name
+from cluster.errors import ArchiveDamaged
+from cluster.ids import DocumentId, ShardId
+from cluster.raft.messages import Run
+from cluster.restore.catalog import Archive, sound
+from cluster.restore.past import Base, Past, Stretch
+from cluster.restore.replayed import files_in
+from cluster.shard.apply.kinds import NEED_CODE
+from cluster.shard.apply.shelving import brought_back, shelve_order
+from cluster.shard.model.document import STUB_FORMAT, decode_head, decode_record
+from cluster.shard.model.entries import SPLIT_MARK, CommandKind, decode_entry
+from cluster.shard.system.program import SYSTEM_CODE
+from cluster.storage.keys import document_of
+
+
+class Load(NamedTuple):
+    """What one shard gets from the archive: a past, or the entries that continue a replica.
+
+    keeps: whether a document of that source stays in the shard.
+    """
+
+    shard: ShardId
+    source: Past | list[Stretch]
+    keeps: Callable[[DocumentId], bool]
+
+
+class LackingCode(NamedTuple):
+    """A bundle that a load needs. problem: why it cannot be used. document: one whose record names it; None if only commands
+    do. since_ms: the time of the first such command.
+    """
+
+    problem: str
+    document: DocumentId | None = None
+    since_ms: int = 0
+
+
+class Stub(NamedTuple):
+    """A document that a load leaves to a pack, at this chain."""
+
+    shard: ShardId
+    document: DocumentId
+    chain: bytes
+    pack: str
+
+
+@dataclass(frozen=True)
+class Lacks:
+    """What the archive cannot supply.
+
+    problems: what is wrong with an object, by its name; also with bundles that nothing needs. bundles: the hashes of the
+    readable ones. code: the needed bundles that are not among them, by hash. stubs: those whose pack cannot be read.
+    files_unarchived: how many files the commands bring that the archive lacks. A document may have refused them.
+    """
+
+    problems: dict[str, str]
+    bundles: frozenset[bytes]
+    code: dict[bytes, LackingCode]
+    stubs: list[Stub]
+    files_unarchived: int
+
+
+def find_lacks(archive: Archive, loads: Sequence[Load], *, shelves: bool, files: Container[str] | None = None) -> Lacks:
+    """Read everything that these loads depend on.
+
+    shelves: whether the loads go to the archive's own cluster, which replays SHELVE and needs no pack after an UNSHELVE.
+    files: the complete large files, if the caller has read them already.
+    Raises ArchiveDamaged if a base or a log object cannot be read, and Unavailable.
+    """
+    problems: dict[str, str] = {}
+    bundles = frozenset(_readable_bundles(archive, problems))
+    needs = _Needs(archive.cluster if shelves else None, bundles | {SYSTEM_CODE}, problems)
+    for load, run in _entries(archive, loads):
+        needs.note_entries(load, run)
+    bases: dict[Base, list[Load]] = {}
+    for load in loads:
+        if isinstance(load.source, Past) and load.source.base is not None:
+            bases.setdefault(load.source.base, []).append(load)
+    packs = {stub.pack for stub in needs.stubs}.union(*[base.end.packs for base in bases])
+    unreadable = {name: pack.message for name, pack in archive.packs(sorted(packs)) if isinstance(pack, ArchiveDamaged)}
+    for base, owners in bases.items():
+        for _, records in sound(archive.records(base)):
+            for stored, body in records:
+                needs.note_record(owners, document_of(stored), body, unreadable)
+    stubs = [stub for stub in needs.stubs if stub.pack in unreadable]
+    problems |= {stub.pack: unreadable[stub.pack] for stub in stubs}
+    named = {hash for base in bases for hash in archive.named_files(base)}
+    if files is None:
+        wanted = named | needs.files
+        pieces = [name for name in archive.names(FILES) if (file := parse_file_name(name)) and file.hash in wanted]
+        files = complete_files(archive, pieces, lambda name, error: problems.update({name: error.message}))
+    note_missing_files([hash for hash in named if hash not in files], problems)
+    return Lacks(problems, bundles, needs.code, stubs, sum(hash not in files for hash in needs.files))
+
+
+def complete_files(archive: Archive, names: Iterable[str], wrong: Callable[[str, ArchiveDamaged], None]) -> dict[str, int]:
+    """Read these pieces of large files. Returns the size of each complete file, by hash. wrong: gets the unreadable ones."""
+    sizes: dict[str, int] = {}
+    here: dict[str, dict[int, int]] = {}
+    for name, piece in archive.files(names):
+        if isinstance(piece, ArchiveDamaged):
+            wrong(name, piece)
+        else:
+            sizes[piece.hash] = piece.size
+            here.setdefault(piece.hash, {})[piece.number] = piece.here
+    return {hash: size for hash, size in sizes.items() if sum(here[hash].values()) == size}
+
+
+def note_missing_files(hashes: Sequence[str], problems: dict[str, str]) -> None:
+    """Add one problem for all files that documents name and the archive lacks."""
+    if hashes:
+        problems[FILES] = f"{len(hashes)} files of more than 256 KiB are missing, or still on their way; documents name them"
+
+
+def _readable_bundles(archive: Archive, problems: dict[str, str]) -> Iterator[bytes]:
+    hashes = {code_name(code_hash): code_hash for code_hash in sorted(archive.codes)}
+    for name, bundle in archive.bundles(hashes):
+        if isinstance(bundle, ArchiveDamaged):
+            problems[name] = bundle.message
+        else:
+            yield hashes[name]
+
+
+def _entries(archive: Archive, loads: Sequence[Load]) -> Iterator[tuple[Load, Run]]:
+    """The entries of all loads, in any order. Each object is read once."""
+    wanted: dict[str, list[tuple[Load, Stretch]]] = {}
+    for load in loads:
+        for stretch in load.source.entries if isinstance(load.source, Past) else load.source:
+            wanted.setdefault(stretch.name, []).append((load, stretch))
+    for name, pieces in sound(archive.logs(wanted)):
+        for load, stretch in wanted[name]:
+            for run in stretch.cut(pieces):
+                yield load, run
+
+
+class _Needs:
+    """Collects what records and entries refer to.
+
+    cluster: the id of the cluster if it replays SHELVE, otherwise None. bundles: the code that is available.
+    code: what is not. files: the hashes of the files that commands bring.
+    """
+
+    def __init__(self, cluster: str | None, bundles: Container[bytes], problems: dict[str, str]) -> None:
+        self._cluster = cluster
+        self._bundles = bundles
+        self._problems = problems
+        self._shelved: list[tuple[Stub, int]] = []
+        """Each with the entry that shelves it; 0 for a stub in a base."""
+        self._returned: dict[tuple[DocumentId, bytes], int] = {}
+        """By document and chain, the last entry that brings the record back."""
+        self.code: dict[bytes, LackingCode] = {}
+        self.files: set[str] = set()
+
+    @property
+    def stubs(self) -> list[Stub]:
+        """Those that no later entry brings back."""
+        return [stub for stub, index in self._shelved if self._returned.get((stub.document, stub.chain), 0) <= index]
+
+    def note_entries(self, load: Load, run: Run) -> None:
+        """Note the code, the files and the packs that the commands of these entries name."""
+        self.files.update(files_in(run))
+        for index, payload in enumerate(run.payloads, run.first_index):
+            if not payload or payload[0] == SPLIT_MARK:
+                continue
+            entry = decode_entry(payload)
+            for command in entry.commands:
+                if command.kind in NEED_CODE and command.code_hash not in self._bundles:
+                    known = self.code.get(command.code_hash)
+                    if known is None or entry.now_ms < known.since_ms:
+                        self.code[command.code_hash] = LackingCode(self._problem(command.code_hash), since_ms=entry.now_ms)
+                if command.kind == CommandKind.SHELVE:
+                    order, document = shelve_order(command), DocumentId(command.space, command.key)
+                    if order.cluster.hex() == self._cluster and load.keeps(document):
+                        self._shelved.append((Stub(load.shard, document, order.chain, order.pack), index))
+                elif command.kind == CommandKind.UNSHELVE and self._cluster is not None:
+                    state = DocumentId(command.space, command.key), decode_record(brought_back(command)[0]).chain
+                    self._returned[state] = max(index, self._returned.get(state, 0))
+
+    def note_record(self, loads: Iterable[Load], document: DocumentId, body: bytes, unreadable: Container[str]) -> None:
+        """Note a record in the base of these loads. To save memory, a stub counts only if its pack is `unreadable`."""
+        head = decode_head(body)
+        if head.alive and head.code_hash not in self._bundles:
+            self.code[head.code_hash] = LackingCode(self._problem(head.code_hash), document)
+        if head.format == STUB_FORMAT and (stub := decode_record(body)).pack in unreadable:
+            self._shelved += [(Stub(load.shard, document, stub.chain, stub.pack), 0) for load in loads if load.keeps(document)]
+
+    def _problem(self, code_hash: bytes) -> str:
+        name = code_name(code_hash)
+        return self._problems.get(name, f"{name} is missing")

@@ -1,0 +1,146 @@
+"""A plan reads the packs, code and large files that it depends on, and refuses only what would make a loss worse."""
+
+from __future__ import annotations
+
+import pytest
+
+from chaos.sim.bare_admin import run_command
+from cluster.archive.bases import encode_code
+from cluster.archive.names import CODE, DAY_MS, FILES, PACKS, code_name
+from cluster.errors import ArchiveDamaged
+from cluster.overview.recovery import Recovery
+from cluster.placement.recovery_plan import Origin, RecoveryPlan
+from cluster.restore.catalog import Archive
+from cluster.restore.restore import plan_restore
+from cluster.session.operations import Kind
+from cluster.shard.model.document import STUB_FORMAT, decode_head
+from cluster.storage.bundles import bundle_hash
+from cluster.storage.engine import Batch, Family
+from tests.pump.archiving import films
+from tests.pump.archiving.store import Store, add, ask, started
+from tests.pump.archiving.test_shelving import COLD
+from tests.pump.recoveries import command, recover
+from tests.restore.restored import record, restored
+
+pytestmark = pytest.mark.slow
+
+LOST = ("n2", "n3")
+
+
+def damage(store: Store, prefix: str) -> list[str]:
+    names = store.names(prefix)
+    assert names
+    store.objects.update({name: store.objects[name][:-5] for name in names})
+    return names
+
+
+def lose_majority(store: Store) -> None:
+    for name in LOST:
+        store.world.nodes[name].crash()
+    store.world.run(500)
+
+
+def planned(store: Store, **options: bool) -> tuple[Recovery, RecoveryPlan]:
+    work = command(store.world, *LOST, store=store)
+    return work, run_command(work.plan(**options), store.world.run)
+
+
+@pytest.fixture
+def shelved(monkeypatch: pytest.MonkeyPatch) -> Store:
+    """The majority has shelved tally/a while n1 was cut off."""
+    monkeypatch.setattr("cluster.shard.model.directory.Decisions.upgraded", True)
+    world, store, client = started(COLD)
+    assert client.insist(Kind.SEND, "a", "add", {"amount": 5}).failure is None
+    store.run(200)
+    world.cut_off("n1")
+    for _ in range(200):
+        store.run(100)
+        if {decode_head(each).format for each in world.records("a")[1:]} == {STUB_FORMAT}:
+            store.run(300)
+            return store
+    raise AssertionError("it was never shelved")
+
+
+def test_a_recovery_does_not_trade_the_last_copy_of_a_document_for_an_unreadable_pack(shelved: Store) -> None:
+    lose_majority(shelved)
+    assert not any(each.caution for each in planned(shelved)[1].shards)
+    (pack,) = damage(shelved, PACKS)
+    with pytest.raises(ArchiveDamaged, match=r"tally/a.*without --archive") as refused:
+        planned(shelved)
+    assert refused.value.details["object"] == pack
+    del shelved.objects[pack]
+    with pytest.raises(ArchiveDamaged, match="tally/a"):
+        planned(shelved)
+    work, plan = planned(shelved, skip_unreadable=True)
+    assert list(work.problems) == [pack]
+    assert ["tally/a" in each.caution for each in plan.shards].count(True) == 1
+    recover(shelved.world, *LOST)
+    assert b"5" in shelved.world.client("n1").insist(Kind.READ, "a").payload
+
+
+def test_a_recovery_needs_no_pack_of_a_document_that_came_back(shelved: Store) -> None:
+    assert ask(shelved, shelved.world.client("n2"), Kind.SEND, "a", "add", {"amount": 1}).failure is None
+    shelved.run(300)
+    before = record(shelved.world, "a")
+    lose_majority(shelved)
+    damage(shelved, PACKS)
+    recover(shelved.world, *LOST, store=shelved)
+    assert record(shelved.world, "a") == before
+
+
+def test_a_lost_pack_is_only_reported_if_no_replica_survives(shelved: Store) -> None:
+    shelved.run(1_000)
+    lose_majority(shelved)
+    (pack,) = damage(shelved, PACKS)
+    pump = shelved.world.nodes["n1"].pump
+    del pump.replicas[pump.router.shard_of("tally", "a")]
+    work, plan = planned(shelved)
+    assert [each.origin for each in plan.shards if "tally/a" in each.caution] == [Origin.ARCHIVE]
+    assert list(work.problems) == [pack]
+
+
+def test_a_recovery_needs_damaged_code_only_if_no_survivor_has_it() -> None:
+    world, store, _ = started()
+    store.run(500)
+    world.cut_off("n1")
+    store.run(2_500)
+    assert world.client("n2").insist(Kind.CREATE, "later").failure is None
+    store.run(300)
+    lose_majority(store)
+    (name,) = damage(store, CODE)
+    assert list(planned(store)[0].problems) == [name]
+    batch = Batch()
+    batch.delete(Family.BUNDLES, bytes.fromhex(name.removeprefix(CODE)))
+    world.nodes["n1"].engine.write(batch)
+    with pytest.raises(ArchiveDamaged, match=r"no survivor has this code.*without --archive"):
+        planned(store, skip_unreadable=True)
+
+
+def test_the_plan_of_a_restore_refuses_damaged_code_only_if_it_is_needed() -> None:
+    world, store, client = started()
+    add(client, store, 3)
+    store.run(1_000)
+    unused = code_name(bundle_hash(b"unused"))
+    store.objects[unused] = encode_code("", b"unused")[:-5]
+    assert list(plan_restore(Archive(store, "")).catalog.problems) == [unused]
+    assert record(restored(store), "a") == record(world, "a")
+    del store.objects[unused]
+    (name,) = damage(store, CODE)
+    with pytest.raises(ArchiveDamaged, match=f"{name}.*from a copy"):
+        plan_restore(Archive(store, ""))
+
+
+@pytest.mark.parametrize("base_every_ms", [500.0, DAY_MS], ids=["in a base", "in the log"])
+def test_plans_report_a_damaged_large_file(base_every_ms: float) -> None:
+    world, store, _ = films.archived(base_every_ms=base_every_ms)
+    store.run(500)
+    world.cut_off("n1")
+    store.run(2_500)
+    films.hung(world.client("n2"))
+    store.run(1_500)
+    lose_majority(store)
+    (name,) = damage(store, FILES)
+    catalog, (work, _) = plan_restore(Archive(store, films.CLUSTER.hex())).catalog, planned(store)
+    in_log = base_every_ms == DAY_MS
+    assert (set(catalog.problems), catalog.files_unarchived) == (({name}, 1) if in_log else ({name, FILES}, 0))
+    assert (set(work.problems), work.files_unarchived) == ({name}, 1)
