@@ -150,6 +150,7 @@ class ArchivedHistory:
     entries can only continue a survivor's log. splits: those among these entries.
     point: its base contains the entries up to here. heals: those among its entries, and those of its line in its base.
     isolations: the unsafe ones in its line. No base contains the effects of these commands.
+    terms: each term in its line, with its first and its last entry. Empty for a complete history.
     """
 
     shard: ShardId
@@ -165,6 +166,7 @@ class ArchivedHistory:
     point: LogIndex = NOWHERE
     heals: tuple[DocumentEntry, ...] = ()
     isolations: tuple[UnsafeIsolation, ...] = ()
+    terms: tuple[tuple[Term, LogIndex, LogIndex], ...] = ()
 
     @property
     def newness(self) -> Newness:
@@ -188,5 +190,9 @@ class ArchivedHistory:
         return bool(healed) and outvoted.index <= max(healed) <= self.point
 
     def continues(self, replica: SurvivingReplica) -> bool:
-        """Whether the entries overlap with a replica's log, or follow an entry that it knows to be committed."""
-        return self.line == replica.line and self.first_index <= max(replica.last_index, replica.commit_index + 1)
+        """Whether the entries include the last one of a replica's log, or follow one that it knows to be committed."""
+        shares_last = any(
+            term == replica.last_term and max(first, self.first_index) <= replica.last_index <= last
+            for term, first, last in self.terms
+        )
+        return self.line == replica.line and (shares_last or self.first_index <= replica.commit_index + 1)

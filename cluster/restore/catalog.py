@@ -427,6 +427,8 @@ def _note_log(catalog: Catalog, name: str, pieces: list[Piece]) -> None:
         line.stretches.append(Stretch(part.first, part.last, name, part.shard, part.line, time_ms, tuple(causes)))
         line.newest_ms = max(line.newest_ms, time_ms)
         for run in runs:
+            first, last = line.terms.get(run.term, (run.first_index, run.last_index))
+            line.terms[run.term] = min(first, run.first_index), max(last, run.last_index)
             _note_divisions(catalog, part, run)
             _note_abandoned(catalog, part, run)
             for heal in heals_in(run):

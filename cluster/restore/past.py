@@ -24,7 +24,7 @@ from cluster.archive.bases import BaseEnd
 from cluster.archive.logs import Piece
 from cluster.archive.names import BaseName
 from cluster.errors import ArchiveDamaged
-from cluster.ids import LogIndex, ShardId
+from cluster.ids import LogIndex, ShardId, Term
 from cluster.raft.lineage import Lineage
 from cluster.raft.messages import Run
 from cluster.session.operations import Cause
@@ -101,12 +101,16 @@ Divisions = Mapping[ShardId, Sequence[Division]]
 
 @dataclass
 class Line:
-    """What an archive has of one line of a shard (`cluster.raft.lineage`). newest_ms: the time of the newest entry or base."""
+    """What an archive has of one line of a shard (`cluster.raft.lineage`). newest_ms: the time of the newest entry or base.
+
+    terms: the first and the last archived entry of each term.
+    """
 
     lineage: Lineage
     bases: list[Base] = field(default_factory=list)
     stretches: list[Stretch] = field(default_factory=list)
     newest_ms: int = 0
+    terms: dict[Term, tuple[LogIndex, LogIndex]] = field(default_factory=dict)
 
     def chains(self) -> list[list[Stretch]]:
         """The entries without doubles. Between two chains, some are missing."""

@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import suppress
 from dataclasses import replace
 from itertools import chain, pairwise
 from typing import NamedTuple
@@ -20,7 +19,7 @@ from cluster.placement.surveys import ArchivedHistory
 from cluster.raft.messages import Run
 from cluster.restore.catalog import Archive, Catalog, read_catalog, sound
 from cluster.restore.erased import lost_erasures
-from cluster.restore.past import Base, Past, Stretch, past_of
+from cluster.restore.past import Base, Past, Stretch
 from cluster.restore.sources import ArchivedRanges
 from cluster.restore.unreadable import hiding_objects
 from cluster.shard.model.entries import SPLIT_MARK, CommandKind, Isolation, decode_entry
@@ -64,7 +63,8 @@ class ArchiveSource:
                 owned, first, last = ranges.newest[shard], there[0].first, there[-1].last
                 history = ArchivedHistory(shard, *owned, number, first, term, last, time_ms, complete=False)
                 history = replace(history, splits=tuple(ranges.splits_in(there)), heals=ranges.heals_in(there))
-                self.histories.append(replace(history, isolations=ranges.isolations_of(shard, number)))
+                terms = tuple([(each, *span) for each, span in sorted(line.terms.items())])
+                self.histories.append(replace(history, isolations=ranges.isolations_of(shard, number), terms=terms))
         self._pasts = {
             replace(history, last_term=_term_of(archive, past)): past
             for shard in ranges.newest
@@ -110,22 +110,17 @@ class ArchiveSource:
         return self._catalog.inherited_isolations(shard, past)
 
     def missing(self, order: ShardRecovery) -> Past | list[Stretch]:
-        """What the source of a shard must be sent: the entries that continue its log, or else a whole past.
+        """What the source of a shard must be sent: the entries that continue a survivor's log, or a whole past.
 
-        Raises ArchiveDamaged if the archive has neither, and Unavailable.
+        Raises ArchiveDamaged if the entries turn out not to connect, and Unavailable.
         """
         assert order.archived is not None, "the plan uses the archive"
         if order.origin is not Origin.SURVIVOR:
             return self._pasts[order.archived]
-        catalog = self._catalog
-        there = catalog.lines[order.shard, order.archived.line].chain(None)
+        there = self._catalog.lines[order.shard, order.archived.line].chain(None)
         first = _common(self.archive, there, order)
         if there[0].first <= first:
             return [each._replace(first=max(each.first, first)) for each in there if each.last >= first]
-        with suppress(ArchiveDamaged):
-            if not order.cessions:
-                owned = (order.start, order.end) if order.end else None
-                return past_of(catalog.lines, catalog.divisions, order.shard, interval=owned)
         sure = f"{order.source} is only sure of those up to {order.commit_index}"
         begins = f"the archive has the entries of shard {order.shard} from {there[0].first} on"
         raise ArchiveDamaged(f"{begins}, and {sure}", object=there[0].name)

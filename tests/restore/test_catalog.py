@@ -50,10 +50,10 @@ class Bucket:
         return self.objects[name]
 
     def log(self, first: int, last: int, shard: int = 1, recovered: tuple[int, ...] = (), day: int = 0, **more: object) -> str:
-        """Add an object with some entries of a shard. more: `payload` of all of them, `cluster`, `node`, `lines`."""
+        """Add an object with some entries of a shard. more: `payload` of all of them, `cluster`, `node`, `lines`, `term`."""
         now_ms = NOON_MS + day * DAY_MS
         payload = more.get("payload", encode_entry(Entry(1, now_ms, bytes(32), [])))
-        runs = [Run(LogIndex(first), Term(1), [payload] * (last - first + 1))] if last >= first else []  # type: ignore[list-item]
+        runs = [Run(LogIndex(first), Term(more.get("term", 1)), [payload] * (last - first + 1))] if last >= first else []  # type: ignore[list-item]
         part = LogPart(ShardId(shard), tuple(map(LogIndex, recovered)), LogIndex(first), LogIndex(last), more.get("lines", ()))
         node = str(more.get("node", "n1"))
         self._logs[node] += 1

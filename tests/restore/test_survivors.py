@@ -14,6 +14,7 @@ from cluster.placement.recovery_plan import Origin, ShardRecovery
 from cluster.placement.surveys import Ceilings, ShardStart, Survey, SurvivingReplica
 from cluster.raft.messages import Run
 from cluster.restore.catalog import Archive, read_catalog
+from cluster.restore.past import Past
 from cluster.restore.survivors import PORTION_BYTES, ArchiveSource, portions
 from cluster.session.operations import Kind
 from cluster.shardmap.hashing import HASH_SPACE
@@ -133,6 +134,17 @@ def test_a_base_replaces_a_survivor_that_the_archived_entries_do_not_continue() 
     assert (order.origin, order.kept) == (Origin.ARCHIVE, (0, 30))
     past = missing(bucket, order)
     assert (past.point, [(each.first, each.last) for each in past.entries]) == (20, [(21, 30)])
+
+
+@pytest.mark.parametrize(("term", "origin"), [(1, Origin.SURVIVOR), (2, Origin.ARCHIVE)])
+def test_the_plan_says_that_a_base_replaces_a_survivor_whose_last_entry_the_archive_lacks(term: int, origin: Origin) -> None:
+    bucket = Bucket()
+    bucket.base(20, 20)
+    bucket.log(21, 30, term=term)
+    order, is_replaced = planned_from(bucket, 24, commit_index=15), origin is Origin.ARCHIVE
+    assert (order.origin, order.kept) == (origin, (0, 30))
+    assert isinstance(missing(bucket, order), Past) == is_replaced
+    assert ("the command history on n3 is deleted" in order.caution) == is_replaced
 
 
 def test_a_gap_between_the_survivor_and_the_archive_is_named() -> None:
