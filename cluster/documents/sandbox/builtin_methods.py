@@ -128,6 +128,8 @@ def _of_keyed(method: _Guard, name: str, place: int) -> _Guard:
     """
 
     def hashing(*items: Any, **named: Any) -> Any:
+        if items and place == 0 and name not in _QUERIES:  # every format pays for this key, however small it is
+            return method(charge_hash(items[0]), *items[1:], **named)
         for key in named.values() if name in _QUERIES or len(items) <= place else (items[place],):
             if key.__class__ not in SCALAR_TYPES and not is_small(key):
                 charge_hash(key)

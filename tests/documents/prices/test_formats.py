@@ -79,6 +79,7 @@ def test_only_new_code_pays_for_an_operation_that_was_free(statement):
         "self.scores = dict.fromkeys(range(300), 2)",
         "for key in range(20): Shape(sides=key)",
         "for key in range(20): self.scores.get(key, key)",
+        "for key in range(20): self.rows.remove(self.rows[str(key)])",
         "for key in range(20): str.maketrans(TABLE)",
         "for key in range(20): csv.writer(io.StringIO()).writerow('ab')",
         "self.rows.find(state=(1, ('a', 2), [3])) or self.rows.count(state=Point(1, 2))",
