@@ -249,6 +249,11 @@ def abandoned_entries_restored(patch: Patch) -> None:
     patch.set(past, "is_inherited", lambda lineage, index: bool(lineage.forks))
 
 
+@mutant("a restore believes a split that a recovery has overwritten in a gap", _in("overwritten-split"), checker="losses")
+def overwritten_split_restored(patch: Patch) -> None:
+    patch.set(past, "_is_refuted", lambda *arguments: False)
+
+
 @mutant("a restore ends each shard at its newest archived entry", _in("payment-in-flight"), checker="states")
 def restore_without_a_cut(patch: Patch) -> None:
     patch.set(consistency, "newest_cut", lambda logs, read: Cut({log.shard: log.last for log in logs}, {}))

@@ -386,7 +386,21 @@ def has_happened(lines: Lines, divisions: Divisions, division: Division, cuts: C
         return False
     # A later line that has this index decides: its survivor may have had another entry there, which was not committed.
     later = [lines[shard, number] for number in lineage.numbers if number > division.line and (shard, number) in lines]
-    return not any(each.first <= at <= each.last for line in later for each in line.stretches)
+    is_logged = any(each.first <= at <= each.last for line in later for each in line.stretches)
+    return not is_logged and not _is_refuted(lines, division, lineage)
+
+
+def _is_refuted(lines: Lines, division: Division, lineage: Lineage) -> bool:
+    """Whether a base shows that the later lines of this lineage never had a split. Their log may lack its index, after a gap or
+    retention. The base has the first hash of the child, and belongs to the parent, or to a shard split off it in such a line.
+    """
+    later = {lineage.until(fork) for fork in lineage.forks if fork > division.at}
+    return bool(later) and any(
+        base.name.point >= division.at and base.end.start <= division.split.at < base.end.end
+        for (shard, _), line in lines.items()
+        if shard != division.split.child and line.lineage in later
+        for base in line.bases
+    )
 
 
 def _is_split_off_later(divisions: Divisions, shard: ShardId, lineage: Lineage, cuts: Cuts) -> bool:

@@ -184,6 +184,18 @@ def test_a_split_that_a_recovery_has_lost_did_not_happen() -> None:
     assert bucket.catalog().splits == {}
 
 
+@pytest.mark.parametrize(("upper", "splits"), [(1, set()), (2, {2}), (3, set())], ids=["parent", "child", "another child"])
+def test_a_base_shows_whether_a_survivor_had_a_split_that_its_archived_log_lacks(upper: int, splits: set[int]) -> None:
+    """upper: the shard that has the upper hashes after the recovery."""
+    bucket = Bucket()
+    bucket.log(1, 10)
+    divided(bucket, 11, 2, HASH_SPACE // 2)
+    if upper != 1:
+        bucket.base(30, 30, recovered=(15,), ends=HASH_SPACE // 2)
+    bucket.base(30, 30, upper, recovered=(15,))
+    assert set(bucket.catalog().splits) == splits
+
+
 def test_a_shard_that_was_not_split_off_yet_has_not_been_split_either() -> None:
     """Nothing was written to it between the two splits, so its log did not tell that the second one came later."""
     bucket = Bucket()

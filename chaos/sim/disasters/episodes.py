@@ -374,6 +374,7 @@ _episode(nodes=5)(plan_episodes.silent_newer_replica)
 _episode()(plan_episodes.unknown_node_returns)
 _episode()(plan_episodes.unknown_majority)
 _episode(nodes=4, archive=COLD)(plan_episodes.damaged_pack)
+_episode(archive=SMALL_BACKLOG, uses_archive=False)(plan_episodes.overwritten_split)
 
 
 # -- restores ----------------------------------------------------------------------------------------------------------------

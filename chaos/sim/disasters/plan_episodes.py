@@ -9,14 +9,19 @@ from chaos.checkers.violation import Violation
 from chaos.sim.disasters.strikes import links_of, until
 from chaos.sim.disasters.traffic import KEYS, PATIENCE_MS
 from cluster.archive.names import PACKS
-from cluster.ids import NodeId, ShardId
+from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
+from cluster.raft.events import Propose
+from cluster.restore.restore import plan_restore
 from cluster.shard.model.document import packs_of
+from cluster.shardmap.hashing import HASH_SPACE
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage
+    from cluster.pump.pump import Pump
 
 N1, N2, N3, N4, N5, N6 = (NodeId(f"n{number}") for number in range(1, 7))
 FIRST = ShardId(1)
+BURST_ENTRIES = 8
 SHELVING_ROUNDS = 5
 """Bounds the wait for a pack: busy clients may keep every document in use."""
 
@@ -77,6 +82,41 @@ async def damaged_pack(stage: Stage) -> None:
     if damaged := needed.intersection(path.partition("/")[2] for path in intact):
         raise Violation("losses", f"{N1} has replaced the last copy of a document by a stub, and {min(damaged)} is damaged")
     objects |= intact
+
+
+async def overwritten_split(stage: Stage) -> None:
+    """A recovery keeps uncommitted entries in the place of an archived split. They fall into a gap, and all is destroyed."""
+    world = stage.world
+    await stage.elect(SYSTEM_SHARD, N2)
+    await stage.elect(FIRST, N1)
+    await stage.complete_archive()
+    stage.stall_uploads(N1)
+    await stage.write()
+    await stage.ship()  # the object that hangs has none of the following entries
+    stage.partition(N1)
+    world.nodes[N1].ask(_propose_burst)
+    child = await stage.split(FIRST, HASH_SPACE // 2)
+    await stage.ship()
+    stage.destroy(N2, N3)
+    await stage.recover()
+    await stage.cut_log(FIRST)
+    stage.resume_uploads(N1)
+    await stage.write()
+    world.archives.exchanged(emptied=False)  # it must be reported complete again
+    await stage.complete_archive()
+    await stage.ship()
+    restored = plan_restore(world.stores.archive_of(world.machines.cluster)).others
+    if child in [each.shard for each in restored] and child not in world.nodes[N1].pump.replicas:
+        raise Violation("losses", f"a restore revives shard {child}, and loses its documents' commands since the recovery")
+    stage.destroy_all()
+
+
+def _propose_burst(pump: Pump, now_ms: float) -> None:
+    """The leader proposes several entries at once, as it does under load. These have no commands."""
+    replica = pump.replicas[FIRST]
+    payload, _, _ = replica.intake._batcher.entry_of([], replica.intake.time_ms)
+    replica.handle(Propose([payload] * BURST_ENTRIES), now_ms, pump._turn)
+    pump.replica_changed(replica, now_ms)
 
 
 async def _shelve(stage: Stage) -> dict[str, bytes]:

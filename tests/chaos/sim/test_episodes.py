@@ -25,6 +25,7 @@ RARER = (
     "outdated_map_believed",
     "ranges_planned_once",
     "refused_heal_forgotten",
+    "overwritten_split_restored",
     "emptied_archive_not_noticed",
     "copied_archive_trusted",
     "slow_emptying_not_noticed",
