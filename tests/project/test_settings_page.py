@@ -12,7 +12,7 @@ from cluster.node.object_store import ENDPOINTS, KEYS
 
 ROOT = Path(__file__).parents[2]
 PAGE = ROOT / "docs" / "settings.md"
-OWN = {"MOOT_DASHBOARD_KEY", "_MOOT_READ_INVITATION", "MOOT_CLIENT_PORT", "PATH", "PYTHONPATH"}
+OWN = {"MOOT_DASHBOARD_KEY", "_MOOT_DEV_SERVER", "_MOOT_READ_INVITATION", "MOOT_CLIENT_PORT", "PATH", "PYTHONPATH"}
 """Variables that `moot` sets for processes of its own, settings, and those that every program has."""
 
 
