@@ -42,6 +42,8 @@ _WAIT = (
 )
 WAIT = tuple(f"tests/{name}" for name in _WAIT)
 """Suites that mostly wait for processes, sockets and disks, the longest first. Some of their files take half a minute."""
+YOUNG_OBJECTS_MAX = 20_000
+"""The allocations between two garbage collections. With Python's default, a test's live objects are scanned many times."""
 
 # Container images like to forbid that compiled modules are kept. Then each of the hundreds of nodes and commands that tests
 # start would compile the whole package anew, which takes longer than all else that it does until it serves.
@@ -74,6 +76,7 @@ def pytest_collection() -> Iterator[None]:
         return (yield)
     finally:
         gc.freeze()
+        gc.set_threshold(YOUNG_OBJECTS_MAX)
         gc.enable()
 
 
