@@ -45,6 +45,13 @@ def test_a_tier_runs_only_its_own_tests(project: Project, tier: str, tests: set[
 
 
 @pytest.mark.slow
+def test_a_slow_test_that_the_slow_tier_would_miss_fails_in_the_fast_tier(project: Project) -> None:
+    project.write("tests/test_hidden.py", "from pytest import mark as m\n\n@m.slow\ndef test_hidden(): pass")
+    assert project.pytest("--tier=fast").returncode == pytest.ExitCode.TESTS_FAILED
+    assert "the slow tier would miss this test" in project.results()["test_hidden"]
+
+
+@pytest.mark.slow
 def test_the_fast_tier_fails_with_a_hint_if_only_slow_tests_are_selected(project: Project) -> None:
     done = project.pytest("--tier=fast", "--numprocesses=1", SLOW_DIRECTORIES[0])
     assert done.returncode == pytest.ExitCode.NO_TESTS_COLLECTED

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
@@ -18,6 +19,10 @@ SLOW_DIRECTORIES = (
     "tests/typescript",
 )
 """Every test in these directories is slow. The fast tier does not even import them."""
+_MAY_MARK_SLOW = re.compile(r"mark\.slow|tests\.seeds")
+"""What the source of any other file with slow tests contains. The slow tier does not import the remaining files."""
+_HIDDEN = pytest.StashKey[bool]()
+"""Set on a slow test in one of those remaining files. It fails, also in the fast tier, instead of running in neither."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -32,18 +37,36 @@ def _in_slow_directory(path: Path, config: pytest.Config) -> bool:
     return f"{path}/".startswith(tuple(f"{config.rootpath / directory}/" for directory in SLOW_DIRECTORIES))
 
 
+def _looks_fast(file: Path, config: pytest.Config) -> bool:
+    return not _in_slow_directory(file, config) and not _MAY_MARK_SLOW.search(file.read_text())
+
+
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    return True if config.getoption("tier") == "fast" and _in_slow_directory(collection_path, config) else None
+    match config.getoption("tier"):
+        case "fast" if _in_slow_directory(collection_path, config):
+            return True
+        case "slow" if collection_path.match("test_*.py") and _looks_fast(collection_path, config):
+            return True
+    return None
+
+
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    if item.stash.get(_HIDDEN, False):
+        pytest.fail(f"the slow tier would miss this test: write `pytest.mark.slow` in {item.path.name} itself", pytrace=False)
 
 
 @pytest.hookimpl(tryfirst=True)  # before `-m` looks at the markers
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     slow_files = {path for path in {item.path for item in items} if _in_slow_directory(path, config)}
+    marked_files = {item.path for item in items if item.get_closest_marker("slow")}
+    hiding_files = {path for path in marked_files if _looks_fast(path, config)}
     tiers: dict[str, list[pytest.Item]] = {"fast": [], "slow": []}
     for item in items:
         if item.path in slow_files:
             item.add_marker("slow")
-        tiers["slow" if item.get_closest_marker("slow") else "fast"].append(item)
+        slow = item.get_closest_marker("slow") is not None
+        item.stash[_HIDDEN] = hidden = slow and item.path in hiding_files
+        tiers["slow" if slow and not hidden else "fast"].append(item)
     if tier := config.getoption("tier"):
         items[:] = tiers.pop(tier)
         config.hook.pytest_deselected(items=tiers.popitem()[1])
