@@ -40,7 +40,8 @@ class Project:
         """Run a command. Its stdout includes its stderr."""
         outer = {FUZZ_SEED, ALL_SEEDS, "CI", "PYTEST_ADDOPTS"}
         environment = {name: value for name, value in os.environ.items() if name not in outer and "XDIST" not in name}
-        environment |= {"PYTHONPATH": str(ROOT), **variables}
+        # Hypothesis takes seconds to build its tables of characters, so it reads those of the outer run.
+        environment |= {"PYTHONPATH": str(ROOT), "HYPOTHESIS_STORAGE_DIRECTORY": str(ROOT / ".hypothesis"), **variables}
         return subprocess.run(
             command, cwd=self.root, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
         )

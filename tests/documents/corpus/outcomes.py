@@ -1,4 +1,4 @@
-"""Prints what the corpus comes to in documents, one line for each function: run by test_python_versions.py."""
+"""Prints what the corpus comes to in documents, one line for each function: run by test_corpus.py."""
 
 import json
 import pathlib

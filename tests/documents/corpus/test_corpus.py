@@ -13,11 +13,14 @@ from pathlib import Path
 import pytest
 
 from tests.documents.corpus.running import Outcome, files, functions, in_a_document, in_cpython
-from tests.documents.sandbox.test_python_versions import CORPUS, SCRIPTS, outcomes
+from tests.documents.sandbox.test_python_versions import outcomes, worded_alike
+from tests.pythons import OTHERS, interpreter
+from tests.seeds import share
 
 pytestmark = pytest.mark.slow
 
 REFERENCE = Path(__file__).parents[3] / "docs" / "authoring" / "reference.md"
+SCRIPT = "../corpus/outcomes.py"
 
 
 @cache
@@ -37,16 +40,27 @@ def test_handlers_do_what_cpython_does(folder: str) -> None:
     assert different == []
 
 
-def test_outcomes_do_not_depend_on_the_hash_seed_or_the_interpreters_limits() -> None:
-    """Sets in hash order, and PYTHONINTMAXSTRDIGITS, would make replicas differ."""
-    here = [
+@pytest.fixture
+def here() -> list[str]:
+    """The lines that outcomes.py would print in this process."""
+    lines = [
         json.dumps([file.stem, name, *outcome])
         for folder in ("idioms", "programs")
         for file, found in in_documents(folder).items()
         for name, outcome in found.items()
     ]
-    assert len(here) >= SCRIPTS[CORPUS]
-    assert outcomes(CORPUS, hash_seed="4711", digits="640") == here
+    assert len(lines) >= 500
+    return lines
+
+
+def test_outcomes_do_not_depend_on_the_hash_seed_or_the_interpreters_limits(here: list[str]) -> None:
+    """Sets in hash order, and PYTHONINTMAXSTRDIGITS, would make replicas differ."""
+    assert outcomes(SCRIPT, hash_seed="4711", digits="640") == here
+
+
+@pytest.mark.parametrize("version", share(OTHERS[::-1], 1))
+def test_outcomes_are_equal_under_another_python(here: list[str], version: str) -> None:
+    assert worded_alike(outcomes(SCRIPT, interpreter(version))) == worded_alike(here)
 
 
 def test_the_reference_has_the_size_of_the_corpus() -> None:

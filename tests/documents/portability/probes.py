@@ -112,6 +112,12 @@ OF_LETTER = [
 ]
 
 
+@functools.cache
+def is_mutable(kind):
+    """Whether a call may change a value of this type, so that the outcome must show it afterwards."""
+    return issubclass(kind, list | dict | deque | Set)
+
+
 class Author:
     """A module of author code, to which expressions can be added."""
 
@@ -150,7 +156,7 @@ class Author:
         return TYPES_BY_GUARD.get(value, value) if inspect.isfunction(value) else value
 
     def observe(self, function, arguments, keywords, held=()):
-        mutable = [one for one in (*held, *arguments) if isinstance(one, list | dict | deque | Set)]
+        mutable = [one for one in (*held, *arguments) if is_mutable(type(one))]
         try:
             outcome = self.metered(self._names["observed"], function, arguments, keywords, mutable)
         except Exhausted as error:
