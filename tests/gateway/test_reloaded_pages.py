@@ -22,6 +22,7 @@ from cluster.session.client_events import Connected, Disconnected, Event, Receiv
 from cluster.session.operations import Failure, Kind, Operation, Reply
 from tests.gateway.session_model import WINDOW, ClientAgainstServer
 from tests.gateway.test_client_js import NODE, STATIC
+from tests.seeds import stride
 
 LIMITS = {"operations_max": 3, "open_operations_max": 64 + 6}
 SETTINGS = {"window": WINDOW, "lostMs": 1_000, "backoffMinMs": 10, "backoffMaxMs": 100}
@@ -173,7 +174,7 @@ class NewNumbers(ReloadedPages):
 
 
 TestReloadedPages = ReloadedPages.TestCase
-TestReloadedPages.settings = settings(max_examples=60, stateful_step_count=50, deadline=None)
+TestReloadedPages.settings = settings(max_examples=60 // stride(2), stateful_step_count=50, deadline=None)
 
 
 def test_a_page_that_gives_new_numbers_after_a_reload_is_found() -> None:

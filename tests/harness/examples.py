@@ -6,12 +6,13 @@ import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
-from tests.seeds import fuzz_seed
+from tests.seeds import fuzz_seed, stride
 
 # Every setting in which Hypothesis's own profile for CI differs from its default is explicit, so that `CI` changes nothing.
 settings.register_profile(
     "moot",
     derandomize=fuzz_seed() is None,
+    max_examples=100 // stride(2),
     database=None,
     deadline=None,
     print_blob=True,

@@ -16,6 +16,7 @@ from cluster.placement.draft import crowding, replaced
 from cluster.placement.view import Liveness
 from cluster.shardmap.nodes import Standing
 from tests.placement.executor import Executor, made, nodes
+from tests.seeds import stride
 
 pytestmark = pytest.mark.slow
 
@@ -60,7 +61,7 @@ def clusters(draw: st.DrawFn, labels: bool) -> Executor:
 
 
 @given(clusters(labels=True))
-@settings(max_examples=30, deadline=None, phases=PHASES)
+@settings(max_examples=30 // stride(2), deadline=None, phases=PHASES)
 def test_from_any_state_the_controller_reaches_a_fixpoint_and_then_orders_nothing(cluster: Executor) -> None:
     cluster.settle()
     moves = cluster.moves.copy()
@@ -72,7 +73,7 @@ def test_from_any_state_the_controller_reaches_a_fixpoint_and_then_orders_nothin
 
 
 @given(clusters(labels=True))
-@settings(max_examples=30, deadline=None, phases=PHASES)
+@settings(max_examples=30 // stride(2), deadline=None, phases=PHASES)
 def test_at_the_fixpoint_no_single_exchange_would_stand_further_apart(cluster: Executor) -> None:
     cluster.settle()
     if cluster.plan.standstill:
@@ -93,7 +94,7 @@ def test_at_the_fixpoint_no_single_exchange_would_stand_further_apart(cluster: E
 
 
 @given(clusters(labels=False))
-@settings(max_examples=30, deadline=None, phases=PHASES)
+@settings(max_examples=30 // stride(2), deadline=None, phases=PHASES)
 def test_at_the_fixpoint_replicas_and_leaders_differ_by_one_at_most(cluster: Executor) -> None:
     for name in list(cluster.nodes):
         cluster.change(name, liveness=Liveness.ALIVE, standing=Standing.ACTIVE)
@@ -110,7 +111,7 @@ def test_at_the_fixpoint_replicas_and_leaders_differ_by_one_at_most(cluster: Exe
 
 
 @given(clusters(labels=False))
-@settings(max_examples=30, deadline=None, phases=PHASES)
+@settings(max_examples=30 // stride(2), deadline=None, phases=PHASES)
 def test_the_number_of_moves_is_bounded(cluster: Executor) -> None:
     """Every replica is rebuilt at most once for a lost voter, and once for a hole in the counts."""
     cluster.moves.clear()
@@ -122,7 +123,7 @@ def test_the_number_of_moves_is_bounded(cluster: Executor) -> None:
 
 
 @given(st.permutations(NAMES[:6]), st.integers(1, 20))
-@settings(max_examples=20, deadline=None, phases=PHASES)
+@settings(max_examples=20 // stride(2), deadline=None, phases=PHASES)
 def test_a_rolling_decommission_never_leaves_a_shard_short(order: list[str], shards: int) -> None:
     placements = {number: [order[(number + step) % 6] for step in range(3)] for number in range(1, shards + 1)}
     cluster = Executor(nodes("".join(order)), placements)
@@ -137,7 +138,7 @@ def test_a_rolling_decommission_never_leaves_a_shard_short(order: list[str], sha
 
 
 @given(clusters(labels=True))
-@settings(max_examples=40, deadline=None, phases=PHASES)
+@settings(max_examples=40 // stride(2), deadline=None, phases=PHASES)
 def test_the_same_plan_comes_again_while_nothing_happens(cluster: Executor) -> None:
     view = cluster.view()
     plans = [made(cluster.controller.plan(view, cluster.now_ms)) for _ in range(3)]

@@ -14,7 +14,7 @@ from cluster.placement.plan import State
 from cluster.placement.view import Liveness
 from cluster.shard.messages.placement import Weight
 from tests.placement.executor import RULES, Executor, nodes
-from tests.seeds import tiered
+from tests.seeds import share, tiered
 
 END = 1 << 32
 HALF = END // 2
@@ -126,7 +126,7 @@ def test_load_is_no_reason_where_nobody_could_take_half_of_it() -> None:
     assert "no other node" in cluster.why(1)
 
 
-@pytest.mark.parametrize("seed", tiered(range(6)))
+@pytest.mark.parametrize("seed", tiered(share(range(6), 2)))
 def test_a_shard_that_grows_becomes_many_and_they_are_spread(seed: int) -> None:
     """From one shard on three of six nodes, whoever decides meanwhile."""
     source = random.Random(seed)
@@ -181,7 +181,7 @@ def test_a_busy_shard_that_nothing_could_be_taken_from_stays_where_it_is() -> No
     assert not cluster.moves
 
 
-@pytest.mark.parametrize("seed", tiered(range(6)))
+@pytest.mark.parametrize("seed", tiered(share(range(6), 2)))
 def test_load_is_spread_over_leaders_and_comes_to_rest(seed: int) -> None:
     source = random.Random(seed)
     places = {number: source.sample("abcde", 3) for number in range(1, 13)}

@@ -13,7 +13,7 @@ from cluster.raft.config import RaftConfig
 from cluster.session.operations import Kind
 from tests.pump.tally import TallyInstance, TallyLoader, TallyProgram
 from tests.pump.world import Client, SimulatedNode, World, failure_of
-from tests.seeds import tiered
+from tests.seeds import share, tiered
 
 LEASES = RaftConfig(lease_reads=True, lease_drift_ms=100.0, invariants_checked=True)
 PAUSE_MS = 6_000.0
@@ -189,7 +189,7 @@ def test_a_watch_waits_for_a_round_even_with_leases() -> None:
     assert answered_at_once(leased), "reads do not wait behind it"
 
 
-@pytest.mark.parametrize("seed", tiered(range(4)))
+@pytest.mark.parametrize("seed", tiered(share(range(4), 2)))
 def test_a_leader_that_others_take_for_dead_never_answers_stale(seed: int) -> None:
     """Trap 39: its port is closed, but its process still answers. The other nodes wait until their promises have expired."""
     leased = Leased(seed=seed)

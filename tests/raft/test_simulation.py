@@ -133,7 +133,7 @@ def storm(seed: int, *, changes: bool = False) -> Cluster:
     return cluster
 
 
-@pytest.mark.parametrize("first", seeds(share(range(0, SEEDS, SEEDS_PER_TEST), 3)))
+@pytest.mark.parametrize("first", seeds(share(range(0, SEEDS, SEEDS_PER_TEST), 2)))
 def test_cluster_is_safe_under_faults_and_converges_once_they_end(first: int) -> None:
     """Figure 3 after every event; then no faults, everybody up, and a new write reaches everybody."""
     for seed in range(first, first + SEEDS_PER_TEST):

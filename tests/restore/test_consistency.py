@@ -28,6 +28,7 @@ from tests.pump.clients.test_sends import BELL, DIARY, FULL, SPACE, Purses
 from tests.pump.waiting import AnyLoader
 from tests.restore.restored import restored
 from tests.restore.test_restore import forget_bases
+from tests.seeds import share, tiered
 
 
 class Bank(Purses):
@@ -102,7 +103,7 @@ def naive_ends(bank, plan, at_ms):
     return {shard: len(log) for shard, log in kept.items()}
 
 
-@pytest.mark.parametrize("seed", [1, pytest.param(2, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("seed", tiered(share((1, 2), 1)))
 def test_the_sum_of_all_coins_is_constant_at_every_moment(seed: int) -> None:
     chance, keys = random.Random(seed), list("abcdefgh")
     bank = Bank(every_ms=700, base_commands=25, shards=3, seed=seed).open(*keys)

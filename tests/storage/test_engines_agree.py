@@ -15,6 +15,7 @@ from cluster.errors import StorageFull
 from cluster.storage.engine import Batch, Family
 from cluster.storage.memory import MemoryEngine
 from cluster.storage.rocks import RECOVERY_PAUSE_MS, RocksEngine, RocksSettings
+from tests.seeds import stride
 
 pytestmark = pytest.mark.slow
 
@@ -86,4 +87,4 @@ class Agreement(RuleBasedStateMachine):
 
 
 TestAgreement = Agreement.TestCase
-TestAgreement.settings = settings(max_examples=8, stateful_step_count=40, deadline=None)
+TestAgreement.settings = settings(max_examples=8 // stride(2), stateful_step_count=40, deadline=None)

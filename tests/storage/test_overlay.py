@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 from cluster.storage.engine import Batch, Family
 from cluster.storage.memory import MemoryEngine
 from cluster.storage.overlay import Overlay
+from tests.seeds import stride
 
 KEYS = [b"%c" % letter for letter in b"abcdefgh"]
 PLACES = st.integers(0, len(KEYS) - 1)
@@ -17,7 +18,7 @@ RECORDS = Family.RECORDS
 
 
 @pytest.mark.slow
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=300 // stride(2), deadline=None)
 @given(before=st.sets(PLACES), changes=CHANGES)
 def test_reads_see_what_was_changed_and_the_rest_below(before: set[int], changes: list[tuple[str, int, int]]) -> None:
     below, whole, overlay = MemoryEngine(), MemoryEngine(), Overlay()

@@ -11,6 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as some
 
 from chaos.checkers.linearizability import UNKNOWN_MAX, Interval, Verdict, search
+from tests.seeds import stride
 
 State = tuple[int, ...]
 
@@ -170,6 +171,6 @@ def _calls(draw: some.DrawFn) -> list[Interval[State]]:
 
 @pytest.mark.slow
 @given(_calls())
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=300 // stride(2), deadline=None)
 def test_the_search_agrees_with_trying_every_order(calls: list[Interval[State]]) -> None:
     assert (verdict(*calls) is Verdict.LINEARIZABLE) == _every_order(calls)

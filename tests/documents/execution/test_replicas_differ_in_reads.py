@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 from cluster.documents.runtime import Code, Invocation, Outcome
 from cluster.ids import DocumentId, Principal
 from tests.documents.conftest import loaded
+from tests.seeds import stride
 
 ANN = Principal("ann", "local")
 STAGE = DocumentId("stage", "one")
@@ -157,7 +158,7 @@ FILL = [(name, a, "x", 1) for name in ("put", "put loose", "append", "name") for
 
 
 @pytest.mark.slow
-@settings(max_examples=30)
+@settings(max_examples=30 // stride(2))
 @given(calls=st.lists(st.tuples(CALL, st.sampled_from(["", "read", "load", "load, read"])), min_size=1, max_size=12))
 def test_reads_and_loads_change_no_command(program: Any, calls: list[tuple[tuple[str, str, str, int], str]]) -> None:
     quiet, busy = program.new(STAGE), program.new(STAGE)

@@ -23,6 +23,7 @@ from cluster.documents.state import (
 )
 from cluster.documents.state.patch import same
 from cluster.ids import Principal
+from tests.seeds import stride
 
 
 class Suit(enum.Enum):
@@ -107,7 +108,7 @@ def attempt(target: Any, call: tuple[Any, ...]) -> Any:
 
 
 @pytest.mark.slow
-@settings(max_examples=120)
+@settings(max_examples=120 // stride(2))
 @given(commands=st.lists(st.tuples(st.lists(CALLS, max_size=8), st.booleans()), max_size=5))
 def test_lists_and_dicts_answer_like_pythons_own_and_rollback_restores_them(
     make_desk: Any, commands: list[tuple[list[tuple[str, tuple[Any, ...]]], bool]]
@@ -211,7 +212,7 @@ STEPS: st.SearchStrategy[Step] = st.one_of(
 
 
 @pytest.mark.slow
-@settings(max_examples=120, deadline=None)
+@settings(max_examples=120 // stride(2), deadline=None)
 @given(commands=st.lists(st.tuples(st.lists(STEPS, max_size=7), st.booleans()), max_size=6))
 def test_commands_commit_to_patches_and_roll_back_to_the_same_bytes(
     make_desk: Any, commands: list[tuple[list[Step], bool]]
@@ -247,7 +248,7 @@ json_values: st.SearchStrategy[Any] = st.recursive(
 )
 
 
-@settings(max_examples=150)
+@settings(max_examples=150 // stride(2))
 @given(json_values, json_values)
 def test_diff_leads_from_any_value_to_any_other(old: Any, new: Any) -> None:
     patched = apply_patch({"view": old}, diff({"view": old}, {"view": new}))

@@ -18,6 +18,7 @@ from cluster.documents.state import FieldOptions, Record, StateRoot, apply_patch
 from cluster.documents.state.errors import StoredTwice
 from cluster.documents.state.patch import same
 from cluster.documents.state.places import settle
+from tests.seeds import stride
 
 pytestmark = pytest.mark.slow
 
@@ -162,7 +163,7 @@ GIVEN_UP = [
 
 
 @example(commands=[GIVEN_UP])
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=300 // stride(2), deadline=None)
 @given(commands=st.lists(calls, min_size=1, max_size=4))
 def test_objects_of_the_state_do_what_objects_of_python_do(make_desk: Any, commands: list[Any]) -> None:
     desk = make_desk(DECLARED)

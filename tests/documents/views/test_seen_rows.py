@@ -10,6 +10,7 @@ import pytest
 from cluster.documents.views import seen_rows
 from cluster.ids import Principal
 from tests.documents.conftest import Stage
+from tests.seeds import share
 
 BOARD = """
 from cluster import Command, Document, Principal, Record, Table, anyone, field, latest, on, read
@@ -60,7 +61,7 @@ def act(stage: Any, source: random.Random) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", share(range(12), 6))
 def test_it_is_what_the_policy_says_now(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(seen_rows, "SLICE_STEPS", 5 * seen_rows.CALL_STEPS)
     monkeypatch.setattr(seen_rows, "CHANGES_MAX", 20)

@@ -15,6 +15,7 @@ from cluster.documents.state import apply_patch
 from cluster.errors import UnknownChannel
 from cluster.ids import DocumentId, Principal
 from tests.documents.conftest import loaded
+from tests.seeds import stride
 
 SOURCE = """
 from cluster import Command, Document, OrderedSet, Principal, Record, Table, Text, anyone, field, on, read
@@ -142,7 +143,7 @@ def without_errors(view: dict[str, Any]) -> dict[str, Any]:
 
 
 @pytest.mark.slow
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=60 // stride(2), deadline=None)
 @given(st.lists(st.tuples(commands, st.booleans()), max_size=25))
 def test_patches_lead_to_the_view_and_the_view_is_what_the_policies_allow(steps: list[tuple[tuple[str, Any], bool]]) -> None:
     program = loaded(SOURCE)

@@ -13,6 +13,7 @@ from cluster.client import page_after, page_before
 from cluster.errors import InvalidArguments
 from tests.documents.secrets_model import window
 from tests.documents.views.test_privacy import ALICE, NUMBERED, ROWS, Follower
+from tests.seeds import share
 
 
 def shown(viewer: Follower, table: str = "tickets") -> list[str]:
@@ -20,7 +21,7 @@ def shown(viewer: Follower, table: str = "tickets") -> list[str]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", share(range(20), 8))
 def test_every_page_shows_what_its_viewer_may_see_there(stage: Callable[..., Any], seed: int) -> None:
     """Also next to rows that the viewer may not see: those are as if they did not exist."""
     random = Random(seed)

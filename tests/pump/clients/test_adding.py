@@ -14,7 +14,7 @@ from cluster.errors import InvalidPayload, PermissionDenied, UnknownChannel
 from cluster.session.operations import Kind, Reply
 from tests.pump.waiting import authored
 from tests.pump.world import Client, failure_of
-from tests.seeds import seeds
+from tests.seeds import seeds, share
 
 SPACE = "song"
 SOURCE = """
@@ -209,7 +209,7 @@ def test_while_older_nodes_may_come_back_each_addition_is_a_message(monkeypatch:
     assert (view["plays"], view["index"]) == (5, 6)
 
 
-@pytest.mark.parametrize("seed", seeds(range(4)))
+@pytest.mark.parametrize("seed", seeds(share(range(4), 2)))
 def test_every_addition_counts_exactly_once_while_its_node_lives(seed: int) -> None:
     """Leaders die or are cut off, with answers on their way."""
     songs = Songs(seed=seed)
@@ -239,7 +239,7 @@ def test_every_addition_counts_exactly_once_while_its_node_lives(seed: int) -> N
     assert songs.view()["plays"] == added
 
 
-@pytest.mark.parametrize("seed", seeds(range(4)))
+@pytest.mark.parametrize("seed", seeds(share(range(4), 2)))
 def test_each_acknowledged_addition_counts_once_and_every_other_at_most_once(seed: int) -> None:
     """Nodes die with what their clients have on its way, leaders change, and frames are lost."""
     songs = Songs(seed=seed)

@@ -112,7 +112,7 @@ def mapped(world: World) -> bool:
     )
 
 
-@pytest.mark.parametrize("seed", seeds([*share(range(SEEDS), 3), *FOUND]))
+@pytest.mark.parametrize("seed", seeds([*share(range(SEEDS), 2), *FOUND]))
 def test_what_was_acknowledged_survives_wandering_replicas(seed: int) -> None:
     world, client = tallies(nodes=NODES, shards=SHARDS, seed=seed, compaction=SHORT_LOGS, checkpoints=seed % 5 != 4)
     assert {client.node.pump.router.shard_of("tally", key) for key in KEYS} == {1, 2}

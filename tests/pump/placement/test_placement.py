@@ -24,7 +24,7 @@ from cluster.shard.messages.placement import OrderedMove, OrderItem, ReportItem
 from cluster.shardmap.nodes import Standing
 from tests.pump.actors import Writer
 from tests.pump.world import SHORT_LOGS, SimulatedNode, World, tallies
-from tests.seeds import tiered
+from tests.seeds import share, tiered
 
 pytestmark = pytest.mark.slow
 
@@ -209,7 +209,7 @@ def test_a_node_that_comes_back_after_its_replicas_were_rebuilt_gets_some_again(
     assert counts(world)[victim.name] == 3
 
 
-@pytest.mark.parametrize("seed", tiered(range(4)))
+@pytest.mark.parametrize("seed", tiered(share(range(4), 2)))
 def test_another_controller_goes_on_when_the_first_dies_in_the_middle_of_moves(seed: int) -> None:
     world = balanced(nodes=5, shards=6, seed=seed, compaction=SHORT_LOGS)
     leaving = next(node.name for node in world.nodes.values() if node is not system_leader(world))

@@ -12,7 +12,7 @@ from cluster.shard.messages.turn import Turn
 from cluster.shard.replica import ShardReplica
 from tests.pump.replicas.test_quiescence import ELECTION_MS, all_asleep, led_by, sleeping_document, sleeping_world
 from tests.pump.world import World, tallies
-from tests.seeds import tiered
+from tests.seeds import share, tiered
 
 
 def test_a_leader_that_dies_in_silence_is_replaced_in_all_its_groups() -> None:
@@ -29,7 +29,7 @@ def test_a_leader_that_dies_in_silence_is_replaced_in_all_its_groups() -> None:
     world.run_until(lambda: all_asleep(world), 10_000)
 
 
-@pytest.mark.parametrize("seed", tiered(range(8)))
+@pytest.mark.parametrize("seed", tiered(share(range(8), 3)))
 def test_the_silent_leader_of_a_group_in_use_is_replaced_after_one_election_timeout(seed: int) -> None:
     """Followers campaign in the order of their ranks. With random timeouts, this took more than two election timeouts if the
     first candidate had a short log.

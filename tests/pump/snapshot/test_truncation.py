@@ -15,7 +15,7 @@ from cluster.session.operations import Kind
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.replica import ShardReplica
 from tests.pump.world import World, tallies
-from tests.seeds import tiered
+from tests.seeds import share, tiered
 
 SHARD = ShardId(1)
 KEYS = [f"key-{number}" for number in range(9)]
@@ -60,7 +60,7 @@ class Watch:
                 self.held += index < wanted
 
 
-@pytest.mark.parametrize("seed", tiered(range(6)))
+@pytest.mark.parametrize("seed", tiered(share(range(6), 2)))
 def test_the_log_is_never_truncated_beyond_what_a_live_follower_needs(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     compaction = CompactionConfig(every_entries=6, kept_entries=3, lagging_entries=LAGGING)
     rate = 1 << 20 if seed % 2 else 4_000
