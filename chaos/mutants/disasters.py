@@ -23,6 +23,7 @@ from cluster.pump.archiving.files import FileShipper
 from cluster.pump.archiving.identity import ArchiveIdentity
 from cluster.pump.archiving.logs import LogObject
 from cluster.pump.archiving.lost_code import LostCode
+from cluster.pump.archiving.ownership import Ownership
 from cluster.pump.deploy import decisions
 from cluster.pump.replicas import aborts, halts
 from cluster.pump.replicas.failures import ReplicaFailures
@@ -317,6 +318,16 @@ def file_named_again_deleted(patch: Patch) -> None:
 @mutant("retention lets a base from an abandoned run replace older ones", _in("abandoned-base-retained"), checker="archives")
 def abandoned_base_replaces_others(patch: Patch) -> None:
     patch.set(retention, "parse_hint", lambda name: None)
+
+
+@mutant("a node does not compare the archive's newest entries with its log", _in("old-directories"), checker="archives")
+def second_history_archived(patch: Patch) -> None:
+    patch.set(Ownership, "_is_open", lambda *_: False)
+
+
+@mutant("a node checks only its own introduction in the archive", _in("second-cluster"), checker="archives")
+def earlier_cluster_overlooked(patch: Patch) -> None:
+    patch.set(Ownership, "_is_of_earlier_cluster", lambda *_: False)
 
 
 @mutant("a base from before a heal still counts", _in("restore-after-heal"), checker="archives")

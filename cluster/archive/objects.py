@@ -71,6 +71,9 @@ class Store(Objects, Protocol):
     def has(self, name: str) -> bool:
         """Whether an object exists, without reading all of it. Raises Unavailable."""
 
+    def folders(self, folder: str) -> list[str]:
+        """The names of the folders in a folder, sorted. All of them end with a slash. Raises Unavailable."""
+
 
 class Upload(NamedTuple):
     """An object that is to be stored. encode: makes its bytes, which takes a while, so it may run in a thread."""
@@ -82,12 +85,13 @@ class Upload(NamedTuple):
 class Download(NamedTuple):
     """An object that is wanted. name: if it ends with a hyphen, the last object is meant whose name begins so. decode: makes of
     the object's bytes what is wanted of it. It may run in a thread, and raise ArchiveDamaged. cluster: whose archive has it;
-    None for that of the node's own cluster.
+    None for that of the node's own cluster. reader: see `query`.
     """
 
     name: str
     decode: Callable[[bytes], object]
     cluster: str | None = None
+    reader: Callable[[Store], object] | None = None
 
     @classmethod
     def listing(cls, folder: str) -> Download:
@@ -99,8 +103,15 @@ class Download(NamedTuple):
         """Wants to know only whether an object exists."""
         return cls(f"{name}?", bytes)
 
+    @classmethod
+    def query(cls, name: str, reader: Callable[[Store], object]) -> Download:
+        """Wants the result of a function that reads several objects. name: only identifies the request."""
+        return cls(name, bytes, reader=reader)
+
     def read(self, objects: Store) -> object:
         """What is wanted, out of this archive. Raises what `Objects.read` and `decode` raise."""
+        if self.reader is not None:
+            return self.reader(objects)
         name = self.name
         if name.endswith("/"):
             return list(objects.names(name))

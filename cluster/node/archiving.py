@@ -52,11 +52,13 @@ class Archiving:
         self._looks_at_s = 0.0 if deletes else math.inf
         """When to look again what the store does with deleted objects."""
         self._checked = False
+        self._end_logged = False
         loop.on_turn.append(self.begin)
         threading.Thread(target=self._run, name="archive", daemon=True).start()
 
     def begin(self) -> None:
         """Have everything stored that the pump has shipped since the last call."""
+        self._log_end()
         for upload in self._archiver.take_uploads():
             self._awaited.add(upload.name)
             if upload.name not in self._queued:
@@ -96,7 +98,7 @@ class Archiving:
     def _tell(self, name: str, outcome: Outcome) -> None:
         """Tell the pump, and the log if the store begins or ends to fail."""
         uploads = self._archiver.uploads
-        failed, ended = bool(uploads.trouble), bool(uploads.ended)
+        failed = bool(uploads.trouble)
 
         def answer(now_ms: float) -> None:
             if isinstance(outcome, Exception):
@@ -107,9 +109,8 @@ class Archiving:
                 uploads.stored(name, now_ms)
 
         self._loop.on_stored(answer)
-        if uploads.ended and not ended:
-            self._awaited.clear()
-            _log.error("this node archives nothing any more: %(ended)s", log_event("archive_ended", ended=uploads.ended))
+        if uploads.ended:
+            self._log_end()
         elif uploads.trouble and not failed:
             bug = outcome if isinstance(outcome, Exception) and not isinstance(outcome, ClusterError) else None
             _log.warning(
@@ -119,6 +120,13 @@ class Archiving:
             )
         elif failed and not uploads.trouble:
             _log.info("the archive takes objects again", log_event("archive_works"))
+
+    def _log_end(self) -> None:
+        """Log once that the pump ships nothing more, and stop waiting for the store."""
+        if (ended := self._archiver.uploads.ended) and not self._end_logged:
+            self._end_logged = True
+            self._awaited.clear()
+            _log.error("this node archives nothing any more: %(ended)s", log_event("archive_ended", ended=ended))
 
     # -- in the thread -----------------------------------------------------------------------------------------------
 

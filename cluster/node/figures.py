@@ -181,7 +181,7 @@ def _archive(pump: Pump) -> dict[str, float]:
         return dict.fromkeys([name for name in (*GAUGES, *COUNTERS) if name.startswith("moot_archive_")], math.nan)
     return {
         "moot_archive_lag_seconds": archiver.lag_ms(pump.now_ms) / 1000,
-        "moot_archive_failing": bool(archiver.trouble or archiver.uploads.ended),
+        "moot_archive_failing": bool(archiver.trouble or archiver.ended),
         "moot_archive_shards_cut": len(archiver.cut),
         "moot_archive_shards_without_base": len(archiver.without_base),
         "moot_archive_gaps_total": archiver.gaps,

@@ -500,7 +500,7 @@ class Node:
 
         def leads() -> bool:
             archiver = self.pump.archiver
-            return self.pump.routes.leader(SYSTEM_SHARD) == self.node and archiver is not None and not archiver.uploads.ended
+            return self.pump.routes.leader(SYSTEM_SHARD) == self.node and archiver is not None and archiver.owns_archive
 
         def recovered_ms() -> int:
             return max([each.at_ms for each in self.pump.directory.decisions.recoveries], default=0)

@@ -33,6 +33,7 @@ class Archived(Struct, frozen=True, array_like=True, order=True):
     entries after the base, an earlier one, and those between them that a rollback may have removed unnoticed.
     healed: the last archived entry with a heal; no earlier base counts. gap: the archive lacks entries, and has no base after
     them yet. logs_dropped: there were too many doubtful log objects for `logs`, so no audit can vouch for the base.
+    foreign: the id of the last archive found to hold another history of the shard (`cluster.pump.archiving.ownership`).
     """
 
     line: int = 0
@@ -48,6 +49,7 @@ class Archived(Struct, frozen=True, array_like=True, order=True):
     healed: LogIndex = LogIndex(0)
     gap: bool = False
     logs_dropped: bool = False
+    foreign: bytes = b""
 
     def continues(self, other: Archived) -> bool:
         """Whether no leader has started over between `other` and this."""

@@ -152,6 +152,7 @@ def test_only_objects_with_line_numbers_have_format_2() -> None:
 
     world, store, client = started()
     add(client, store, 3)
+    store.run(200)
     lose_two(world, store)
     assert formats("") == {1}
     recover(world, "n2", "n3", dated=True)

@@ -100,6 +100,7 @@ def _with_episode(scenario: Scenario, name: str, plan: DisasterPlan) -> Scenario
         disasters=(Scripted(after_ms=0.0, episode=name), *plan.disasters),
         rules=replace(plan.rules, dead_after_ms=EPISODE_DEAD_AFTER_MS),
         uses_archive=episode.uses_archive,
+        busy=plan.busy and not episode.quiet,
     )
     limits = replace(resized(scenario.limits, episode.nodes), shards=episode.shards)
     return replace(scenario, limits=limits, faults=(), archive=archive, disasters=plan)

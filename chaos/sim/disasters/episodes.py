@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from chaos.checkers.violation import Violation
-from chaos.sim.disasters import archive_episodes, isolation_episodes, plan_episodes, split_episodes
+from chaos.sim.disasters import archive_episodes, identity_episodes, isolation_episodes, plan_episodes, split_episodes
 from chaos.sim.disasters.plan import BACKLOG_BYTES, BACKLOG_COMMANDS
 from chaos.sim.disasters.traffic import KEYS
 from cluster.archive.names import BASES
@@ -35,13 +35,14 @@ SMALL_BACKLOG = ArchiveConfig(every_ms=100.0, backlog_bytes=BACKLOG_BYTES)
 
 @dataclass(frozen=True, slots=True)
 class Episode:
-    """A script, and the cluster that it needs. uses_archive: see `DisasterPlan`."""
+    """A script, and the cluster that it needs. uses_archive: see `DisasterPlan`. quiet: no random traffic may run."""
 
     script: Script
     nodes: int
     shards: int
     archive: ArchiveConfig | None
     uses_archive: bool
+    quiet: bool
 
 
 EPISODES: dict[str, Episode] = {}
@@ -49,10 +50,10 @@ EPISODES: dict[str, Episode] = {}
 
 
 def _episode(
-    *, nodes: int = 3, shards: int = 1, archive: ArchiveConfig | None = None, uses_archive: bool = True
+    *, nodes: int = 3, shards: int = 1, archive: ArchiveConfig | None = None, uses_archive: bool = True, quiet: bool = False
 ) -> Callable[[Script], Script]:
     def add(script: Script) -> Script:
-        EPISODES[script.__name__.replace("_", "-")] = Episode(script, nodes, shards, archive, uses_archive)
+        EPISODES[script.__name__.replace("_", "-")] = Episode(script, nodes, shards, archive, uses_archive, quiet)
         return script
 
     return add
@@ -476,3 +477,5 @@ _episode(archive=FREQUENT_BASES)(archive_episodes.abandoned_base_retained)
 _episode(archive=PROMPT)(archive_episodes.restore_after_heal)
 _episode(archive=PROMPT)(archive_episodes.outvoted_survivor)
 _episode(archive=PROMPT)(archive_episodes.uninformed_survivor)
+_episode(archive=PROMPT, quiet=True)(identity_episodes.old_directories)
+_episode(archive=PROMPT)(identity_episodes.second_cluster)

@@ -221,7 +221,7 @@ def _archive_progress(pump: Pump) -> Row | None:
     return {
         "lag_ms": round(archiver.lag_ms(pump.now_ms)),
         "trouble": archiver.trouble,
-        "ended": archiver.uploads.ended,
+        "ended": archiver.ended,
         "shards_cut": sorted(archiver.cut),
         "shards_without_base": sorted(archiver.without_base),
         "keeps_versions": archiver.uploads.keeps_versions,

@@ -2,6 +2,8 @@
 
 archiver   the whole: what is kept for the archive, what is told to other nodes
 identity   which archive the store is
+ownership  whether it holds this cluster's history
+survey     who has written to it, and what they shipped last
 audit      whether it still has what it has acknowledged
 decisions  whether it has the decisions that a restore needs
 uploads    objects on their way to the store, and what is tried again

@@ -38,6 +38,7 @@ from cluster.pump.archiving.identity import ArchiveIdentity
 from cluster.pump.archiving.logs import LogObject, LogShipper
 from cluster.pump.archiving.lost_files import LostFiles
 from cluster.pump.archiving.lost_packs import LostPacks
+from cluster.pump.archiving.ownership import Ownership
 from cluster.pump.archiving.packing import Packer
 from cluster.pump.archiving.uploads import Uploads
 from cluster.pump.context import PumpContext
@@ -74,8 +75,10 @@ class Archiver:
         self.uploads = Uploads()
         self.downloads = Downloads()
         own = Upload(node_name(context.node), partial(seal, cluster, 0, context.liveness.store_id, []))
+        self._ownership = Ownership(context, self.uploads, self.downloads, self._identify_by, self._refuted)
+        admits = self._ownership.admits
         self.identity = ArchiveIdentity(
-            cluster, config.address, own, self.uploads, self.downloads, entropy, config.check_every_ms, self._confirmed
+            cluster, config.address, own, self.uploads, self.downloads, entropy, config.check_every_ms, admits, self._confirmed
         )
         self._unseen: list[ShardId] = []
         """Shards that have not been looked at since the archive was identified."""
@@ -122,7 +125,8 @@ class Archiver:
         hold.fork = lineage.fork
         if before.line < lineage.line:
             anew = Archived(lineage.line, archive=before.archive, files_checked=before.files_checked, gap=before.gap)
-            hold.arrived(anew, replica.applied, now_ms)
+            hold.arrived(replace(anew, foreign=before.foreign), replica.applied, now_ms)
+        self._ownership.look_at(replica, now_ms)
         if 0 < hold.archived.base < replica.isolations.unsafe_at:
             self._note(replica, hold, hold.archived, math.inf)
         if not replica.health.may_propose:
@@ -168,6 +172,16 @@ class Archiver:
         logs = tuple([name for name in archived.logs if name not in audited.logs[:-1]])
         if logs != archived.logs:
             self._note(replica, replica.archive, replace(archived, logs=logs), math.inf)
+
+    def _identify_by(self, at_ms: float) -> None:
+        self.identity.read_by(at_ms)
+
+    def _refuted(self, replica: ShardReplica, archive: bytes) -> None:
+        """The archive with this id holds another history of a shard."""
+        assert replica.archive is not None, "archiving is on"
+        self._note(replica, replica.archive, replace(replica.archive.archived, foreign=archive), math.inf)
+        if replica.serves:
+            self.tell([replica])
 
     def _confirmed(self, is_new: bool, now_ms: float) -> None:
         """The id of the archive was read. is_new: nothing that this process has stored so far is known to be there."""
@@ -312,7 +326,7 @@ class Archiver:
 
         A new leader knows that only when it has shipped an entry of its own term: the last one may have left a gap unreported.
         """
-        if not self.identity.id or not self._code.intact or not self._code.has(self._logs.overdue):
+        if not self.owns_archive or not self._code.intact or not self._code.has(self._logs.overdue):
             return []
         replicas, decisions = self._context.replicas.values(), self._decisions
         shipped = [each for each in replicas if each.serves and self._has_base(each) and _has_shipped(each)]
@@ -322,7 +336,17 @@ class Archiver:
     @property
     def trouble(self) -> str:
         """Why the store did not take or give the last object; empty if it did."""
-        return self.uploads.trouble or self.identity.trouble or self._auditor.trouble
+        return self.uploads.trouble or self.identity.trouble or self._ownership.trouble or self._auditor.trouble
+
+    @property
+    def ended(self) -> str:
+        """Why this node ships nothing until an operator acts; empty if there is no such reason."""
+        return self.uploads.ended or self._ownership.objection
+
+    @property
+    def owns_archive(self) -> bool:
+        """Whether the store is known to hold this cluster's history. Only then may this node delete from it."""
+        return bool(self.identity.id) and not self.ended
 
     def _has_gap(self, replica: ShardReplica, hold: LogHold) -> bool:
         """Whether a shard is led here, and has a gap in this archive or will get one with its next entries."""
@@ -420,6 +444,8 @@ class Archiver:
         # has outvoted, or be replayed to it: a heal carries no record.
         if archived.base < max(replica.isolations.unsafe_at, archived.healed):
             archived = replace(archived, base=LogIndex(0))
+        if hold.archived.foreign and not archived.foreign:
+            archived = replace(archived, foreign=hold.archived.foreign)
         if archived.base != hold.archived.base:
             hold.commands_based = replica.commands_run
         hold.arrived(archived, replica.applied, at_ms)

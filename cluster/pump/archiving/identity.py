@@ -7,6 +7,8 @@
 The introduction says whose the node's objects are. Clusters that begin with the same settings have the same cluster id, so
 nothing else would keep their pasts apart. If several nodes create an id, the store takes one, and all read that.
 
+The id counts as known only when the archive is found to hold this cluster's history (`cluster.pump.archiving.ownership`).
+
 Invariant: while the id is unknown, the node stores nothing else.
 """
 
@@ -31,7 +33,7 @@ PATIENCE_MS: Final = 180_000.0
 class ArchiveIdentity:
     """id: of the archive at `address`; empty while it is unknown. trouble: why the last read failed; empty if it did not.
 
-    confirmed: called after each read that found the id, with whether it was unknown until then.
+    admits: see `Ownership.admits`. confirmed: called after each read that found the id, with whether it was unknown until then.
     """
 
     def __init__(
@@ -43,6 +45,7 @@ class ArchiveIdentity:
         downloads: Downloads,
         entropy: Callable[[int], bytes],
         every_ms: float,
+        admits: Callable[[bytes, float], bool],
         confirmed: Callable[[bool, float], None],
     ) -> None:
         self.id = b""
@@ -56,14 +59,20 @@ class ArchiveIdentity:
         self._downloads = downloads
         self._entropy = entropy
         self._every_ms = every_ms
+        self._admits = admits
         self._confirmed = confirmed
         self._reading = False
         self._begin()
 
     def doubt(self, now_ms: float) -> None:
         """Another node has found another id. Read it now."""
-        if self.id and not self._reading:
-            self.deadline_ms = min(self.deadline_ms, now_ms)
+        if self.id:
+            self.read_by(now_ms)
+
+    def read_by(self, at_ms: float) -> None:
+        """Bring the next periodic read forward to this time."""
+        if not self._reading and self.deadline_ms < math.inf:
+            self.deadline_ms = min(self.deadline_ms, at_ms)
 
     def tick(self, now_ms: float) -> None:
         """Read the id if that is due."""
@@ -96,6 +105,8 @@ class ArchiveIdentity:
         elif isinstance(found, ObjectGone):
             self.deadline_ms = math.inf
             self._uploads.add(Upload(IDENTITY, partial(encode_identity, self._cluster, self._entropy(ID_BYTES))), self._read)
+        elif not self.id and not self._admits(found, now_ms):
+            self.deadline_ms = now_ms + self._every_ms
         else:
             is_new, self.id, self.deadline_ms = not self.id, found, now_ms + self._every_ms
             self._uploads.resume()

@@ -11,6 +11,7 @@ from cluster.archive.objects import Upload
 
 RETRY_MS = 1_000.0
 RETRY_MS_MAX = 60_000.0
+EARLIER_CLUSTER = "an earlier cluster with the same nodes has its archive there: set another `archive`"
 
 
 class _Waiting(NamedTuple):
@@ -64,6 +65,8 @@ class Uploads:
     def take(self) -> list[Upload]:
         """What is to be stored now."""
         taken, self.outgoing = self.outgoing, []
+        if self.ended:
+            return []
         if self._paused:
             self.outgoing = [upload for upload in taken if not upload.name.startswith(NODES)]
             taken = [upload for upload in taken if upload.name.startswith(NODES)]
@@ -100,9 +103,13 @@ class Uploads:
             self.failed(name, f"{name} is damaged in the store; delete it there, and it is stored again", self._now_ms)
             return
         if name.startswith(NODES):
-            self.ended = "an earlier cluster with the same nodes has its archive there: set another `archive`"
+            self.end(EARLIER_CLUSTER)
         else:
-            self.ended = f"{name} has other content, so a copy of this node's data directory is running: stop it"
+            self.end(f"{name} has other content, so a copy of this node's data directory is running: stop it")
+
+    def end(self, why: str) -> None:
+        """Ship nothing more in this process."""
+        self.ended = why
         self._waiting.clear()
         self._again.clear()
         self.outgoing.clear()

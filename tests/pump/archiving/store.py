@@ -84,6 +84,11 @@ class Store:
         """See `cluster.archive.objects.Store`."""
         return name in self.objects
 
+    def folders(self, folder: str) -> list[str]:
+        """See `cluster.archive.objects.Store`."""
+        below = [name.removeprefix(folder).partition("/") for name in self.names(folder)]
+        return sorted({f"{folder}{name}/" for name, slash, _ in below if slash})
+
     def entries(self, shard: ShardId = SHARD) -> dict[int, tuple[int, bytes]]:
         """All entries of a shard in the archive: term and payload by index. Those that are there twice are equal."""
         found: dict[int, tuple[int, bytes]] = {}

@@ -1,0 +1,85 @@
+"""Episodes in which the archive holds another history than the cluster's. `episodes.py` registers them."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from chaos.checkers.violation import Violation
+from chaos.sim import divergence
+from chaos.sim.disasters.traffic import CLIENT
+from cluster.archive.names import BASES, LOGS, node_name
+from cluster.archive.objects import seal
+from cluster.ids import NodeId, ShardId
+from cluster.overview.status import overview_data
+from cluster.session.operations import Kind, Operation
+
+if TYPE_CHECKING:
+    from chaos.sim.disasters.stage import Stage
+
+N1, N2, N3, N4 = (NodeId(f"n{number}") for number in range(1, 5))
+FIRST = ShardId(1)
+REMEDY = "set another `archive`"
+
+
+async def old_directories(stage: Stage) -> None:
+    """All data directories are put back from snapshots of the running nodes. The cluster then outruns its first history."""
+    world = stage.world
+    nodes = world.machines.existing
+    await stage.traffic.deploy_space(divergence.SPACE, divergence.BUNDLE)
+    await stage.complete_archive()
+    snapshots = [(node.disk.copied(), node.generation) for node in nodes]
+    for key in "abc":  # not journals: their checker would report the loss that the operator has chosen
+        await stage.traffic.insist(Operation(0, Kind.CREATE, divergence.SPACE, key, CLIENT, "", b"{}"))
+    await stage.ship()
+    for node in nodes:
+        node.kill(1.0)
+    await stage.ship()
+    before = _history(stage)
+    for node, snapshot in zip(nodes, snapshots, strict=True):
+        node.disk, node.generation = snapshot
+    stage.restart(N1, N2, N3)
+    await stage.write(["a"], times=6)
+    stage.restart(N1, N2, N3)
+    await _check_and_follow_remedy(stage, before)
+
+
+async def second_cluster(stage: Stage) -> None:
+    """The archive is that of an earlier cluster with the same settings. A node joins under a name that it never had."""
+    world = stage.world
+    cluster = world.machines.cluster.hex()
+    store = world.stores.store.of(cluster)
+    await stage.complete_archive()
+    for name in (N1, N2, N3):
+        world.nodes[name].kill(1.0)
+    await stage.ship()
+    for name in (N1, N2, N3):
+        store.delete(node_name(name))
+        store.create(node_name(name), seal(cluster, 0, f"earlier {name}".encode(), []))
+    before = _history(stage)
+    stage.restart(N1, N2, N3)
+    await stage.write(["a"])
+    await world.machines.add()
+    await stage.move(FIRST, N3, N4)
+    await stage.elect(FIRST, N4)
+    await _check_and_follow_remedy(stage, before)
+
+
+async def _check_and_follow_remedy(stage: Stage, before: set[str]) -> None:
+    """Check that the cluster adds nothing to the archive and that `moot status` says so. Then give it another archive."""
+    world = stage.world
+    await stage.write(["a"])
+    await stage.ship()
+    if added := _history(stage) - before:
+        raise Violation("archives", f"{min(added)} was added to the archive of another history")
+    status = await overview_data(world.machines.places)
+    if not any(REMEDY in each["text"] for each in status["findings"]):
+        raise Violation("repairs", "`moot status` does not say that the archive holds another history")
+    world.stores.replace()
+    stage.restart(*[node.name for node in world.machines.existing])
+    world.archives.exchanged(emptied=False)
+    await stage.complete_archive()
+
+
+def _history(stage: Stage) -> set[str]:
+    store = stage.world.stores.store.of(stage.world.machines.cluster.hex())
+    return {*store.names(LOGS), *store.names(BASES)}
