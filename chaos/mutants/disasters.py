@@ -307,7 +307,10 @@ def stale_file_note_trusted(patch: Patch) -> None:
 
 @mutant("a shard forgets log objects that were never checked", _in("rollback-while-unreadable"), checker="archives")
 def unchecked_logs_forgotten(patch: Patch) -> None:
-    before = patch.set(Auditor, "with_log", lambda *arguments: replace(before(*arguments), logs_dropped=False))
+    def with_log(*arguments: Any) -> Any:
+        return replace(before(*arguments), logs_dropped=False)
+
+    before = patch.set(Auditor, "with_log", with_log)
 
 
 @mutant("retention does not know that an old file was named again", _in("old-file-named-again"), checker="archives")
