@@ -225,7 +225,7 @@ class ReplicaLifecycle:
         replica = self._replicas.get(shard)
         if replica is None or self._barred:
             return False
-        return follows_unknown_recovery(term, replica.raft.term, replica.replica, self._directory.decisions)
+        return follows_unknown_recovery(shard, term, replica.raft.term, replica.replica, self._directory.decisions)
 
     def _remove(self, shard: ShardId, term: Term, leader: NodeId) -> None:
         record = self._held.records[shard]

@@ -12,6 +12,7 @@ from cluster.ids import NodeId, ReplicaId, ShardId, Term
 from cluster.overview.recovery import Recovery
 from cluster.placement.recovery import plan_recovery
 from cluster.placement.recovery_sources import TERMS_SKIPPED
+from cluster.pump.replicas.unsurveyed import follows_unknown_recovery
 from cluster.shard.messages.turn import InviteItem
 from tests.pump.recoveries import REASON, Bare, command, names, recover, surveys
 from tests.pump.world import World, tallies
@@ -83,3 +84,12 @@ def test_a_node_that_was_not_surveyed_keeps_its_replicas_and_stops() -> None:
     assert not pump.decision_sync.take(decisions)
     assert pump.replicas[SHARD] is replica
     assert "keep its data directory" in pump.fenced
+
+
+def test_the_record_of_a_recovery_vouches_only_for_its_own_shards() -> None:
+    world = without_majority()
+    recover(world, *LOST)
+    decisions = world.nodes["n1"].pump.directory.decisions
+    old = Term(TERMS_SKIPPED + 1), Term(1), ReplicaId(1)
+    assert not follows_unknown_recovery(SHARD, *old, decisions)
+    assert follows_unknown_recovery(ShardId(2), *old, decisions)
