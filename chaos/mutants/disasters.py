@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import math
 from typing import Any
 
@@ -13,9 +14,10 @@ from chaos.sim.batch import SCRIPTED
 from cluster.errors import ApplyHalted, LossIncomplete
 from cluster.ids import LogIndex, ReplicaId, ShardId
 from cluster.node import retention
-from cluster.overview import findings, recovery
+from cluster.overview import findings, recovery, recovery_messages
 from cluster.placement import recovery as planner
 from cluster.placement import recovery_ranges
+from cluster.placement.recovery_plan import ShardRecovery
 from cluster.placement.recovery_sources import Sources
 from cluster.pump.archiving.archiver import Archiver
 from cluster.pump.archiving.audit import Auditor
@@ -225,6 +227,32 @@ def archived_child_ignored(patch: Patch) -> None:
         return before(sources, shard, start) if is_restore or start == 0 else []
 
     before = patch.set(Sources, "_histories", histories)
+
+
+@mutant("a survivor cedes a range before its replacement is loaded", _in("archive-lost-after-cession"), checker="losses")
+def range_ceded_before_loading(patch: Patch) -> None:
+    patch.set(ShardRecovery, "may_create", lambda parent, child: True)
+
+
+@mutant("a base replaces a survivor before the entries after it arrive", _in("archive-lost-after-base"), checker="losses")
+def base_installed_alone(patch: Patch) -> None:
+    patch.set(recovery_messages, "_needs_staging", lambda order: False)
+
+
+@mutant("`--shard` leaves out a child whose range the named shard cedes", _in("named-parent"), checker="losses")
+def ceded_child_left_out(patch: Patch) -> None:
+    def planned(work: recovery.Recovery, *arguments: Any) -> Any:
+        plan = before(work, *arguments)
+        return dataclasses.replace(
+            plan, shards=tuple([each for each in plan.shards if not work._only or each.shard in work._only])
+        )
+
+    before = patch.set(recovery.Recovery, "_planned", planned)
+
+
+@mutant("a recovery ignores an archived child whose split no source has", _in("orphaned-child"), checker="losses")
+def orphaned_child_ignored(patch: Patch) -> None:
+    patch.set(recovery_ranges._Walk, "_until_newer", lambda walk, found, end: end)
 
 
 @mutant("a replica forgets that it has refused a heal", _in("uninformed-survivor"), checker="archives")

@@ -70,6 +70,8 @@ class Recovery:
         """By node id, the nodes that answered and are not lost."""
         self._barring: set[str] = set()
         """Those that this run has told to bar the lost nodes."""
+        self._begun: frozenset[ShardId] = frozenset()
+        """The shards of this run's earlier plans. It is done only when they all serve, also if `only` does not name them."""
         self._source: ArchiveSource | None = None
         self._on_step: Callable[[str], None] = lambda step: None
         self.archives = False
@@ -106,7 +108,7 @@ class Recovery:
         if not skip_unreadable:
             refuse_unreadable([source.hidden_entries(plan), endangered_documents(plan, lacks)], len(self.problems))
         self.lost_erasures = source.lost_erasures(plan)
-        return cautioned(plan, loads, lacks)
+        return cautioned(source.name_unplaced(plan), loads, lacks)
 
     async def _survey(self) -> list[Survey]:
         places = await gateways(self._addresses)
@@ -135,7 +137,8 @@ class Recovery:
 
     def _planned(self, surveys: Sequence[Survey], line: int) -> RecoveryPlan:
         archived = () if self._source is None else self._source.histories
-        return plan_recovery(surveys, self._lost, self._only, archived, self._addresses[0].way.wall_ms(), line)
+        wall_ms = self._addresses[0].way.wall_ms()
+        return plan_recovery(surveys, self._lost, self._only, archived, wall_ms, line, self._begun)
 
     async def carry_out(self, agreed: RecoveryPlan, reason: str, on_step: Callable[[str], None]) -> RecoveryPlan:
         """Carry out the plan to which the operator has agreed. Returns what was done.
@@ -155,6 +158,7 @@ class Recovery:
         plan, idle = agreed, 0
         done = {each.shard: each for each in agreed.shards}
         while idle < IDLE_ROUNDS_MAX:
+            self._begun |= {each.shard for each in plan.shards}
             await self._bar(agreed.lost)
             try:
                 recovered = await self._run_round(replace(plan, dead=agreed.dead), reason)
@@ -181,7 +185,8 @@ class Recovery:
         """Returns the shards that have a quorum now."""
         shards = plan.next_shards
         if loaded := [each for each in shards if each.needs_loading and each.origin is not Origin.PARENT]:
-            for each in loaded:
+            # A base that replaces a survivor deletes the ranges of its children, which have higher hashes.
+            for each in sorted(loaded, key=lambda each: -each.start):
                 await self._load(each)
             return ()
         if not shards or shards[0].shard != SYSTEM_SHARD:  # the system shard can record its own recovery only afterwards

@@ -108,12 +108,21 @@ def loading_calls(
         yield "InstallArchived", {**_installing(order), "first": True}
         for records in record_portions(archive, missing, order):
             yield "InstallArchived", {**_installing(order), "records": [{"name": name, "body": body} for name, body in records]}
-        yield "InstallArchived", {**_installing(order), "base": _base(missing)}
-        yield from _appending(order, archive, missing.entries, missing.lineage, isolations)
+        appending, staged = _appending(order, archive, missing.entries, missing.lineage, isolations), 0
+        for method, fields in appending if _needs_staging(order) else ():
+            staged += len(fields["payloads"])
+            yield method, {**fields, "staged": True}
+        yield "InstallArchived", {**_installing(order), "base": {**_base(missing), "staged": staged}}
+        yield from appending
     else:
         yield from _appending(
             order, archive, missing, Lineage((order.recovered,)) if order.recovered else UNFORKED, forks=False
         )
+
+
+def _needs_staging(order: ShardRecovery) -> bool:
+    """Whether a base takes the place of a survivor's documents, which may be newer than the base without its entries."""
+    return order.has_replica
 
 
 def _installing(order: ShardRecovery) -> Fields:

@@ -26,5 +26,6 @@ Continuing without a lost majority, at an operator's decision:
     surveys            its input: surviving replicas, and what the archive has
     recovery_ranges    gives every hash range one source, also in a restore
     recovery_sources   the best source of one shard
+    recovery_omissions names the copies that have more than a plan keeps
     recovery_plan      its output
 """

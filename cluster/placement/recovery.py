@@ -7,7 +7,7 @@ silent node must be named as lost. The survivors may be from before a move, so a
     1. Survey. Every node that answers reports its replicas, and which of the lost nodes it hears.
     2. Plan. Each hash range gets its best source (`cluster.placement.recovery_ranges`). Nothing has changed so far.
     3. Bar. Each node refuses messages of the lost nodes from now on, durably. This cannot be undone.
-    4. Load. Sources get what only the archive has.
+    4. Load. Sources get what only the archive has. No copy of a range is deleted before its replacement is durable.
     5. Record. The system shard removes the lost nodes, and notes the decision. If necessary it is recovered first. Only now is
        the shard map final, so the ranges are planned once more.
     6. Recover. Each source becomes the only voter of its shard, with a new id, in a later term and a new line.
@@ -36,6 +36,7 @@ from cluster.errors import (
     UnknownShard,
 )
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, Term
+from cluster.placement.recovery_omissions import name_omissions
 from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
 from cluster.placement.recovery_ranges import plan_ranges
 from cluster.placement.recovery_sources import IDS_SKIPPED, Sources
@@ -52,12 +53,13 @@ def plan_recovery(
     archived: Sequence[ArchivedHistory] = (),
     wall_ms: int = 0,
     line: int = 0,
+    continued: frozenset[ShardId] = frozenset(),
 ) -> RecoveryPlan:
     """The plan to continue without the `lost` nodes.
 
-    only: recover these shards, and those that their survivors split off again; if empty, all that have no quorum.
+    only: recover these shards, and those whose documents their survivors have; if empty, all that have no quorum.
     archived: what the archive has, if it is to be used. wall_ms: the present time, which numbers the new line.
-    line: that of an earlier plan of the same run, which this one keeps.
+    line: that of an earlier plan of the same run, which this one keeps. continued: the shards of such plans.
 
     Raises errors that the operator can correct: UnknownNode, UnknownShard, NodeAlive, LossIncomplete. Raises QuorumStands when
     no shard, or a named one, needs a recovery. Raises NothingSurvives when a named shard or the system shard has no source, and
@@ -77,7 +79,7 @@ def plan_recovery(
     # Every recovery of the system shard bars another node, so no two of them choose the same ids.
     block = max(highest // SHARD_IDS_SKIPPED + 1, len(lost | begun)) * SHARD_IDS_SKIPPED
     next_shard = block if (system or unrecorded) and sources.ceilings is not None else 0
-    ranged = plan_ranges(sources, ShardId(next_shard or highest + 1), only)
+    ranged = plan_ranges(sources, ShardId(next_shard or highest + 1), only and only | continued, adopts=True)
     if system or ranged or unrecorded:
         _check_all_answer(survivors, lost, begun, ranged[0].shard if ranged else SYSTEM_SHARD)
     dead = tuple(sorted(each.shard for each in ranged if each.origin is Origin.NOTHING))
@@ -88,7 +90,7 @@ def plan_recovery(
         names = ", ".join(sorted(lost))
         raise QuorumStands(f"every shard has a majority of its voters without {names}: what it held is rebuilt by itself")
     possible = [each for each in ranged if sources.ceilings is not None or each.origin is Origin.SURVIVOR]
-    shards = (*system, *sorted(possible, key=lambda each: each.shard))
+    shards = name_omissions(sources, (*system, *sorted(possible, key=lambda each: each.shard)))
     unreported = tuple([ShardStart(each.shard, each.start) for each in ranged if each.shard not in sources.reported])
     # A source from before an earlier recovery still counts on the nodes that were lost then.
     earlier = begun if system or unrecorded else begun.intersection(node for each in shards for node in each.voters)
@@ -107,7 +109,7 @@ def plan_without_survivors(starts: Mapping[ShardId, int], archived: Sequence[Arc
     nobody, unused = frozenset[NodeId](), Ceilings(ReplicaId(0), Term(0), 0)
     blank = Survey(NodeId(""), nobody, nobody, nobody, (), 0, {}, nobody, NOWHERE, known, unused)
     sources = Sources([blank], nobody, archived)
-    return plan_ranges(sources, ShardId(max(sources.shard_ids) + 1), frozenset())
+    return plan_ranges(sources, ShardId(max(sources.shard_ids) + 1), frozenset(), adopts=False)
 
 
 def _plan_system(

@@ -107,6 +107,15 @@ class ShardRecovery:
         """Whether the source must be given a state or entries first."""
         return self.archived is not None or self.origin is Origin.NOTHING
 
+    def may_create(self, child: ShardRecovery) -> bool:
+        """Whether a split in this survivor's log puts the range of `child` into a new replica, so that no cession deletes it.
+
+        If the log was not read to its end, the answer is yes only if such a split would take the source of a further range.
+        """
+        splits = self.splits if self.archived is None else self.splits + self.archived.splits
+        has_heirs = any(each.creates and each.at > child.start for each in self.cessions)
+        return any(self.start < each.at <= child.start or (not each.at and has_heirs) for each in splits)
+
     def warned(self, caution: str) -> ShardRecovery:
         """The same with one more caution."""
         return replace(self, caution="; ".join(filter(None, [self.caution, caution])))
@@ -162,15 +171,19 @@ class RecoveryPlan:
     def next_shards(self) -> tuple[ShardRecovery, ...]:
         """The shards whose turn it is; the others need a new plan afterwards.
 
-        The system shard comes alone, because its log may change the map. A shard that is loaded waits for the survivor that
-        still owns its range: that one may create a replica of it.
+        The system shard comes alone, because its log may change the map. A shard that is loaded waits for a survivor that may
+        create a replica of it. Every other one is loaded before a survivor cedes its range.
         """
         if self.shards and self.shards[0].shard == SYSTEM_SHARD:
             return self.shards[:1]
-        ceded = {cession.child for each in self.shards for cession in each.cessions}
-        return tuple(
-            [each for each in self.shards if each.origin in (Origin.SURVIVOR, Origin.PARENT) or each.shard not in ceded]
-        )
+        loaded = {each.shard: each for each in self.shards if each.origin in (Origin.ARCHIVE, Origin.NOTHING)}
+        waiting = {
+            cession.child
+            for each in self.shards
+            for cession in each.cessions
+            if cession.child in loaded and each.may_create(loaded[cession.child])
+        }
+        return tuple([each for each in self.shards if each.shard not in waiting])
 
     def record(self, by: str, reason: str) -> dict[str, object]:
         """The command for the system shard (channel `recover`). It comes before any other shard is recovered."""

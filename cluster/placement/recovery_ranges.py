@@ -9,7 +9,8 @@ gives it the first source that exists:
     ancestor    a survivor on the left or an archived history, whichever is newer, from before the split
     nothing     it begins empty, if the operator agrees and no replica has its documents
 
-The range ends where its source ends, or where the next shard begins that survives or is in the map.
+The range ends where its source ends, or where the next shard begins that survives or is in the map. A recovery also ends it
+where a newer archived history begins: that is a child whose split no source has.
 
     map            |------ 1 ------|--- 2 ---|--- 3 ---|
     replicas       |------ 1, from before both splits -|       2 has its quorum, 3 has no replica
@@ -32,18 +33,21 @@ from cluster.placement.recovery_sources import Sources
 from cluster.shardmap.hashing import HASH_SPACE
 
 
-def plan_ranges(sources: Sources, unused: ShardId, only: frozenset[ShardId]) -> list[ShardRecovery]:
+def plan_ranges(sources: Sources, unused: ShardId, only: frozenset[ShardId], *, adopts: bool) -> list[ShardRecovery]:
     """The shards without a quorum, in the order of their ranges.
 
-    unused: the first id for shards whose own id is lost. only: see `plan_recovery`. Raises what `Sources.best` raises,
-    NothingSurvives if an outdated replica has the newest copy of some range, InvalidRequest if the plan needs more than a
-    survivor's release can do, and StaleConfiguration while a shard with a quorum has yet to split off a range without survivor.
+    unused: the first id for shards whose own id is lost. only: see `plan_recovery`. adopts: whether to use archived
+    shards that neither a map nor a split announces. A restore has chosen among those already.
+
+    Raises what `Sources.best` raises, NothingSurvives if an outdated replica has the newest copy of some range, InvalidRequest
+    if the plan needs more than a survivor's release can do, and StaleConfiguration while a shard with a quorum has yet to split
+    off a range without survivor.
     """
     if not sources.starts or any(shard not in sources.starts for shard in sources.held if shard != SYSTEM_SHARD):
         return _without_ranges(sources, only)
     kept: set[ShardId] = set()
     while True:
-        walk = _Walk(sources, unused, only, kept)
+        walk = _Walk(sources, unused, only, kept, adopts=adopts and sources.ceilings is not None)
         planned = walk.plan()
         endangered = list(_endangered_copies(sources, walk.owners, planned))
         # The archive must give way to a survivor that can serve. Nothing else can save such a copy.
@@ -76,10 +80,7 @@ def _endangered_copies(
     """
     for child, at, _ in owners:
         order = planned.get(child)
-        if order is None:  # it is not named, and a later recovery will have the archive
-            chosen = max([each.recency for each in sources.archived_at[at]], default=None)
-        else:
-            chosen = None if order.origin is Origin.NOTHING else order.recency
+        chosen = None if order is None or order.origin is Origin.NOTHING else order.recency
         for node, shard in sources.replicas_at[at] if not sources.replicas(child) else ():
             replica, start, own = sources.replicas(shard)[node], sources.starts[shard], planned.get(shard)
             if order is not None and order.origin is Origin.PARENT and order.log_start == start:
@@ -131,11 +132,14 @@ def _without_ranges(sources: Sources, only: frozenset[ShardId]) -> list[ShardRec
 class _Walk:
     """One pass over all hashes. kept: shards whose survivor the archive must not replace."""
 
-    def __init__(self, sources: Sources, unused: ShardId, only: frozenset[ShardId], kept: set[ShardId]) -> None:
+    def __init__(
+        self, sources: Sources, unused: ShardId, only: frozenset[ShardId], kept: set[ShardId], *, adopts: bool
+    ) -> None:
         self._sources = sources
         self._unused: Iterator[int] = count(unused)
         self._only = only
         self._kept = kept
+        self._adopts = adopts
         starts = {shard: start for shard, start in sources.starts.items() if shard != SYSTEM_SHARD}
         held = {starts[shard]: shard for shard in sorted(sources.held) if shard in starts}
         mapped = {start: shard for shard, start in starts.items() if shard in sources.reported}
@@ -182,7 +186,8 @@ class _Walk:
         sources, limit = self._sources, _next(self._firm, at)
         is_known = shard in sources.reported or sources.replicas(shard)
         follows_named = bool(self.owners) and self.owners[-1][0] in self._planned and not is_known
-        if self._only and shard not in self._only and not self._reaching and not follows_named:
+        is_affected = follows_named or any(each in self._planned for _, each in sources.replicas_at[at])
+        if self._only and shard not in self._only and not is_affected:
             return limit
         found = sources.best(shard, at, loads=shard not in self._kept)
         parent = self._planned[self._reaching[-1][0]] if self._reaching else None
@@ -202,7 +207,19 @@ class _Walk:
         if found.origin is Origin.SURVIVOR:
             self._reaching.append((shard, found.end))
         end = min(found.end, limit, HASH_SPACE if found.archived is None or found.archived.end <= at else found.archived.end)
+        end = self._until_newer(found, end) if self._adopts else end
         self._planned[shard] = replace(found, end=end)
+        return end
+
+    def _until_newer(self, found: ShardRecovery, end: int) -> int:
+        """The first hash before `end` at which the archive has a newer source than `found`; otherwise `end`.
+
+        A child that an earlier recovery has abandoned is in an older line than its parent, so it is not newer.
+        """
+        at = found.start
+        while (at := _next(self._archived, at)) < end:
+            if any(each.start == at and each.recency > found.recency for each in self._sources.archived_at[at]):
+                return at
         return end
 
     def _cede(self, child: ShardId, at: int, *, creates: bool) -> None:

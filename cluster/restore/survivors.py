@@ -89,6 +89,20 @@ class ArchiveSource:
                 name, f"the archive {later}, and only those up to {order.kept[1]} can be used: {self.problems[name]}"
             )
 
+    def name_unplaced(self, plan: RecoveryPlan) -> RecoveryPlan:
+        """The plan with a caution for each shard of which the archive has entries, but no sign of its range.
+
+        Such a shard was split off an unknown one, so every shard gets the caution that is not in a later line.
+        """
+        placed = self._known.union(each.shard for each in self.histories)
+        shards = list(plan.shards)
+        for (shard, number), line in sorted(self._catalog.lines.items()):
+            last = max([each.last for each in line.stretches if each.first <= each.last], default=0)
+            if last and shard not in placed:
+                caution = f"the archive has entries of shard {shard} up to {last}, which may be of this range: they are lost"
+                shards = [each.warned(caution) if each.end and each.kept[0] <= number else each for each in shards]
+        return replace(plan, shards=tuple(shards))
+
     def lost_erasures(self, plan: RecoveryPlan) -> list[ErasedName]:
         """The archived erasures that a plan does not keep, so that what they erased comes back. Raises Unavailable."""
         orders = {each.shard: each for each in plan.shards if each.shard != SYSTEM_SHARD}

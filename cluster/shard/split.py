@@ -8,7 +8,8 @@ The leader keeps the waiting commands for documents that stay. Clients must send
 of leader. While the entry is in flight the leader proposes no commands. So the log has no command after the entry for a
 document that left.
 
-Invariant: the new shard exists on this node if and only if the old one is split here, because one batch stores both.
+Invariant: the new shard exists on this node if and only if the old one is split here, because one batch stores both. Only a
+recovery can load it earlier (`SplitStaging.superseded`).
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ from cluster.shard.health import HealthEvent
 from cluster.shard.messages.turn import Turn
 from cluster.shard.model.entries import SEMANTICS_MIN, SplitEntry, decode_split, encode_split
 from cluster.shard.persistence.snapshot import found_stored
-from cluster.shard.persistence.split_data import GENERATION, NO_HEIR
+from cluster.shard.persistence.split_data import GENERATION, NO_HEIR, SplitStaging
 from cluster.shardmap.hashing import HASH_SPACE, Interval
 from cluster.shardmap.map import Placement, Shard, Split
 
@@ -49,10 +50,11 @@ class Child(Struct, frozen=True):
     copied_through: LogIndex
 
 
-def prepare(replica: ShardReplica, split: Split) -> None:
+def prepare(replica: ShardReplica, split: Split) -> SplitStaging:
     """Begin to copy the documents that a planned split moves, unless that has begun."""
     if replica.split_staging is None or replica.split_staging.split != split:
         replica.split_staging = replica.stored.prepare(split)
+    return replica.split_staging
 
 
 def obstacle(replica: ShardReplica) -> str:
@@ -97,13 +99,14 @@ def apply_split(replica: ShardReplica, index: LogIndex, term: Term, payload: byt
         replica.intake.split_applied(index, turn, moved=False)
         return True  # this replica got a state from after the split
     heir = _id_in_new_shard(replica, entry.configuration, index)
+    if heir is not None and prepare(replica, split).superseded:
+        heir = None
     if heir is not None:
-        staging = replica.split_staging
-        ready = staging is not None and staging.split == split and staging.copied
-        if staging is None or not ready or replica.stored.clears:
+        staging = prepare(replica, split)
+        if not staging.copied or replica.stored.clears:
             why = f"documents of shard {split.child} are being copied"
             replica.health = replica.health.after(HealthEvent.COPIES_MISSING, why)
-            prepare(replica, split)
+            staging.awaited = True
             return False
         staging.finish(turn.batch)
         replica.child = _found(replica, heir, entry, index, term, turn)

@@ -5735,6 +5735,7 @@ class ArchivedBase(_message.Message):
     TIME_MS_FIELD_NUMBER: _builtins.int
     FORKS_FIELD_NUMBER: _builtins.int
     LINES_FIELD_NUMBER: _builtins.int
+    STAGED_FIELD_NUMBER: _builtins.int
     index: _builtins.int
     """The records contain all entries up to this one."""
     term: _builtins.int
@@ -5743,6 +5744,8 @@ class ArchivedBase(_message.Message):
     """No record contains a later entry than this."""
     time_ms: _builtins.int
     """The time of the shard, Unix milliseconds."""
+    staged: _builtins.int
+    """How many entries after the base were staged (AppendArchivedRequest.staged). They are installed with it."""
     @_builtins.property
     def forks(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """The entries at which the shard was recovered before."""
@@ -5760,10 +5763,11 @@ class ArchivedBase(_message.Message):
         time_ms: _builtins.int = ...,
         forks: _abc.Iterable[_builtins.int] | None = ...,
         lines: _abc.Iterable[_builtins.int] | None = ...,
+        staged: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["forks", b"forks", "index", b"index", "lines", b"lines", "term", b"term", "through", b"through", "time_ms", b"time_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["forks", b"forks", "index", b"index", "lines", b"lines", "staged", b"staged", "term", b"term", "through", b"through", "time_ms", b"time_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -5799,6 +5803,7 @@ class AppendArchivedRequest(_message.Message):
     PAYLOADS_FIELD_NUMBER: _builtins.int
     VACATED_FIELD_NUMBER: _builtins.int
     LINE_FIELD_NUMBER: _builtins.int
+    STAGED_FIELD_NUMBER: _builtins.int
     shard_id: _builtins.int
     """The shard."""
     recovered: _builtins.int
@@ -5809,6 +5814,8 @@ class AppendArchivedRequest(_message.Message):
     """Their term."""
     line: _builtins.int
     """If not 0, the first entry is that of an earlier recovery, which began this line."""
+    staged: _builtins.bool
+    """Whether they follow a base that is not installed yet. The node keeps them in memory until then."""
     @_builtins.property
     def payloads(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
         """What they contain, as the archive has it."""
@@ -5827,10 +5834,11 @@ class AppendArchivedRequest(_message.Message):
         payloads: _abc.Iterable[_builtins.bytes] | None = ...,
         vacated: _abc.Iterable[_builtins.str] | None = ...,
         line: _builtins.int = ...,
+        staged: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["first_index", b"first_index", "line", b"line", "payloads", b"payloads", "recovered", b"recovered", "shard_id", b"shard_id", "term", b"term", "vacated", b"vacated"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["first_index", b"first_index", "line", b"line", "payloads", b"payloads", "recovered", b"recovered", "shard_id", b"shard_id", "staged", b"staged", "term", b"term", "vacated", b"vacated"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

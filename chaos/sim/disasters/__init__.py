@@ -15,6 +15,7 @@ archive_episodes.py  those in which an archive keeps its id
 identity_episodes.py  those in which the archive holds another history
 isolation_episodes.py  those in which a command is isolated although the leader has run it
 plan_episodes.py  those in which a plan lacks a fact: of a silent node, a pack, or a lost split
+range_episodes.py  those in which a recovery has two copies of a hash range
 split_episodes.py  those in which the archive lacks one side of a split
 stage.py       the steps from which episodes are written
 traffic.py     clients, splits, moves and deployments

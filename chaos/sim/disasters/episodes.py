@@ -10,7 +10,14 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from chaos.checkers.violation import Violation
-from chaos.sim.disasters import archive_episodes, identity_episodes, isolation_episodes, plan_episodes, split_episodes
+from chaos.sim.disasters import (
+    archive_episodes,
+    identity_episodes,
+    isolation_episodes,
+    plan_episodes,
+    range_episodes,
+    split_episodes,
+)
 from chaos.sim.disasters.plan import BACKLOG_BYTES, BACKLOG_COMMANDS
 from chaos.sim.disasters.traffic import KEYS
 from cluster.archive.names import BASES
@@ -376,6 +383,10 @@ _episode()(plan_episodes.unknown_node_returns)
 _episode()(plan_episodes.unknown_majority)
 _episode(nodes=4, archive=COLD)(plan_episodes.damaged_pack)
 _episode(archive=SMALL_BACKLOG, uses_archive=False)(plan_episodes.overwritten_split)
+_episode(archive=PROMPT)(range_episodes.archive_lost_after_cession)
+_episode(archive=PROMPT)(range_episodes.archive_lost_after_base)
+_episode(archive=PROMPT)(range_episodes.named_parent)
+_episode(archive=PROMPT)(range_episodes.orphaned_child)
 
 
 # -- restores ----------------------------------------------------------------------------------------------------------------

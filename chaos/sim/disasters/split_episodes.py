@@ -27,7 +27,7 @@ MIDDLE = HASH_SPACE // 2
 async def erasure_after_unarchived_split(stage: Stage) -> None:
     """All is destroyed when the archive has the erasure of a history in a child, but not the split."""
     child = await _split_unarchived(stage, system=N3)
-    await _base_of(stage, child)
+    await base_of(stage, child)
     await stage.erase_history(stage.key_in(child))
     await stage.ship()
     stage.destroy_all()
@@ -48,7 +48,7 @@ async def parent_recovered_narrower(stage: Stage) -> None:
     """A recovery loads a parent from before a split, and its child. All is destroyed before the parent has a new base."""
     await stage.move(PARENT, N1, N4)
     child = await _split_unarchived(stage, system=N3)
-    await _base_of(stage, child)
+    await base_of(stage, child)
     await stage.ship()
     stage.destroy(N2, N3, N4)
     stage.stall_uploads(N1, *stage.world.names[4:], prefix=BASES)
@@ -62,7 +62,7 @@ async def parent_recovered_narrower(stage: Stage) -> None:
 
 async def erasure_in_abandoned_child(stage: Stage) -> None:
     """A recovery abandons a child that has erased a history and has no base. Then the parent's old line expires."""
-    await _elect(stage, system=N2)
+    await elect_and_archive(stage, system=N2)
     stage.partition(N1)
     stage.stall_uploads(N2, N3, prefix=BASES)
     child = await stage.split(PARENT, MIDDLE)
@@ -80,7 +80,7 @@ async def erasure_in_abandoned_child(stage: Stage) -> None:
 
 async def erasure_shipped_by_child(stage: Stage) -> None:
     """A child that a recovery has loaded from its parent's past ships the parent's erasure again."""
-    await _elect(stage, system=N2)
+    await elect_and_archive(stage, system=N2)
     await stage.erase_history(stage.key_in(PARENT))
     await stage.write()
     await stage.ship()
@@ -98,7 +98,7 @@ async def erasure_shipped_by_child(stage: Stage) -> None:
 
 async def parent_without_base(stage: Stage) -> None:
     """The only copy of a lost child is in the archived log of its parent, which has no base and ends before the split."""
-    await _elect(stage, system=N2)
+    await elect_and_archive(stage, system=N2)
     stage.expect_no_loss()
     await stage.ship()
     stage.stall_uploads(*stage.world.names)
@@ -110,7 +110,7 @@ async def parent_without_base(stage: Stage) -> None:
 
 async def split_in_continued_log(stage: Stage) -> None:
     """The archive continues a survivor's log beyond a split, and lacks the child's commands at the same indexes."""
-    await _elect(stage, system=N2)
+    await elect_and_archive(stage, system=N2)
     outdated = [path for name in (N1, N2, N3) for path in stage.archived_logs(name)]
     await stage.write()
     await stage.ship()
@@ -129,7 +129,7 @@ async def split_in_continued_log(stage: Stage) -> None:
     await stage.recover()
 
 
-async def _elect(stage: Stage, system: NodeId) -> None:
+async def elect_and_archive(stage: Stage, system: NodeId) -> None:
     """N2 leads the parent, and the archive has all documents."""
     await stage.elect(PARENT, N2)
     await stage.elect(SYSTEM_SHARD, system)
@@ -140,7 +140,7 @@ async def _elect(stage: Stage, system: NodeId) -> None:
 
 async def _split_unarchived(stage: Stage, system: NodeId) -> ShardId:
     """Split the parent while the uploads of its leader hang. N3 leads the child, and ships its entries."""
-    await _elect(stage, system)
+    await elect_and_archive(stage, system)
     stage.stall_uploads(N2)
     child = await stage.split(PARENT, MIDDLE)
     await stage.elect(child, N3)
@@ -157,7 +157,7 @@ async def _lose_child(stage: Stage) -> None:
     stage.destroy(N3, N4, N5)
 
 
-async def _base_of(stage: Stage, shard: ShardId) -> None:
+async def base_of(stage: Stage, shard: ShardId) -> None:
     """Wait until the archive has a complete base of a shard."""
     objects = stage.world.stores.bucket.objects
 

@@ -98,7 +98,7 @@ async def install_archived(context: AdminContext, request: Row) -> Row:
     if base is not None:
         lineage = Lineage(tuple(base["forks"]), tuple(base["lines"]))
         lineage.check()
-        point = BasePoint(base["index"], base["term"], base["through"], base["time_ms"], lineage)
+        point = BasePoint(base["index"], base["term"], base["through"], base["time_ms"], lineage, base["staged"])
         pump.archived_replicas.install(order, point, context.monotonic_ms())
     await make_durable(context)
     await wait_until(lambda: order.shard in pump.replicas)
@@ -112,8 +112,11 @@ async def append_archived(context: AdminContext, request: Row) -> Row:
     run = Run(LogIndex(request["first_index"]), Term(request["term"]), list(request["payloads"]))
     shard, recovered = ShardId(request["shard_id"]), LogIndex(request["recovered"])
     vacated, line = tuple(request.get("vacated", ())), request.get("line", 0)  # older gateways pass no such fields on
-    context.pump.archived_replicas.append(shard, recovered, run, context.monotonic_ms(), vacated, line)
-    await make_durable(context)
+    if request.get("staged"):
+        context.pump.archived_replicas.stage(shard, run, line)
+    else:
+        context.pump.archived_replicas.append(shard, recovered, run, context.monotonic_ms(), vacated, line)
+        await make_durable(context)
     return {}
 
 

@@ -9,13 +9,14 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from cluster.ids import ShardId
+from cluster.ids import ReplicaId, ShardId, Term
 from cluster.pump import node_metadata
 from cluster.pump.clients.document_streams import DocumentStreams
 from cluster.pump.context import PumpContext
 from cluster.pump.node_metadata import Held, HeldShards
 from cluster.pump.outbox import Outbox
 from cluster.pump.snapshot.transfers import Transfers
+from cluster.raft.messages import Configuration
 from cluster.shard.persistence.snapshot import erase_stored
 from cluster.shard.persistence.split_data import forget_staged
 from cluster.shard.replica import ShardReplica
@@ -104,6 +105,15 @@ class HeldReplicas:
         self._liveness.delist(shard)
         self._schedule.forget(shard)
         self.disconnect(shard)
+
+    def remove(self, shard: ShardId, term: Term) -> None:
+        """End a replica and erase its data. Only its id is remembered, and a term that is at least `term`."""
+        record = self.records[shard]
+        floor = max(record.term, term, self._replicas[shard].raft.term)
+        self.stop(shard)
+        self.erase(shard)
+        self.save(replace(record, replica=ReplicaId(0), first=Configuration(()), term=floor))
+        self._liveness.floor_term(shard, floor)
 
     def disconnect(self, shard: ShardId) -> None:
         """Drop a replica's unsent messages, and end its transfers and streams."""

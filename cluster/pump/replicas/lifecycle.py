@@ -39,8 +39,6 @@ from cluster.shard.removal import removal_of
 from cluster.shard.replica import ShardReplica
 from cluster.shardmap.map import ShardMap
 
-NO_REPLICA = ReplicaId(0)
-
 STRAYS_MAX = 64
 """Messages kept for replicas that do not run here yet. The oldest is dropped; its sender repeats it."""
 
@@ -127,14 +125,18 @@ class ReplicaLifecycle:
         """Create an empty replica. If an older replica of the shard runs here, or its data are not erased yet, this invitation
         only removes it. The leader invites again.
         """
-        if self._lost_logs.may_create(item.shard.shard) and not self._awaits_record(item.shard.shard, item.term):
+        shard = item.shard.shard
+        may_create = self._lost_logs.may_create(shard) and not self._held.split_will_create(item.shard)
+        if may_create and not self._awaits_record(shard, item.term):
             self.create(item, now_ms)
 
     def create(self, item: InviteItem, now_ms: float) -> None:
-        """The same on the order of a recovery. No leader is left that could tell a blank node what it had."""
+        """The same on the order of a recovery. No leader is left that could tell a blank node what it had, and a parent
+        here may keep the shard's range until the new replica is loaded.
+        """
         shard = item.shard.shard
         record = self._held.records.get(shard)
-        if (record is not None and item.replica <= record.highest) or self._held.split_will_create(item.shard):
+        if record is not None and item.replica <= record.highest:
             return
         if record is not None and record.lost and shard not in self._replicas and shard not in self._held.erased_at:
             self._held.erase(shard)
@@ -228,12 +230,7 @@ class ReplicaLifecycle:
         return follows_unknown_recovery(shard, term, replica.raft.term, replica.replica, self._directory.decisions)
 
     def _remove(self, shard: ShardId, term: Term, leader: NodeId) -> None:
-        record = self._held.records[shard]
-        floor = max(record.term, term, self._replicas[shard].raft.term)
-        self._held.stop(shard)
-        self._held.erase(shard)
-        self._held.save(msgspec.structs.replace(record, replica=NO_REPLICA, first=NO_MEMBERS, term=floor))
-        self._liveness.floor_term(shard, floor)
+        self._held.remove(shard, term)
         if leader and leader != self._node:
             self._router.hint(shard, leader)
 

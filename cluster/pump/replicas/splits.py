@@ -191,9 +191,26 @@ class SplitExecutor:
         if replica is None or staging is None:
             del self._copying[shard]
             return
-        if not (replica.health.damaged or replica.health.halted):
-            with self._work_for(replica):
+        if replica.health.damaged or replica.health.halted:
+            return
+        record = self._held.records.get(staging.split.child)
+        with self._work_for(replica):
+            if record is not None and record.replica:
+                self._yield_to_loaded(replica, staging, now_ms)
+            else:
                 self._copy_slice(replica, staging, now_ms)
+
+    def _yield_to_loaded(self, replica: ShardReplica, staging: SplitStaging, now_ms: float) -> None:
+        """A recovery has created the new shard here, and copies would overwrite it. It stays if its base is complete."""
+        child = self._replicas.get(staging.split.child)
+        if child is None:
+            return  # it is being opened again
+        if child.raft.configuration.voters:
+            staging.superseded = True
+            if replica.retry_apply():
+                self._replica_changed(replica, now_ms)
+        elif staging.awaited:
+            self._held.remove(child.id, child.raft.term)
 
     def _copy_slice(self, replica: ShardReplica, staging: SplitStaging, now_ms: float) -> None:
         try:

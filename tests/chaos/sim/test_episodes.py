@@ -24,6 +24,8 @@ RARER = (
     "pending_cession_given_up",
     "outdated_map_believed",
     "ranges_planned_once",
+    "ceded_child_left_out",
+    "orphaned_child_ignored",
     "refused_heal_forgotten",
     "overwritten_split_restored",
     "emptied_archive_not_noticed",

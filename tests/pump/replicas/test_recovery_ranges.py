@@ -10,15 +10,17 @@ from unittest import mock
 
 import pytest
 
+from chaos.sim.bare_admin import run_command
 from cluster.archive.logs import decode_log, encode_log
 from cluster.archive.names import LOGS
 from cluster.errors import InvalidSplit, RetryableError
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.overview import recovery
 from cluster.overview.recovery_messages import loading_calls
+from cluster.placement import recovery_ranges
 from cluster.placement.move import Action
 from cluster.placement.recovery import SHARD_IDS_SKIPPED
-from cluster.placement.recovery_plan import Origin
+from cluster.placement.recovery_plan import Origin, ShardRecovery
 from cluster.pump.archiving.config import ArchiveConfig
 from cluster.pump.config import PumpConfig
 from cluster.session.operations import Consistency, Kind
@@ -26,7 +28,7 @@ from cluster.shard import applying
 from cluster.shardmap.hashing import HASH_SPACE, key_hash
 from tests.pump.archiving.store import Store, add, started
 from tests.pump.moving import move
-from tests.pump.recoveries import go_on, planned, recover, recovered_epoch
+from tests.pump.recoveries import Interrupted, command, go_on, planned, recover, recovered_epoch
 from tests.pump.replicas.test_quorum_recovery import listed, lose
 from tests.pump.world import World, failure_of, tallies
 from tests.restore import test_restore
@@ -221,3 +223,69 @@ def test_entries_that_were_never_committed_are_not_read_in_the_old_epoch() -> No
         world.run(5)
     reply = client.reply_to(read)
     assert (reply.epoch, reply.payload) == (recovered_epoch(world, "a"), b'{"numbers":[0,1]}')
+
+
+def missed_split(*, keeps_split: bool = False) -> tuple[World, Store]:
+    """Only n1 survives, from before a split. The child has archived a command. keeps_split: so has the parent its split."""
+    world, client = tallies(*KEYS, shards=1, registry=True, pump=PumpConfig(archive=ArchiveConfig(every_ms=100)))
+    store = Store(world)
+    assert client.insist(Kind.SEND, KEYS[-1], "add", {"amount": 1}).failure is None
+    store.run(500)
+    world.cut_off("n1")
+    store.run(3_000)
+    before = {shard: max(store.entries(shard)) for shard in (SYSTEM_SHARD, PARENT)}
+    world.tell_system_at("n2", "split", {"shard": PARENT, "at": AT})
+    store.run(2_000)
+    assert world.client("n2").insist(Kind.SEND, KEYS[-1], "add", {"amount": 7}).failure is None
+    store.run(1_000)
+    lose(world, "n2", "n3")
+    for shard, last in () if keeps_split else before.items():
+        test_restore.lose(store, shard, last)
+        test_restore.forget_bases(store, shard, last)
+    return world, store
+
+
+def test_a_child_whose_loading_was_interrupted_can_still_come_from_its_parent(monkeypatch: pytest.MonkeyPatch) -> None:
+    def without_base(order, *arguments):
+        for method, fields in loading_calls(order, *arguments):
+            if order.shard == CHILD and "base" in fields:
+                raise Interrupted
+            yield method, fields
+
+    world, store = missed_split(keeps_split=True)
+    monkeypatch.setattr(recovery, "loading_calls", without_base)
+    monkeypatch.setattr(ShardRecovery, "may_create", lambda parent, child: False)
+    recover(world, "n2", "n3", store=store)
+    assert not world.nodes["n1"].pump.replicas[CHILD].raft.configuration.voters
+    recover(world, "n2", "n3")
+    assert served_ranges(world) == [(0, AT), (AT, HASH_SPACE)]
+    assert world.client("n1").insist(Kind.READ, KEYS[-1]).payload == b'{"numbers":[0,1]}'
+
+
+def test_a_split_that_the_survey_has_not_read_spares_the_loaded_child(monkeypatch: pytest.MonkeyPatch) -> None:
+    world, store = missed_split(keeps_split=True)
+    monkeypatch.setattr(ShardRecovery, "may_create", lambda parent, child: False)
+    recover(world, "n2", "n3", store=store)
+    assert served_ranges(world) == [(0, AT), (AT, HASH_SPACE)]
+    assert world.client("n1").insist(Kind.READ, KEYS[-1]).payload == b'{"numbers":[0,1,7]}'
+
+
+def test_a_named_shard_is_recovered_with_the_child_that_its_log_splits_off() -> None:
+    world, store = missed_split(keeps_split=True)
+    recover(world, "n2", "n3", store=store, only=frozenset({SYSTEM_SHARD, PARENT}))
+    assert served_ranges(world) == [(0, AT), (AT, HASH_SPACE)]
+
+
+def test_the_plan_names_archived_entries_of_a_child_that_it_cannot_use() -> None:
+    world, store = missed_split()
+    test_restore.forget_bases(store, CHILD)
+    _, parent = run_command(command(world, "n2", "n3", store=store).plan(), store.run).shards
+    assert f"entries of shard {CHILD} up to {max(store.entries(CHILD))}" in parent.caution
+
+
+def test_the_last_check_names_a_history_that_the_planner_has_overlooked(monkeypatch: pytest.MonkeyPatch) -> None:
+    world, store = missed_split()
+    monkeypatch.setattr(recovery_ranges._Walk, "_until_newer", lambda walk, found, end: end)
+    _, parent = run_command(command(world, "n2", "n3", store=store).plan(), store.run).shards
+    last = max(store.entries(CHILD))
+    assert parent.caution == f"the archive has entries of shard {CHILD} in this range, up to {last}: they are lost"

@@ -1,0 +1,83 @@
+"""Episodes in which a recovery has two copies of a hash range, and must keep one at all times. `episodes.py` registers them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from chaos.sim.disasters.split_episodes import base_of, elect_and_archive
+from chaos.sim.disasters.strikes import until
+from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
+from cluster.shardmap.hashing import HASH_SPACE
+
+if TYPE_CHECKING:
+    from chaos.sim.disasters.stage import Stage
+
+N1, N2, N3 = (NodeId(f"n{number}") for number in range(1, 4))
+PARENT = ShardId(1)
+MIDDLE = HASH_SPACE // 2
+
+
+async def archive_lost_after_cession(stage: Stage) -> None:
+    """The archive is lost as soon as a survivor has given up a range of which the archive had a newer copy."""
+    await _miss_split(stage, system=N3)
+    stage.destroy(N2, N3)
+    replicas = stage.world.nodes[N1].pump.replicas
+    await _lose_archive_when(stage, lambda: PARENT in replicas and replicas[PARENT].cache.interval[1] == MIDDLE)
+
+
+async def archive_lost_after_base(stage: Stage) -> None:
+    """The archive is lost as soon as its base has replaced a survivor, which had more entries than that base."""
+    await elect_and_archive(stage, system=N2)
+    await stage.write()
+    stage.expect_no_loss()
+    await stage.ship()
+    stage.break_code(PARENT, N1)
+    await stage.write()
+    await stage.ship()
+    stage.destroy(N2, N3)
+    replicas = stage.world.nodes[N1].pump.replicas
+    survivor = replicas[PARENT]
+    await _lose_archive_when(stage, lambda: replicas.get(PARENT) is not survivor)
+
+
+async def named_parent(stage: Stage) -> None:
+    """The operator recovers a parent by name, and only the archive knows its child. Then the archive is lost."""
+    await _miss_split(stage, system=N3)
+    stage.expect_no_loss()
+    stage.destroy(N2, N3)
+    await stage.try_recovery(N2, N3, only=[SYSTEM_SHARD, PARENT])
+    _lose_archive(stage)
+
+
+async def orphaned_child(stage: Stage) -> None:
+    """The archive has a child, but neither the survivor nor any archived log has its split."""
+    await _miss_split(stage, system=N2)
+    stage.expect_no_loss()
+    stage.destroy(N2, N3)
+
+
+async def _miss_split(stage: Stage, system: NodeId) -> None:
+    """N1 misses a split, and the uploads of N2, which leads the parent, hang. The archive gets all commands of the child."""
+    await elect_and_archive(stage, system)
+    stage.expect_no_loss()
+    stage.partition(N1)
+    stage.stall_uploads(N2)
+    child = await stage.split(PARENT, MIDDLE)
+    await stage.elect(child, N3)
+    await base_of(stage, child)
+    await stage.write([stage.key_in(child)])
+    await stage.ship()
+
+
+async def _lose_archive_when(stage: Stage, reached: Callable[[], bool]) -> None:
+    """The operator recovers, and presses Ctrl-C as soon as a condition holds."""
+    command = stage.world.loop.begin(stage.try_recovery(N2, N3))
+    await until(reached, every_s=0.0005)
+    command.cancel()
+    _lose_archive(stage)
+
+
+def _lose_archive(stage: Stage) -> None:
+    stage.world.stores.bucket.objects.clear()
+    stage.world.archives.exchanged(emptied=True)

@@ -1,0 +1,72 @@
+"""The last check of a recovery plan. It does not depend on how the planner has chosen the sources.
+
+Invariant: every archived history and every surviving replica in a planned range is its source, or is superseded by a source
+that is at least as new, or is named in a caution.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ShardId
+from cluster.placement.recovery_plan import Origin, ShardRecovery
+from cluster.placement.recovery_sources import Sources
+
+
+class _Copy(NamedTuple):
+    """The entries of a shard in one place. node: None for the archive."""
+
+    line: int
+    last: LogIndex
+    shard: ShardId
+    start: int
+    node: NodeId | None
+
+
+def name_omissions(sources: Sources, orders: Sequence[ShardRecovery]) -> tuple[ShardRecovery, ...]:
+    """The orders, each with a caution for every place that has newer entries of its range than it keeps."""
+    by_id = {each.shard: each for each in orders}
+    ranged = sorted([each for each in orders if each.end], key=lambda each: each.start)
+    starts = [each.start for each in ranged]
+    seen = set()
+    for copy in sorted(_copies(sources), key=lambda each: (each.line, each.last), reverse=True):
+        order = by_id.get(copy.shard)
+        if copy.shard != SYSTEM_SHARD and (place := bisect_right(starts, copy.start)) and copy.start < ranged[place - 1].end:
+            order = by_id[ranged[place - 1].shard]
+        if order is not None and (copy.shard, copy.node) not in seen and _is_omitted(sources, copy, order):
+            seen.add((copy.shard, copy.node))
+            by_id[order.shard] = _warned(order, copy)
+    return tuple(by_id.values())
+
+
+def _copies(sources: Sources) -> Iterator[_Copy]:
+    for histories in sources.archived.values():
+        yield from [_Copy(each.line, each.last_index, each.shard, each.start, None) for each in histories]
+    for shard in sources.held:
+        for node, replica in sources.replicas(shard).items():
+            yield _Copy(replica.line, replica.last_index, shard, sources.starts.get(shard, 0), node)
+
+
+def _is_omitted(sources: Sources, copy: _Copy, order: ShardRecovery) -> bool:
+    if copy.shard != order.shard:
+        return order.origin is Origin.NOTHING or (copy.line, copy.start, copy.last) > order.recency
+    if (copy.line, copy.last) <= order.kept:
+        return False
+    if order.origin is not Origin.SURVIVOR:
+        return True
+    source = sources.replicas(order.shard)[order.source]
+    if copy.node is None:  # a halted source keeps more entries than it is sure to run, and has a caution for those
+        return (copy.line, copy.last) > (source.line, source.last_index)
+    # A longer log of an earlier term has only entries that were never committed.
+    newest = source.newness if order.archived is None else max(source.newness, order.archived.newness)
+    return sources.replicas(copy.shard)[copy.node].newness > newest
+
+
+def _warned(order: ShardRecovery, copy: _Copy) -> ShardRecovery:
+    place = copy.node or "the archive"
+    if copy.shard != order.shard:
+        return order.warned(f"{place} has entries of shard {copy.shard} in this range, up to {copy.last}: they are lost")
+    has = f"{place} has entries up to {copy.last}"
+    return order if f"{has}," in order.caution else order.warned(f"{has}, but they cannot be used")
