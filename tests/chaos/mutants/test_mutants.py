@@ -186,7 +186,7 @@ def test_results_come_in_the_order_of_the_names(monkeypatch: pytest.MonkeyPatch)
 
 def test_the_command_fails_when_one_is_missed(tmp_path: Path) -> None:
     """This bug needs dozens of seeds, and the hunt may run one. It runs in a process of its own."""
-    options = ("--only", "completion_of_a_replaced_write_counts", "--first", "2", "--seeds-max", "1")
+    options = ("--only", "completion_of_a_replaced_write_counts", "--first", "3", "--seeds-max", "1")
     missed = called("chaos", "mutants", *options, cwd=tmp_path)
     assert missed.code == 1
     assert "missed" in missed.out
