@@ -176,10 +176,11 @@ def lost_code_not_fetched(patch: Patch) -> None:
 
 @mutant("a recovery ignores survivors that cannot serve, however much they have", _in("unwell-survivor"), checker="losses")
 def unwell_survivor_ignored(patch: Patch) -> None:
-    def replicas(sources: Sources, shard: ShardId) -> Any:
-        return {node: replica for node, replica in before(sources, shard).items() if not replica.unwell}
+    def collect(sources: Sources, surveys: Any, *more: Any) -> None:
+        well = [dataclasses.replace(each, replicas=[one for one in each.replicas if not one.unwell]) for each in surveys]
+        before(sources, well, *more)
 
-    before = patch.set(Sources, "replicas", replicas)
+    before = patch.set(Sources, "__init__", collect)
 
 
 @mutant("a recovery silently stops at a damaged object of the archive", _in("damaged-log-object"), checker="losses")
