@@ -70,6 +70,11 @@ class _Form:
     as_json = False
 
 
+def in_terminal() -> bool:
+    """Whether somebody can answer a question."""
+    return sys.stdin.isatty()
+
+
 def wants_json() -> bool:
     """Whether the command that runs has --json."""
     return _Form.as_json

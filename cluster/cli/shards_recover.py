@@ -15,7 +15,20 @@ import typer
 from cluster.archive.erased import ErasedName
 from cluster.cli.archive_place import ArchivePlace, KeyFile, MachineCredentials
 from cluster.cli.backup_plan import say_unarchived
-from cluster.cli.output import CommandFailed, Refused, WrongUsage, changing, if_json, out, progress, say, styled, table
+from cluster.cli.output import (
+    CommandFailed,
+    Refused,
+    WrongUsage,
+    changing,
+    if_json,
+    in_terminal,
+    out,
+    progress,
+    say,
+    styled,
+    table,
+    wants_json,
+)
 from cluster.cli.reach import Cluster, run
 from cluster.errors import InvalidRequest, NothingSurvives
 from cluster.ids import NodeId, ShardId
@@ -70,8 +83,8 @@ def recover(
     command is refused, and changes nothing, if a named node is still heard by another node, if a node does not answer and is
     not named, or if the shards have their majority.
 
-    You may interrupt it at any time; the same command continues. Afterwards the cluster rebuilds the other replicas by itself.
-    Until then each shard has only one copy (moot status --wait-healthy).
+    You may interrupt it at any time; the same command continues with a new plan, and asks first if it runs in a terminal.
+    Afterwards the cluster rebuilds the other replicas. Until then each shard has only one copy (moot status --wait-healthy).
 
     Exit codes: 0 every shard with a survivor serves, or --dry-run has made a plan. 1 not finished: run it again. 2 --unsafe or
     --reason is missing. 3 no node answers. 4 refused, nothing changed.
@@ -96,6 +109,7 @@ def recover(
         _check_none_dead(plan, offer=not archive and work.archives)
     _show(plan, work.lost_erasures, offer=not archive and work.archives)
     if not dry_run and not plan.done:
+        _confirm_again(plan)
         out.print()
         plan = _carry_out(work, plan, reason)
     if not dry_run:
@@ -140,6 +154,20 @@ def _check_none_dead(plan: RecoveryPlan, *, offer: bool) -> None:
             + ("; or add --archive STORE" if offer else "")
             + "; or add --give-up, and its documents are lost",
             reason=NothingSurvives.reason,
+        )
+
+
+def _confirm_again(plan: RecoveryPlan) -> None:
+    """Ask before an interrupted recovery continues. The operator typed `--unsafe` for the first plan, and a source may have
+    been lost since then. Raises Refused.
+    """
+    if not (plan.barred and plan.shards and in_terminal()) or wants_json():
+        return
+    if not typer.confirm("An earlier run was interrupted, and this plan may keep less than that one. Continue?", err=True):
+        raise Refused(
+            "the recovery was not continued",
+            next_step="bring back what the plan lacks, and repeat the command",
+            reason="NOT_DONE",
         )
 
 

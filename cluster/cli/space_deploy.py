@@ -2,14 +2,24 @@
 
 from __future__ import annotations
 
-import sys
 import time
 from pathlib import Path
 from typing import Annotated, Any, Final
 
 import typer
 
-from cluster.cli.output import CommandFailed, Exit, WrongUsage, changing, if_json, print_json, say, styled, wants_json
+from cluster.cli.output import (
+    CommandFailed,
+    Exit,
+    WrongUsage,
+    changing,
+    if_json,
+    in_terminal,
+    print_json,
+    say,
+    styled,
+    wants_json,
+)
 from cluster.cli.reach import Cluster
 from cluster.cli.space import SpaceName, checked_space
 from cluster.cli.space_check import check_code, say_doubts
@@ -24,11 +34,6 @@ CALL_TIMEOUT_MS: Final = 30_000
 """A node answers earlier, also if it still compiles."""
 COMPILING_S_MAX: Final = 600
 """A node gives up after 120 seconds of computing, which take longer on a busy machine."""
-
-
-def in_terminal() -> bool:
-    """Whether somebody can answer a question."""
-    return sys.stdin.isatty()
 
 
 def read_bundle(path: Path) -> Bundle:

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from cluster.cli import shards_recover
 from cluster.cli.archive_place import ArchivePlace
 from cluster.cli.local import LocalCluster
 from cluster.cli.output import Exit, WrongUsage
@@ -36,6 +37,21 @@ async def test_a_local_cluster_forgets_the_nodes_that_a_recovery_removed(
     assert [each.node_id for each in LocalCluster.open(folder).nodes] == ["n1"]
     status = await asyncio.to_thread(called, "status", "--json", "--data", str(folder), cwd=tmp_path)
     assert (status.code, status.json["findings"]) == (Exit.DONE, [])
+
+
+@pytest.mark.parametrize(("barred", "refused"), [(["n2"], True), ([], False)])
+async def test_only_a_repeated_recovery_asks_in_a_terminal(
+    node: ScriptedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, barred: list[str], refused: bool
+) -> None:
+    carried_out = []
+    monkeypatch.setattr(shards_recover, "in_terminal", lambda: True)
+    monkeypatch.setattr(shards_recover, "_carry_out", lambda work, plan, reason: carried_out.append(plan) or plan)
+    replica = {"shard_id": 1, "voters": ["n1", "n2"], "last_index": 3}
+    node.answers["GetStatus"] = [{"node_id": "n1"}]
+    node.answers["SurveyReplicas"] = [{"node_id": "n1", "known": ["n1", "n2"], "barred": barred, "replicas": [replica]}]
+    done = await asyncio.to_thread(called, *RECOVER[:-1], "--address", node.address, cwd=tmp_path, stdin="n\n")
+    assert (done.code, len(carried_out)) == ((Exit.REFUSED, 0) if refused else (Exit.DONE, 1)), done.err
+    assert "keeps entries to" in done.out
 
 
 def test_an_archive_of_other_clusters_is_no_help(tmp_path: Path) -> None:
