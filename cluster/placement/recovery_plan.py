@@ -92,6 +92,11 @@ class ShardRecovery:
         return line, min([index, *[each.index for each in splits if each.at <= self.start]])
 
     @property
+    def keeps_unconfirmed(self) -> bool:
+        """Whether it keeps entries that are not known to be committed. A leader of a later term may have replaced them."""
+        return self.archived is None and self.commit_index < self.kept[1]
+
+    @property
     def _log_end(self) -> tuple[int, LogIndex]:
         if self.halted_at:
             return self.from_line, LogIndex(self.halted_at - 1)

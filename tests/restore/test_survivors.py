@@ -147,6 +147,12 @@ def test_the_plan_says_that_a_base_replaces_a_survivor_whose_last_entry_the_arch
     assert ("the command history on n3 is deleted" in order.caution) == is_replaced
 
 
+def test_the_plan_says_that_the_last_entries_of_a_survivor_may_be_uncommitted() -> None:
+    assert planned_from(Bucket(), 9, commit_index=7).keeps_unconfirmed
+    assert not planned_from(Bucket(), 9, commit_index=9).keeps_unconfirmed
+    assert not planned_from(idle(), 7, commit_index=5).keeps_unconfirmed, "the archive confirms them"
+
+
 def test_a_gap_between_the_survivor_and_the_archive_is_named() -> None:
     bucket = Bucket()
     bucket.log(21, 30)

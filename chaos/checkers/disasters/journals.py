@@ -16,7 +16,7 @@ import msgspec
 from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters.traffic import CLIENT, SPACE, number_of
-from cluster.ids import NodeId, Principal, ShardId
+from cluster.ids import LogIndex, NodeId, Principal, ShardId
 from cluster.session.operations import Reply
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import Command
@@ -34,21 +34,26 @@ _VIEWER = Principal.parse(CLIENT)
 
 @dataclass(frozen=True, slots=True)
 class Acknowledged:
-    """A command whose client got the line that it wrote. logged: where it is in the log."""
+    """A command whose client got the line that it wrote. logged: where it is in the log. term: of its entry."""
 
     line: str
     epoch: int
     logged: LogPlace
+    term: int
     at_ms: float
 
 
 @dataclass(frozen=True, slots=True)
 class Consent:
-    """The operator has agreed to lose the entries of a range after `kept`. They are those that existed at `at_ms`."""
+    """The operator has agreed to lose the entries of a range after `kept`. They are those that existed at `at_ms`.
+
+    term: only entries of later terms are meant.
+    """
 
     interval: Interval
     kept: LogPlace
     at_ms: float
+    term: int
 
 
 class Journals(Checker):
@@ -62,7 +67,8 @@ class Journals(Checker):
         self._checked: set[tuple[str, int, int, bytes]] = set()
         self._predecessors: dict[str, str] = {}
         self._meanings: dict[tuple[str, int, int], str] = {}
-        self._indexes: dict[int, int] = {}
+        self._entries: dict[int, tuple[int, int]] = {}
+        """The index and the term of the entry in which each command last ran, by its number."""
         self._began_ms: dict[int, float] = {}
         """When each command first ran, by its number."""
         self._acknowledged: dict[str, list[Acknowledged]] = {}
@@ -77,7 +83,7 @@ class Journals(Checker):
 
     def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: Command) -> None:
         if number := number_of(command):
-            self._indexes[number] = index
+            self._entries[number] = index, node.pump.replicas[ShardId(shard)].raft.term_of(LogIndex(index))
             self._began_ms.setdefault(number, self.world.now_ms)
 
     def applied(self, node: SimulatedNode) -> None:
@@ -113,17 +119,18 @@ class Journals(Checker):
 
     def acknowledged(self, key: str, number: int, reply: Reply) -> None:
         """A client has got the answer to a command."""
-        logged = reply.epoch // EPOCHS_SKIPPED, self._indexes[number]
-        command = Acknowledged(msgspec.json.decode(reply.payload), reply.epoch, logged, self.world.now_ms)
+        index, term = self._entries[number]
+        logged = reply.epoch // EPOCHS_SKIPPED, index
+        command = Acknowledged(msgspec.json.decode(reply.payload), reply.epoch, logged, term, self.world.now_ms)
         self._acknowledged.setdefault(key, []).append(command)
 
     def aborted(self, number: int) -> None:
         """A client was told that a command was aborted."""
         self._aborted.add(f"halt {number}")
 
-    def agreed(self, interval: Interval, kept: LogPlace) -> None:
-        """The operator was told that a range loses its entries after `kept`, and has agreed."""
-        self._consents.append(Consent(interval, kept, self.world.now_ms))
+    def agreed(self, interval: Interval, kept: LogPlace, term: int = 0) -> None:
+        """The operator was told that a range loses its entries after `kept` with later terms than `term`, and has agreed."""
+        self._consents.append(Consent(interval, kept, self.world.now_ms, term))
 
     def excuse_payments(self) -> None:
         """The operator was told that shards may not agree on the messages that documents have exchanged until now."""
@@ -149,7 +156,7 @@ class Journals(Checker):
     def _covers(self, consent: Consent, key: str, command: Acknowledged) -> bool:
         start, end = consent.interval
         existed = self._began_ms[int(command.line.split()[1])] <= consent.at_ms
-        return start <= key_hash(SPACE, key) < end and command.logged > consent.kept and existed
+        return start <= key_hash(SPACE, key) < end and command.logged > consent.kept and command.term > consent.term and existed
 
     def unsettled(self) -> Violation | None:
         """A payment that did not arrive exactly once, by the last read of each journal. It may be in flight still."""

@@ -157,6 +157,8 @@ class DisasterOperator:
         self._types(f"moot shards recover --lost {names}: " + "; ".join(map(_described, plan.shards)))
         for each in plan.shards:
             world.journals.agreed((each.start, each.end), each.kept)
+            if each.keeps_unconfirmed:
+                world.journals.agreed((each.start, each.end), (each.from_line, each.commit_index), each.last_term)
         world.journals.excuse_payments()
         try:
             await work.carry_out(plan, REASON, self._step_done)
