@@ -19,17 +19,17 @@ _BODY = struct.Struct(">QQ")
 
 
 class RefusedHeal(NamedTuple):
-    """index: the entry with the heal. epoch: the one that the majority has entered there."""
+    """entry: the index of the heal in the log. epoch: the one that the majority has entered there."""
 
     document: DocumentId
-    index: LogIndex
+    entry: LogIndex
     epoch: int
 
 
 def note(batch: Batch, heal: RefusedHeal) -> None:
     """Store a refusal, in place of an earlier one of the same document."""
     key = keys.record(_PREFIX, heal.document)
-    batch.put(Family.META, key, keys.seal(Family.META, key, _BODY.pack(heal.index, heal.epoch)))
+    batch.put(Family.META, key, keys.seal(Family.META, key, _BODY.pack(heal.entry, heal.epoch)))
 
 
 def forget(batch: Batch, document: DocumentId) -> None:

@@ -134,7 +134,7 @@ class QuorumRecovery:
             and not _has_reached(replica, DocumentId(*each.name), each.epoch + 1)
         ]
         outvoted += [
-            DocumentEntry(str(each.document), each.index)
+            DocumentEntry(str(each.document), each.entry)
             for each in refused
             if replica.id != SYSTEM_SHARD
             and replica.cache.owns(*each.document)
