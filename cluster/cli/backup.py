@@ -163,7 +163,8 @@ def restore(
     cluster = place.chosen(cluster)
     with progress("reading", None) as advance:
         try:
-            plan = plan_restore(place.archive(cluster, advance), at_ms, latest=latest, before_gaps=before_gaps)
+            archive = place.archive(cluster, advance)
+            plan = plan_restore(archive, at_ms, latest=latest, before_gaps=before_gaps, read_files=dry_run)
         except InvalidRequest as error:
             raise WrongUsage(error.message, next_step="name a later moment with --at") from None
     row = _row(cluster, plan.catalog, plan) | {"directory": str(directory), "plan": shard_rows(plan), "dry_run": dry_run}

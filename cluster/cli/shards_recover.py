@@ -101,7 +101,7 @@ def recover(
     with progress("planning", None) as advance:
         open_archive = None if place is None else partial(_archive_of, place, advance)
         work = Recovery(addresses, gone, frozenset(map(ShardId, shard or ())), open_archive)
-        plan = run(work.plan(skip_unreadable=skip_unreadable))
+        plan = run(work.plan(skip_unreadable=skip_unreadable, read_files=dry_run))
     for _, problem in sorted(work.problems.items()):
         say(f"archive: {problem}", "yellow")
     say_unarchived(work.files_unarchived)

@@ -23,7 +23,7 @@ from cluster.placement.recovery import plan_recovery
 from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
 from cluster.placement.surveys import Survey
 from cluster.restore.catalog import Archive
-from cluster.restore.dependencies import find_lacks
+from cluster.restore.dependencies import find_lacks, listed_files
 from cluster.restore.past import Past
 from cluster.restore.recovery_checks import cautioned, check_code, endangered_documents, loads_of, refuse_unreadable
 from cluster.restore.survivors import ArchiveSource
@@ -79,10 +79,11 @@ class Recovery:
         self.problems: Mapping[str, str] = {}
         self.files_unarchived = 0
 
-    async def plan(self, *, skip_unreadable: bool = False) -> RecoveryPlan:
+    async def plan(self, *, skip_unreadable: bool = False, read_files: bool = True) -> RecoveryPlan:
         """Make the plan, and read everything that it needs from the archive. This changes nothing.
 
-        skip_unreadable: give up the entries and documents that unreadable objects may have.
+        skip_unreadable: give up the entries and documents that unreadable objects may have. read_files: whether large files
+        are read, or only listed.
         Raises what `plan_recovery` raises, ArchiveDamaged and Unavailable.
         """
         surveys = await self._survey()
@@ -94,12 +95,16 @@ class Recovery:
             starts = {each.shard: each.start for survey in surveys for each in survey.starts}
             self._source = ArchiveSource(self._open_archive(status.cluster_id), starts)
         plan = await self._settled_plan(surveys)
-        return plan if self._source is None else await self._checked(self._source, plan, skip_unreadable=skip_unreadable)
+        if self._source is None:
+            return plan
+        return await self._checked(self._source, plan, skip_unreadable=skip_unreadable, read_files=read_files)
 
-    async def _checked(self, source: ArchiveSource, plan: RecoveryPlan, *, skip_unreadable: bool) -> RecoveryPlan:
+    async def _checked(
+        self, source: ArchiveSource, plan: RecoveryPlan, *, skip_unreadable: bool, read_files: bool
+    ) -> RecoveryPlan:
         """The plan with cautions for what the archive lacks. Raises ArchiveDamaged if the plan would make that worse."""
         loads = loads_of(source, plan)
-        lacks = find_lacks(source.archive, loads, shelves=True)
+        lacks = find_lacks(source.archive, loads, shelves=True, files=None if read_files else listed_files(source.archive))
         self.problems = {**source.problems, **lacks.problems}
         self.files_unarchived = lacks.files_unarchived
         if lacks.code:

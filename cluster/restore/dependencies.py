@@ -83,7 +83,7 @@ def find_lacks(archive: Archive, loads: Sequence[Load], *, shelves: bool, files:
     """Read everything that these loads depend on.
 
     shelves: whether the loads go to the archive's own cluster, which replays SHELVE and needs no pack after an UNSHELVE.
-    files: the complete large files, if the caller has read them already.
+    files: the large files that count as complete; None to read those that the loads name.
     Raises ArchiveDamaged if a base or a log object cannot be read, and Unavailable.
     """
     problems: dict[str, str] = {}
@@ -123,6 +123,11 @@ def complete_files(archive: Archive, names: Iterable[str], wrong: Callable[[str,
             sizes[piece.hash] = piece.size
             here.setdefault(piece.hash, {})[piece.number] = piece.here
     return {hash: size for hash, size in sizes.items() if sum(here[hash].values()) == size}
+
+
+def listed_files(archive: Archive) -> set[str]:
+    """The hashes of the large files of which the archive lists a piece. Reading them all would prolong an outage."""
+    return {file.hash for name in archive.names(FILES) if (file := parse_file_name(name))}
 
 
 def note_missing_files(hashes: Sequence[str], problems: dict[str, str]) -> None:

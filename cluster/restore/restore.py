@@ -36,7 +36,7 @@ from cluster.restore.abandoned import carrying
 from cluster.restore.catalog import Archive, Catalog, read_catalog, sound
 from cluster.restore.consistency import LeftOut, end_at_cut, end_at_latest, newest_restored_ms
 from cluster.restore.decisions import REPLICA, SystemDocument, replay_decisions, restored_decisions
-from cluster.restore.dependencies import Lacks, Load, find_lacks
+from cluster.restore.dependencies import Lacks, Load, find_lacks, listed_files
 from cluster.restore.erased import Erased, erased_later
 from cluster.restore.gaps import end_ranges_before_gaps, end_system_before_gap
 from cluster.restore.layout import arrange
@@ -113,14 +113,17 @@ class Plan:
         return shard.start <= key_hash(document.space, document.key) < shard.end and document not in self.erased
 
 
-def plan_restore(archive: Archive, at_ms: float = math.inf, *, latest: bool = False, before_gaps: bool = False) -> Plan:
+def plan_restore(
+    archive: Archive, at_ms: float = math.inf, *, latest: bool = False, before_gaps: bool = False, read_files: bool = True
+) -> Plan:
     """The checked plan to restore the newest moment, or the one at `at_ms`, Unix milliseconds. latest: each shard ends with
-    all that it has until then, not at a consistent cut. before_gaps: see `cluster.restore.gaps`.
+    all that it has until then, not at a consistent cut. before_gaps: see `cluster.restore.gaps`. read_files: whether large
+    files are read, or only listed.
 
     Raises InvalidRequest if the archive does not reach back so far, and ArchiveDamaged if something else is missing.
     """
     plan = draft_restore(archive, at_ms, latest=latest, before_gaps=before_gaps)
-    check_plan(archive, plan)
+    check_plan(archive, plan, None if read_files else listed_files(archive))
     return plan
 
 

@@ -144,3 +144,14 @@ def test_plans_report_a_damaged_large_file(base_every_ms: float) -> None:
     in_log = base_every_ms == DAY_MS
     assert (set(catalog.problems), catalog.files_unarchived) == (({name}, 1) if in_log else ({name, FILES}, 0))
     assert (set(work.problems), work.files_unarchived) == ({name}, 1)
+
+
+def test_a_plan_that_only_lists_large_files_notices_a_missing_one_but_reads_none() -> None:
+    world, store, _ = films.archived()
+    films.hung(world.client())
+    store.run(1_500)
+    (name,) = damage(store, FILES)
+    catalog = plan_restore(Archive(store, films.CLUSTER.hex()), read_files=False).catalog
+    assert (catalog.problems, catalog.files_unarchived) == ({}, 0)
+    del store.objects[name]
+    assert set(plan_restore(Archive(store, films.CLUSTER.hex()), read_files=False).catalog.problems) == {FILES}
