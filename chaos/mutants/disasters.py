@@ -29,6 +29,8 @@ from cluster.pump.archiving.ownership import Ownership
 from cluster.pump.deploy import decisions
 from cluster.pump.replicas import aborts, halts
 from cluster.pump.replicas.failures import ReplicaFailures
+from cluster.pump.replicas.lost_logs import LostLogs
+from cluster.pump.replicas.survivors import Survivors
 from cluster.raft.lineage import Lineage
 from cluster.restore import consistency, past
 from cluster.restore.cut import Cut
@@ -176,11 +178,29 @@ def lost_code_not_fetched(patch: Patch) -> None:
 
 @mutant("a recovery ignores survivors that cannot serve, however much they have", _in("unwell-survivor"), checker="losses")
 def unwell_survivor_ignored(patch: Patch) -> None:
-    def collect(sources: Sources, surveys: Any, *more: Any) -> None:
-        well = [dataclasses.replace(each, replicas=[one for one in each.replicas if not one.unwell]) for each in surveys]
-        before(sources, well, *more)
+    before = patch.set(Survivors, "surveyed", lambda survivors: tuple([each for each in before(survivors) if not each.unwell]))
+    _trust_the_plan(patch)
 
-    before = patch.set(Sources, "__init__", collect)
+
+def _trust_the_plan(patch: Patch) -> None:
+    """Otherwise the nodes refuse a plan that erases more than it says, and nothing is lost."""
+    patch.set(Survivors, "check_covered", lambda survivors, continuations: None)
+
+
+@mutant("a recovery overlooks a replica that has lost its log", _in("survivor-without-log"), checker="losses")
+def lost_log_overlooked(patch: Patch) -> None:
+    patch.set(LostLogs, "salvage", lambda lost_logs, shard: None)
+
+
+@mutant("a recovered replica is given up for one damaged entry", _in("damage-found-by-recovery"), checker="losses")
+def only_voter_given_up(patch: Patch) -> None:
+    patch.set(LostLogs, "salvage", lambda lost_logs, shard: None)
+
+
+@mutant("a halted survivor counts only up to its halt", _in("halted-before-split"), checker="losses")
+def entries_after_halt_ignored(patch: Patch) -> None:
+    patch.set(ShardRecovery, "reach", ShardRecovery.recency)
+    _trust_the_plan(patch)
 
 
 @mutant("a recovery silently stops at a damaged object of the archive", _in("damaged-log-object"), checker="losses")

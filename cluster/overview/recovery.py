@@ -17,7 +17,7 @@ from cluster.errors import ClusterError, StaleConfiguration
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.overview.calls import Place, ask_all, ask_one
 from cluster.overview.gateways import gateways
-from cluster.overview.recovery_messages import fields_of, loading_calls, record_fields, survey_of
+from cluster.overview.recovery_messages import continuation_fields, fields_of, loading_calls, record_fields, survey_of
 from cluster.overview.words import numbers
 from cluster.placement.recovery import plan_recovery
 from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
@@ -164,10 +164,12 @@ class Recovery:
         done = {each.shard: each for each in agreed.shards}
         while idle < IDLE_ROUNDS_MAX:
             self._begun |= {each.shard for each in plan.shards}
-            await self._bar(agreed.lost)
             try:
+                await self._bar(agreed.lost, plan)
                 recovered = await self._run_round(replace(plan, dead=agreed.dead), reason)
             except StaleConfiguration:  # a log has grown since the plan was made, or a node is not ready
+                if idle == IDLE_ROUNDS_MAX - 1:
+                    raise
                 recovered = ()
                 await asyncio.sleep(PAUSE_S)
             done = {each.shard: each for each in recovered} | done
@@ -179,11 +181,15 @@ class Recovery:
         lacking = numbers([each.shard for each in plan.shards])
         raise RecoveryInterrupted(f"shards still lack their majority: {lacking}", "the others go on", "NOT_DONE")
 
-    async def _bar(self, lost: Sequence[NodeId]) -> None:
-        """Nodes that join during the recovery must bar the lost ones too, or they would count as unsurveyed."""
+    async def _bar(self, lost: Sequence[NodeId], plan: RecoveryPlan) -> None:
+        """Have every node check the plan against its disk, and bar the lost nodes. Nodes that join during the recovery must bar
+        them too, or they would count as unsurveyed.
+        """
+        continuations = [continuation_fields(each) for each in plan.shards]
         for name, address in self._survivors.items():
+            await ask_one(address, "BarNodes", timeout_s=STEP_TIMEOUT_S, lost=lost, continuations=continuations)
             if name not in self._barring:
-                await self._step(address, "BarNodes", f"{name} takes nothing from them any more", lost=lost)
+                self._on_step(f"{name} takes nothing from them any more")
                 self._barring.add(name)
 
     async def _run_round(self, plan: RecoveryPlan, reason: str) -> Sequence[ShardRecovery]:

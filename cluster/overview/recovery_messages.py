@@ -62,6 +62,10 @@ def _replica(each: Any) -> SurvivingReplica:
         tuple([LoggedSplit(split.at, LogIndex(split.index)) for split in each.splits]),
         LogIndex(each.applied_index),
         tuple([DocumentEntry(entry.document, LogIndex(entry.index)) for entry in each.outvoted]),
+        LogIndex(each.saved_index),
+        each.detached,
+        each.needs_restart,
+        LogIndex(each.damaged_through),
     )
 
 
@@ -78,6 +82,20 @@ def fields_of(each: ShardRecovery) -> Fields:
         "line": each.line,
         "vacated": each.vacated,
         "cessions": [asdict(cession) for cession in each.cessions],
+    }
+
+
+def continuation_fields(order: ShardRecovery) -> Fields:
+    """The message Continuation."""
+    return {
+        "shard_id": order.shard,
+        "hash_begin": order.start,
+        "hash_end": order.end,
+        "log_begin": order.log_start,
+        "line": order.extent.line,
+        "last_term": order.extent.term,
+        "last_index": order.extent.index,
+        "forfeited": order.forfeited,
     }
 
 
@@ -126,7 +144,8 @@ def _needs_staging(order: ShardRecovery) -> bool:
 
 
 def _installing(order: ShardRecovery) -> Fields:
-    return {"recovery": fields_of(order), "hash_begin": order.start, "hash_end": order.end}
+    hashes = {"hash_begin": order.start, "hash_end": order.end}
+    return {"recovery": fields_of(order), "continuation": continuation_fields(order), **hashes}
 
 
 def _base(past: Past) -> Fields:

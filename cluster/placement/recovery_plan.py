@@ -8,7 +8,7 @@ from enum import StrEnum
 
 from cluster.errors import NothingSurvives, StaleConfiguration
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, Term
-from cluster.placement.surveys import NOWHERE, ArchivedHistory, LoggedSplit, Recency, ShardStart
+from cluster.placement.surveys import NOWHERE, ArchivedHistory, Extent, LoggedSplit, Recency, ShardStart
 from cluster.raft.configuration import MEMBERS_MAX
 from cluster.shardmap.map import MapState, Placement
 
@@ -39,6 +39,18 @@ class Cession:
 
 
 @dataclass(frozen=True, slots=True)
+class Continuation:
+    """What takes the place of a range's replicas. Each node checks it against its own disk. See `ShardRecovery`."""
+
+    shard: ShardId
+    start: int
+    end: int
+    log_start: int
+    extent: Extent
+    forfeited: tuple[NodeId, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class ShardRecovery:
     """How one shard continues.
 
@@ -54,6 +66,7 @@ class ShardRecovery:
     archived: what the archive contributes; None if nothing. halted_at: see SurvivingReplica.
     log_start: the first hash of the shard whose log is kept. It is below `start` if that is an ancestor.
     splits: those that the source has yet to apply. has_replica: whether any survivor has documents of this range.
+    saved: see SurvivingReplica. forfeited: those of `rebuilt` that have more than the source. The caution names them.
     """
 
     shard: ShardId
@@ -79,6 +92,8 @@ class ShardRecovery:
     log_start: int = 0
     splits: tuple[LoggedSplit, ...] = ()
     has_replica: bool = False
+    saved: LogIndex = NOWHERE
+    forfeited: tuple[NodeId, ...] = ()
 
     @property
     def kept(self) -> tuple[int, LogIndex]:
@@ -106,6 +121,18 @@ class ShardRecovery:
     def recency(self) -> Recency:
         line, index = self._log_end
         return line, self.log_start, index
+
+    @property
+    def extent(self) -> Extent:
+        """All that the source has. Unlike `kept`, this includes the entries after a halt."""
+        own = Extent(self.from_line, self.last_term, self.last_index)
+        log = own if self.archived is None else self.archived.extent
+        return replace(log, index=max(log.index, self.saved))
+
+    @property
+    def reach(self) -> Recency:
+        """Like `recency`, for the whole `extent`."""
+        return self.extent.line, self.log_start, self.extent.index
 
     @property
     def needs_loading(self) -> bool:

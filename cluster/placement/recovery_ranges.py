@@ -86,7 +86,7 @@ def _endangered_copies(
             if order is not None and order.origin is Origin.PARENT and order.log_start == start:
                 continue  # the source is the best replica of the same shard
             is_deleted = own is not None and (own.origin is Origin.ARCHIVE or node in own.rebuilt)
-            is_newer = chosen is None or (replica.line, start, replica.last_index) > chosen
+            is_newer = chosen is None or (replica.line, start, replica.extent.index) > chosen
             if is_newer and (is_deleted or (order is not None and order.origin is Origin.NOTHING)):
                 yield child, node, shard
 
@@ -191,7 +191,7 @@ class _Walk:
             return limit
         found = sources.best(shard, at, loads=shard not in self._kept)
         parent = self._planned[self._reaching[-1][0]] if self._reaching else None
-        if parent is not None and (found is None or (found.origin is Origin.ARCHIVE and found.recency <= parent.recency)):
+        if parent is not None and (found is None or (found.origin is Origin.ARCHIVE and found.reach <= parent.reach)):
             found = replace(
                 parent, shard=shard, origin=Origin.PARENT, start=at, end=self._reaching[-1][1], cessions=(), rebuilt=()
             )

@@ -11,7 +11,15 @@ from typing import Generic, TypeVar
 from cluster.errors import LossIncomplete, NothingSurvives
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.placement.recovery_plan import Origin, ShardRecovery
-from cluster.placement.surveys import ArchivedHistory, Ceilings, DocumentEntry, Survey, SurvivingReplica, UnsafeIsolation
+from cluster.placement.surveys import (
+    ArchivedHistory,
+    Ceilings,
+    DocumentEntry,
+    Newness,
+    Survey,
+    SurvivingReplica,
+    UnsafeIsolation,
+)
 from cluster.raft.lineage import next_line
 
 IDS_SKIPPED = 1_000_000
@@ -63,7 +71,6 @@ class Sources:
         self._lost = lost
         self._there = frozenset(survey.node for survey in survivors)
         self._replicas: dict[ShardId, dict[NodeId, SurvivingReplica]] = {}
-        ranges = []
         self._loaded = Counter(dict.fromkeys(sorted(self._there), 0))
         by_age = sorted(survivors, key=lambda survey: survey.map_version)
         self.holders = by_age[-1].holders
@@ -72,7 +79,14 @@ class Sources:
         for survey in sorted(survivors, key=lambda survey: survey.node):
             for replica in survey.replicas:
                 self._replicas.setdefault(replica.shard, {})[survey.node] = replica
-                ranges.append((self.starts.get(replica.shard, 0), replica.end, (survey.node, replica.shard)))
+        for shard, replicas in self._replicas.items():
+            if _is_majority(_attached(replicas), replicas):  # its leader replaces or fills the detached replicas
+                self._replicas[shard] = _attached(replicas)
+        ranges = [
+            (self.starts.get(shard, 0), replica.end, (node, shard))
+            for shard, replicas in self._replicas.items()
+            for node, replica in replicas.items()
+        ]
         self.replicas_at = _ByHash(ranges)
         self.archived_at = _ByHash([(each.start, each.end, each) for each in archived if each.complete])
         self.ceilings = _highest([survey.ceilings for survey in survivors])
@@ -100,13 +114,11 @@ class Sources:
     def has_quorum(self, shard: ShardId) -> bool:
         """Whether the surviving replicas are a majority. Raises LossIncomplete if that needs one that has stopped voting."""
         replicas = self.replicas(shard)
-        if not replicas:
+        voting = _attached(replicas)
+        if not _is_majority(voting, replicas):
             return False
-        newest = max(replicas.values(), key=lambda replica: replica.newness)
-        if not has_quorum(frozenset(replicas), newest.voters, newest.outgoing):
-            return False
-        silent = [node for node, replica in replicas.items() if replica.silent]
-        if not has_quorum(frozenset(replicas).difference(silent), newest.voters, newest.outgoing):
+        silent = [node for node, replica in voting.items() if replica.silent]
+        if not _is_majority(voting.keys() - silent, replicas):
             why = f"its replica on {silent[0]} has stopped voting ({replicas[silent[0]].unwell})"
             raise LossIncomplete(f"shard {shard} has no majority because {why}: restart {silent[0]}", missing="", shard=shard)
         return True
@@ -125,7 +137,7 @@ class Sources:
         return f"stop {','.join(sorted(nodes))} and run: moot shards recover --lost {','.join(sorted({*self._lost, *nodes}))}"
 
     def _voters(self, shard: ShardId) -> tuple[NodeId, ...]:
-        newest = max(self.replicas(shard).values(), key=lambda replica: replica.newness, default=None)
+        newest = _newest_configured(self.replicas(shard))
         return self.holders.get(shard, ()) if newest is None else tuple(sorted({*newest.voters, *newest.outgoing}))
 
     def _unnamed(self, shard: ShardId) -> list[NodeId]:
@@ -136,7 +148,7 @@ class Sources:
         """The newest history of a shard without a quorum; None if it has none. Its `end` is as far as that history reaches.
 
         loads: whether the archive may replace the survivor. Raises LossIncomplete if a silent voter was not named as lost, and
-        NothingSurvives if the only survivors are damaged.
+        NothingSurvives if the only survivors are damaged, or if one that has more than the source needs a restart.
         """
         if missing := self._unnamed(shard):
             names, them = ", ".join(missing), "it" if len(missing) == 1 else "them"
@@ -146,33 +158,53 @@ class Sources:
         source = _best_survivor(replicas)
         survivor = None if source is None else replicas[source]
         newer = [each for each in self._histories(shard, start) if survivor is None or each.exceeds(survivor)]
+        may_load = loads and self.ceilings is not None
         usable = [
             each
             for each in newer
-            if (survivor is not None and each.continues(survivor)) or (each.complete and loads and self.ceilings is not None)
+            if (survivor is not None and each.continues(survivor))
+            or (each.complete and may_load and (survivor is None or not survivor.has_more_than(each.extent)))
         ]
         history = max(usable, key=lambda each: (each.shard == shard, each.newness), default=None)
         if source is not None and (history is None or history.continues(replicas[source])):
             found = replace(self._from_survivor(shard, source), start=start, log_start=start, archived=history)
-            if history is None and newer and not found.caution:
+            if history is None and newer:
                 last = max(newer, key=lambda each: each.newness).last_index
                 sure = f"{source} is only sure of those up to {found.commit_index}"
-                found = replace(found, caution=f"the archive has entries up to {last}, but they cannot be used: {sure}")
-            return self._with_majority_state(found, loads=loads)
+                found = found.warned(f"the archive has entries up to {last}, but they cannot be used: {sure}")
+            return self._accounted_for(self._with_majority_state(found, loads=loads))
         if history is not None:
-            for node, replica in replicas.items():
-                if replica.newness > history.newness:
-                    raise NothingSurvives(
-                        f"{node} has more of shard {shard} than the archive, but cannot serve ({replica.unwell}): restart it; "
-                        f"to give up that copy, {self.stopping([node])}",
-                        shards=shard,
-                    )
-            return self._replacing(replace(self.empty(shard, start), caution=self._caution(shard, history, newer)), history)
+            order = replace(self.empty(shard, start), caution=self._caution(shard, history, newer))
+            return self._accounted_for(self._replacing(order, history))
         if replicas:
             what = "; ".join(f"{node}: {replica.unwell}" for node, replica in replicas.items())
             remedy = f"restart them; to give up their copies, {self.stopping(replicas)}"
             raise NothingSurvives(f"no survivor of shard {shard} could serve ({what}): {remedy}", shards=shard)
         return None
+
+    def _accounted_for(self, order: ShardRecovery) -> ShardRecovery:
+        """The order with a caution for each replica that has more than the source, and is erased.
+
+        Raises NothingSurvives instead if a restart may make that replica the source, or if the archive would replace it.
+        """
+        for node, replica in self.replicas(order.shard).items():
+            if replica.line == order.extent.line and replica.damaged_through > order.kept[1]:
+                entries = f"{replica.last_index + 1} to {replica.damaged_through}"
+                order = order.warned(f"the log on {node} is damaged: its entries {entries} are deleted")
+            if not replica.has_more_than(order.extent):
+                continue
+            why = f"cannot serve ({replica.unwell})" if replica.unwell else "its log lacks some of them"
+            if replica.needs_restart or order.origin is Origin.ARCHIVE:
+                source = "the archive" if order.origin is Origin.ARCHIVE else order.source
+                remedy = ": restart it; to" if replica.unwell else ". To"
+                raise NothingSurvives(
+                    f"{node} has more of shard {order.shard} than {source}, but {why}{remedy} give up that copy, "
+                    f"{self.stopping([node])}",
+                    shards=order.shard,
+                )
+            order = order.warned(f"{node} has entries up to {replica.extent.index}, but {why}: its copy is deleted")
+            order = replace(order, forfeited=(*order.forfeited, node))
+        return order
 
     def _with_majority_state(self, found: ShardRecovery, *, loads: bool) -> ShardRecovery:
         """Replace a survivor that may have an outvoted state, or have run an isolated command, by a history without that
@@ -180,13 +212,14 @@ class Sources:
         """
         survivor = self.replicas(found.shard)[found.source]
         own = [each for each in self.archived.get(found.shard, ()) if (each.start, each.line) == (found.start, survivor.line)]
-        unapplied = [heal for each in own for heal in each.heals if survivor.applied < heal.index <= found.kept[1]]
+        unapplied = [heal for each in own for heal in each.heals if survivor.applied < heal.index <= found.extent.index]
         overruled = [] if self._is_loaded(survivor) else list(self._overruled(found.source, found.start, survivor.end))
         doubts = {*survivor.outvoted, *unapplied, *[each.command for shard, each in overruled if shard == found.shard]}
         inherited = {each.command for shard, each in overruled if shard != found.shard}  # every complete history obeys these
         if not doubts and not inherited:
             return found
-        whole = [each for each in own if loads and each.complete and each.last_index >= found.kept[1]]
+        whole = [each for each in own if loads and each.complete and each.last_index >= found.extent.index]
+        whole = [each for each in whole if not survivor.has_more_than(each.extent)]
         history = max([each for each in whole if all(map(each.repairs, doubts))], key=lambda each: each.newness, default=None)
         if history is None:
             return _warned_of_outvoted(found, doubts | inherited)
@@ -249,16 +282,12 @@ class Sources:
         return replace(self._order(shard, source), origin=Origin.NOTHING, start=start)
 
     def _from_survivor(self, shard: ShardId, source: NodeId) -> ShardRecovery:
-        replicas = self.replicas(shard)
-        best, caution = replicas[source], ""
-        node, newest = max(replicas.items(), key=lambda each: each[1].newness)
+        best, caution = self.replicas(shard)[source], ""
         if best.halted_at:
             caution = (
                 f"{source} has halted at entry {best.halted_at}. Isolating that command loses it and all later commands of its "
                 "document, even if they were acknowledged"
             )
-        elif best.newness < newest.newness:
-            caution = f"{node} has entries up to {newest.last_index}, but cannot serve: {newest.unwell}"
         return replace(
             self._order(shard, source),
             last_term=best.last_term,
@@ -270,6 +299,7 @@ class Sources:
             end=best.end,
             halted_at=best.halted_at,
             splits=best.splits,
+            saved=best.saved,
             has_replica=self._survives(shard),
         )
 
@@ -277,6 +307,7 @@ class Sources:
         replicas, voters = self.replicas(shard), self._voters(shard)
         known = [(replica.highest, replica.term) for replica in replicas.values()]
         known.append((ReplicaId(0), Term(0)) if self.ceilings is None else (self.ceilings.replica, self.ceilings.term))
+        voting = _attached(replicas)
         own = replicas[source].voters + replicas[source].outgoing if source in replicas else ()
         return ShardRecovery(
             shard=shard,
@@ -290,8 +321,22 @@ class Sources:
             rebuilt=tuple([node for node in replicas if node != source]),
             line=self._line,
             # The source may have an older configuration, whose other voters have moved on.
-            vacated=tuple(sorted({node for node in own if node not in replicas or node not in voters} - self._lost - {source})),
+            vacated=tuple(sorted({node for node in own if node not in voting or node not in voters} - self._lost - {source})),
         )
+
+
+def _attached(replicas: Mapping[NodeId, SurvivingReplica]) -> dict[NodeId, SurvivingReplica]:
+    return {node: replica for node, replica in replicas.items() if not replica.detached}
+
+
+def _newest_configured(replicas: Mapping[NodeId, SurvivingReplica]) -> SurvivingReplica | None:
+    return max([each for each in replicas.values() if each.voters], key=lambda replica: replica.newness, default=None)
+
+
+def _is_majority(nodes: Iterable[NodeId], replicas: Mapping[NodeId, SurvivingReplica]) -> bool:
+    """Whether these nodes are a quorum by the newest configuration that the replicas have."""
+    newest = _newest_configured(replicas)
+    return newest is not None and has_quorum(frozenset(nodes), newest.voters, newest.outgoing)
 
 
 def _warned_of_outvoted(order: ShardRecovery, doubts: Iterable[DocumentEntry]) -> ShardRecovery:
@@ -302,12 +347,15 @@ def _warned_of_outvoted(order: ShardRecovery, doubts: Iterable[DocumentEntry]) -
 
 def _best_survivor(replicas: Mapping[NodeId, SurvivingReplica]) -> NodeId | None:
     """The node with the newest log among those that can serve. A halted replica counts up to its halt, and comes second."""
-    newest = max(replicas.values(), key=lambda replica: replica.newness, default=None)
+    newest = _newest_configured(replicas)
+    voters = () if newest is None else newest.voters
+
+    def merit(node: NodeId) -> tuple[Newness, LogIndex, bool, bool, NodeId]:
+        replica = replicas[node]
+        return replica.newness, replica.extent.index, not replica.detached, node in voters, node
 
     def rank(nodes: Iterable[NodeId]) -> NodeId | None:
-        return max(
-            nodes, key=lambda node: (replicas[node].newness, newest is not None and node in newest.voters, node), default=None
-        )
+        return max(nodes, key=merit, default=None)
 
     well = rank(node for node, replica in replicas.items() if not replica.unwell)
     halted = rank(node for node, replica in replicas.items() if replica.halted_at)

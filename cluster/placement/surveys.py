@@ -20,6 +20,18 @@ at a higher hash.
 
 
 @dataclass(frozen=True, slots=True)
+class Extent:
+    """How far a copy of a shard reaches: its line, the term of its last entry, and the newest entry in its log or its records.
+
+    Every decision to erase a copy compares extents. What a copy is sure to keep can be less, and only informs the operator.
+    """
+
+    line: int
+    term: Term
+    index: LogIndex
+
+
+@dataclass(frozen=True, slots=True)
 class LoggedSplit:
     """After entry `index`, a log has no commands for the hashes from `at` on."""
 
@@ -61,6 +73,10 @@ class SurvivingReplica:
     applied: the last entry that its state contains.
     outvoted: the documents in which it is not known to be repaired, each with the entry from which it differs. That
         includes those of which it has run a command that its log isolates.
+    saved: an entry that some record contains. If records are ahead of the log, it is the newest such entry.
+    detached: whether it is no part of any quorum, because it has lost its log or has no configuration yet.
+    needs_restart: whether it cannot serve for a reason that a restart of its node may remove.
+    damaged_through: the last stored entry, if those after `last_index` cannot be used because one is damaged; otherwise 0.
     """
 
     shard: ShardId
@@ -81,10 +97,23 @@ class SurvivingReplica:
     splits: tuple[LoggedSplit, ...] = ()
     applied: LogIndex = NOWHERE
     outvoted: tuple[DocumentEntry, ...] = ()
+    saved: LogIndex = NOWHERE
+    detached: bool = False
+    needs_restart: bool = False
+    damaged_through: LogIndex = NOWHERE
 
     @property
     def newness(self) -> Newness:
         return self.line, self.last_term, self.last_index
+
+    @property
+    def extent(self) -> Extent:
+        return Extent(self.line, self.last_term, max(self.last_index, self.saved))
+
+    def has_more_than(self, other: Extent) -> bool:
+        """Whether it may have a committed entry that another copy lacks: in its log, or only in its records."""
+        committed = max(self.commit_index, self.applied, self.saved)
+        return self.newness > (other.line, other.term, other.index) or (self.line, committed) > (other.line, other.index)
 
     def may_have_run(self, isolation: UnsafeIsolation) -> bool:
         """Whether it may have run a command that was isolated in its line. After a restart, records can be newer than
@@ -175,6 +204,10 @@ class ArchivedHistory:
     @property
     def recency(self) -> Recency:
         return self.line, self.start, self.last_index
+
+    @property
+    def extent(self) -> Extent:
+        return Extent(self.line, self.last_term, self.last_index)
 
     def exceeds(self, replica: SurvivingReplica) -> bool:
         """Whether it may have an entry that a replica lacks. The last term of an idle shard can be unknown."""

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -21,7 +22,6 @@ from cluster.pump.node_metadata import Held, HeldShards
 from cluster.pump.pump import Pump, PumpConfig
 from cluster.pump.snapshot.transfers import TransferConfig, Transfers
 from cluster.raft.config import RaftConfig
-from cluster.raft.messages import Configuration
 from cluster.router import Router
 from cluster.shard.apply.applier import HandlerFailure
 from cluster.shard.apply.runner import RunningMarker
@@ -36,6 +36,7 @@ from cluster.shard.model.files import Files
 from cluster.shard.reads.connections import GRACE_MS
 from cluster.shard.reads.viewers import USUAL_CROWDS, CrowdLimits
 from cluster.shard.replica import ShardReplica
+from cluster.shard.salvage import read_salvage
 from cluster.shard.system.program import SYSTEM_CODE, SystemInstance, SystemProgram
 from cluster.shardmap.map import MapState, ShardMap, bootstrap
 from cluster.storage import refused_heals
@@ -187,6 +188,7 @@ def open_pump(around: PumpSurroundings) -> Pump:
         cluster_ahead_ms=node_metadata.cluster_ahead(around.engine),
         divergence_reports=node_metadata.divergence_reports(around.engine),
         refused_heals=lambda: refused_heals.stored(around.engine),
+        read_salvage=partial(read_salvage, around.engine),
         now_ms=now_ms,
     )
     return system.pump
@@ -224,9 +226,8 @@ def _opened(
 
 
 def _lost(one: Held, error: OperatorError, engine: Engine) -> Held:
-    """Record a replica as lost: it may have acknowledged entries and granted votes that are gone, so it never runs again."""
-    nothing = Configuration(())
-    lost = msgspec.structs.replace(one, replica=ReplicaId(0), first=nothing, lost=one.replica, why=error.message)
+    """Record a replica as lost: it may have acknowledged entries and granted votes that are gone."""
+    lost = msgspec.structs.replace(one, replica=ReplicaId(0), lost=one.replica, why=error.message)
     batch = Batch()
     node_metadata.remember_held(batch, lost)
     engine.write(batch)

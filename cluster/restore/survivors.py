@@ -76,18 +76,18 @@ class ArchiveSource:
         """For each shard of a plan, an unreadable object that may keep it from later entries."""
         known = self._known.union(each.shard for each in self.histories)
         ends = {each.shard: (each.line, each.last_index) for each in sorted(self.histories, key=lambda each: each.recency)}
-        for order in [each for each in plan.shards if not each.halted_at] if self.problems else ():
+        for order in plan.shards if self.problems else ():
             hiding = list(hiding_objects(self._catalog, order, known))
-            if order.origin is not Origin.PARENT and order.kept < ends.get(order.shard, order.kept):
+            has = order.extent.line, order.extent.index
+            if order.origin is not Origin.PARENT and has < ends.get(order.shard, has):
                 later = f"has entries of shard {order.shard} up to {ends[order.shard][1]}"
             elif hiding:
                 later = f"may have later entries of shard {order.shard}"
             else:
                 continue
             name = min(hiding or self.problems)
-            yield Unreadable(
-                name, f"the archive {later}, and only those up to {order.kept[1]} can be used: {self.problems[name]}"
-            )
+            last = order.extent.index if order.halted_at else order.kept[1]
+            yield Unreadable(name, f"the archive {later}, and only those up to {last} can be used: {self.problems[name]}")
 
     def name_unplaced(self, plan: RecoveryPlan) -> RecoveryPlan:
         """The plan with a caution for each shard of which the archive has entries, but no sign of its range.

@@ -23,6 +23,7 @@ Read in this order:
     assembly             opens a replica from what is on disk
     members              where the replicas of the shard run
     removal              a replica learns that it was removed, or that its log is lost
+    salvage              what is still usable of a replica whose log is damaged
     leader_transfer      a leader that may not serve transfers leadership
     compaction           how much of the log is kept
     archived             how much of it is kept until an archive has it

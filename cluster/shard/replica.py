@@ -667,6 +667,12 @@ class ShardReplica:
         self.cache.save_all(turn.batch)
         self.stored.save_metadata(ShardMetadata(self.time_ms), turn)
 
+    def checkpoint(self, turn: Turn) -> None:
+        """Write all records, and note that the replica needs no applied entry when it is opened again."""
+        if not (self.health.damaged or self.health.failed):
+            self.save_all(turn)
+            self.cache.note_written(self.applied, turn.batch)
+
     def save_some(self, through: LogIndex, turn: Turn) -> bool:
         """Write some of the records that lack entries up to `through`. Returns whether that was the rest."""
         if self.health.damaged:

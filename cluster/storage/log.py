@@ -98,6 +98,22 @@ class ShardLog:
             pass
         return log
 
+    @classmethod
+    def open_damaged(cls, engine: Engine, shard: ShardId) -> tuple[ShardLog, bool]:
+        """Open a log without checking its entries, in order to remove the damaged ones. Also returns whether its hard state
+        could be read. Raises StorageDamaged if the snapshot position or the terms are unknown.
+        """
+        log, has_hard_state = cls(engine, shard), True
+        try:
+            log._hard_state = log._load(keys.SHARD_HARD_STATE, _decode_hard_state) or NO_HARD_STATE
+        except StorageDamaged:
+            has_hard_state = False
+        log._snapshot = log._load(keys.SHARD_SNAPSHOT, _decode_snapshot) or NO_SNAPSHOT
+        log._load_term_starts()
+        log._last_index = max([log._snapshot.index, last_stored_entry(engine, shard), *log._term_starts])
+        log._check_first_term()
+        return log, has_hard_state and log._hard_state.term >= log.term(log._last_index)
+
     @property
     def hard_state(self) -> HardState:
         return self._hard_state
@@ -170,6 +186,18 @@ class ShardLog:
         """Check every entry. Reads the whole log. Raises StorageDamaged."""
         for _ in self._entries(self.first_index, self._last_index):
             pass
+
+    def checked_entries(self) -> Iterator[tuple[LogIndex, bytes | None]]:
+        """The index and payload of every entry. The payload is None if the entry is missing or damaged."""
+        index = self.first_index
+        while index <= self._last_index:
+            try:
+                for _, _, payload in self._entries(index, self._last_index):
+                    yield index, payload
+                    index = LogIndex(index + 1)
+            except StorageDamaged:
+                yield index, None
+                index = LogIndex(index + 1)
 
     def _truncate(self, batch: Batch, index: LogIndex) -> None:
         assert index > self._snapshot.index, "what a snapshot stands for is never truncated"
@@ -269,12 +297,15 @@ class ShardLog:
         """Check that the terms in META fit the entries in LOG."""
         if self._term_starts and self._term_starts[-1] > self._last_index:
             raise self._damaged(f"log ends at {self._last_index}, but a term began at {self._term_starts[-1]}")
+        self._check_first_term()
+        if self._last_index > self._snapshot.index and self._hard_state.term < self._terms[-1]:
+            raise self._damaged(f"an entry of term {self._terms[-1]}, but the hard state knows only {self._hard_state.term}")
+
+    def _check_first_term(self) -> None:
         if self._last_index == self._snapshot.index:
             return
         if not self._term_starts or self._term_starts[0] > self.first_index or self._terms[0] < self._snapshot.term:
             raise self._damaged(f"the term of entry {self.first_index} is not known")
-        if self._hard_state.term < self._terms[-1]:
-            raise self._damaged(f"an entry of term {self._terms[-1]}, but the hard state knows only {self._hard_state.term}")
 
     def _entries(self, first: LogIndex, last: LogIndex) -> Iterator[tuple[LogIndex, Term, bytes]]:
         """Entries first..last, checked. Raises StorageDamaged at one that is missing, damaged or of another term."""
@@ -301,6 +332,12 @@ class ShardLog:
 
     def _damaged(self, what: str) -> StorageDamaged:
         return StorageDamaged(f"log of shard {self._shard}: {what}", shard=self._shard)
+
+
+def last_stored_entry(engine: Engine, shard: ShardId) -> LogIndex:
+    """The index of the last entry on disk, whatever state the log is in; 0 if there is none."""
+    start, end = keys.log_entry(shard, 0), keys.log_entry(shard, keys.INDEX_MAX)
+    return next((keys.log_entry_index(key) for key, _ in engine.scan(_LOG, start, end, limit=1, reverse=True)), LogIndex(0))
 
 
 def put_entries(shard: ShardId, run: Run, batch: Batch) -> None:

@@ -5321,6 +5321,10 @@ class SurvivingReplica(_message.Message):
     SPLITS_FIELD_NUMBER: _builtins.int
     APPLIED_INDEX_FIELD_NUMBER: _builtins.int
     OUTVOTED_FIELD_NUMBER: _builtins.int
+    SAVED_INDEX_FIELD_NUMBER: _builtins.int
+    DETACHED_FIELD_NUMBER: _builtins.int
+    NEEDS_RESTART_FIELD_NUMBER: _builtins.int
+    DAMAGED_THROUGH_FIELD_NUMBER: _builtins.int
     shard_id: _builtins.int
     """The shard."""
     term: _builtins.int
@@ -5349,6 +5353,14 @@ class SurvivingReplica(_message.Message):
     """Whether it is the only voter, and is about to lead."""
     applied_index: _builtins.int
     """The last entry that its state contains."""
+    saved_index: _builtins.int
+    """An entry that some record contains. If records are ahead of the log, it is the newest such entry."""
+    detached: _builtins.bool
+    """Whether it is no part of any quorum, because it has lost its log or has no configuration yet."""
+    needs_restart: _builtins.bool
+    """Whether it cannot serve for a reason that a restart of its node may remove."""
+    damaged_through: _builtins.int
+    """The last stored entry, if those after last_index cannot be used because the first is damaged; otherwise 0."""
     @_builtins.property
     def voters(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The nodes that vote by the newest configuration in its log."""
@@ -5386,10 +5398,14 @@ class SurvivingReplica(_message.Message):
         splits: _abc.Iterable[Global___LoggedSplit] | None = ...,
         applied_index: _builtins.int = ...,
         outvoted: _abc.Iterable[Global___DocumentEntry] | None = ...,
+        saved_index: _builtins.int = ...,
+        detached: _builtins.bool = ...,
+        needs_restart: _builtins.bool = ...,
+        damaged_through: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_index", b"applied_index", "commit_index", b"commit_index", "electing", b"electing", "end", b"end", "halted_at", b"halted_at", "highest_replica_id", b"highest_replica_id", "last_index", b"last_index", "last_term", b"last_term", "line", b"line", "outgoing", b"outgoing", "outvoted", b"outvoted", "recovered", b"recovered", "shard_id", b"shard_id", "silent", b"silent", "splits", b"splits", "term", b"term", "unwell", b"unwell", "voters", b"voters"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_index", b"applied_index", "commit_index", b"commit_index", "damaged_through", b"damaged_through", "detached", b"detached", "electing", b"electing", "end", b"end", "halted_at", b"halted_at", "highest_replica_id", b"highest_replica_id", "last_index", b"last_index", "last_term", b"last_term", "line", b"line", "needs_restart", b"needs_restart", "outgoing", b"outgoing", "outvoted", b"outvoted", "recovered", b"recovered", "saved_index", b"saved_index", "shard_id", b"shard_id", "silent", b"silent", "splits", b"splits", "term", b"term", "unwell", b"unwell", "voters", b"voters"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -5482,22 +5498,80 @@ class BarNodesRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     LOST_FIELD_NUMBER: _builtins.int
+    CONTINUATIONS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def lost(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The lost nodes."""
+
+    @_builtins.property
+    def continuations(self) -> _containers.RepeatedCompositeFieldContainer[Global___Continuation]:
+        """How the shards without a majority are to continue. The node refuses with STALE_CONFIGURATION if it has more."""
 
     def __init__(
         self,
         *,
         lost: _abc.Iterable[_builtins.str] | None = ...,
+        continuations: _abc.Iterable[Global___Continuation] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["lost", b"lost"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["continuations", b"continuations", "lost", b"lost"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___BarNodesRequest: _TypeAlias = BarNodesRequest  # noqa: Y015
+
+@_typing.final
+class Continuation(_message.Message):
+    """What takes the place of a shard's replicas in a recovery."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SHARD_ID_FIELD_NUMBER: _builtins.int
+    HASH_BEGIN_FIELD_NUMBER: _builtins.int
+    HASH_END_FIELD_NUMBER: _builtins.int
+    LOG_BEGIN_FIELD_NUMBER: _builtins.int
+    LINE_FIELD_NUMBER: _builtins.int
+    LAST_TERM_FIELD_NUMBER: _builtins.int
+    LAST_INDEX_FIELD_NUMBER: _builtins.int
+    FORFEITED_FIELD_NUMBER: _builtins.int
+    shard_id: _builtins.int
+    """The shard."""
+    hash_begin: _builtins.int
+    """Its first key hash."""
+    hash_end: _builtins.int
+    """The first key hash behind it."""
+    log_begin: _builtins.int
+    """The first key hash of the shard whose log is kept: this one, or an ancestor."""
+    line: _builtins.int
+    """The line of that log."""
+    last_term: _builtins.int
+    """The term of its last entry."""
+    last_index: _builtins.int
+    """The newest entry that the source has."""
+    @_builtins.property
+    def forfeited(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The nodes whose replicas have more, and which the operator has agreed to give up."""
+
+    def __init__(
+        self,
+        *,
+        shard_id: _builtins.int = ...,
+        hash_begin: _builtins.int = ...,
+        hash_end: _builtins.int = ...,
+        log_begin: _builtins.int = ...,
+        line: _builtins.int = ...,
+        last_term: _builtins.int = ...,
+        last_index: _builtins.int = ...,
+        forfeited: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["forfeited", b"forfeited", "hash_begin", b"hash_begin", "hash_end", b"hash_end", "last_index", b"last_index", "last_term", b"last_term", "line", b"line", "log_begin", b"log_begin", "shard_id", b"shard_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Continuation: _TypeAlias = Continuation  # noqa: Y015
 
 @_typing.final
 class BarNodesResponse(_message.Message):
@@ -5661,6 +5735,7 @@ class InstallArchivedRequest(_message.Message):
     FIRST_FIELD_NUMBER: _builtins.int
     RECORDS_FIELD_NUMBER: _builtins.int
     BASE_FIELD_NUMBER: _builtins.int
+    CONTINUATION_FIELD_NUMBER: _builtins.int
     hash_begin: _builtins.int
     """The first key hash of the shard."""
     hash_end: _builtins.int
@@ -5679,6 +5754,10 @@ class InstallArchivedRequest(_message.Message):
     def base(self) -> Global___ArchivedBase:
         """Set in the last call."""
 
+    @_builtins.property
+    def continuation(self) -> Global___Continuation:
+        """How far the base and the entries after it reach. The node refuses with STALE_CONFIGURATION if it has more."""
+
     def __init__(
         self,
         *,
@@ -5688,10 +5767,11 @@ class InstallArchivedRequest(_message.Message):
         first: _builtins.bool = ...,
         records: _abc.Iterable[Global___ArchivedRecord] | None = ...,
         base: Global___ArchivedBase | None = ...,
+        continuation: Global___Continuation | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["base", b"base", "recovery", b"recovery"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["base", b"base", "continuation", b"continuation", "recovery", b"recovery"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["base", b"base", "first", b"first", "hash_begin", b"hash_begin", "hash_end", b"hash_end", "records", b"records", "recovery", b"recovery"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["base", b"base", "continuation", b"continuation", "first", b"first", "hash_begin", b"hash_begin", "hash_end", b"hash_end", "records", b"records", "recovery", b"recovery"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

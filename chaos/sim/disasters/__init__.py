@@ -17,6 +17,7 @@ isolation_episodes.py  those in which a command is isolated although the leader 
 plan_episodes.py  those in which a plan lacks a fact: of a silent node, a pack, or a lost split
 range_episodes.py  those in which a recovery has two copies of a hash range
 split_episodes.py  those in which the archive lacks one side of a split
+survivor_episodes.py  those in which the only survivor has more than it can serve
 stage.py       the steps from which episodes are written
 traffic.py     clients, splits, moves and deployments
 operator.py    follows the recommendations of `moot status`

@@ -17,6 +17,7 @@ from chaos.sim.disasters import (
     plan_episodes,
     range_episodes,
     split_episodes,
+    survivor_episodes,
 )
 from chaos.sim.disasters.plan import BACKLOG_BYTES, BACKLOG_COMMANDS
 from chaos.sim.disasters.traffic import KEYS
@@ -283,6 +284,11 @@ async def unwell_voter_replaced(stage: Stage) -> None:
     stage.destroy(N2, N3)
     stage.break_code(FIRST, N1)
     await stage.try_recovery(N2, N3)
+
+
+_episode(archive=PROMPT)(survivor_episodes.survivor_without_log)
+_episode(archive=PROMPT)(survivor_episodes.damage_found_by_recovery)
+_episode(archive=PROMPT)(survivor_episodes.halted_before_split)
 
 
 @_episode(archive=PROMPT)

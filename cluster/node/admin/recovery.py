@@ -9,12 +9,12 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from cluster.errors import InvalidRequest, NodeAlive, StorageDamaged
+from cluster.errors import InvalidRequest, NodeAlive, StaleConfiguration, StorageDamaged
 from cluster.gossip.messages import State
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.node.admin.context import AdminContext, Row, make_durable, wait_until
-from cluster.placement.recovery_plan import Cession, RecoveryPlan, ShardRecovery
-from cluster.placement.surveys import ShardStart, SurvivingReplica
+from cluster.placement.recovery_plan import Cession, Continuation, RecoveryPlan, ShardRecovery
+from cluster.placement.surveys import Extent, ShardStart, SurvivingReplica
 from cluster.pump.replicas.archived_replicas import BasePoint
 from cluster.raft.lineage import Lineage
 from cluster.raft.messages import Run
@@ -25,7 +25,7 @@ from cluster.storage.bundles import BundleStore
 async def survey_replicas(context: AdminContext, request: Row) -> Row:
     """AdminService.SurveyReplicas: what this node holds of shards, and which of the lost nodes it hears."""
     lost = _lost_nodes(request)
-    await wait_until(lambda: not context.pump.recovery.reopens_shards)  # the planner would take those for lost
+    await wait_until(lambda: context.pump.recovery.is_settled)
     survey = context.pump.recovery.survey(lost)
     ceilings = survey.ceilings
     assert ceilings is not None, "this release reports them"
@@ -54,12 +54,16 @@ def _has_bundle(context: AdminContext, code_hash: bytes) -> bool:
 
 
 async def bar_nodes(context: AdminContext, request: Row) -> Row:
-    """AdminService.BarNodes: accept nothing from these nodes ever again. Durable before it is answered. Raises NodeAlive."""
+    """AdminService.BarNodes: accept nothing from these nodes ever again. Durable before it is answered.
+
+    Raises NodeAlive, and StaleConfiguration if the plan would erase more here than it says.
+    """
     pump = context.pump
     lost = _lost_nodes(request)
     if alive := _believed_alive(context, lost - pump.barred):
         raise NodeAlive(f"{min(alive)} is not lost: {pump.node} hears it", node=min(alive))
-    pump.recovery.bar(lost)
+    await wait_until(lambda: pump.recovery.is_settled)
+    pump.recovery.bar(lost, [_continuation_of(row) for row in request.get("continuations", ())])
     await make_durable(context)  # also if an earlier call has barred them: it may still be waiting
     return {}
 
@@ -88,9 +92,13 @@ async def install_archived(context: AdminContext, request: Row) -> Row:
     order = replace(_own_recovery(context, request), start=request["hash_begin"], end=request["hash_end"])
     if not (order.start < order.end <= HASH_SPACE if order.shard else order.start == order.end == 0):
         raise InvalidRequest(f"shard {order.shard} cannot own the hashes from {order.start} to {order.end}")
+    if request["continuation"] is None or request["continuation"]["shard_id"] != order.shard:
+        raise InvalidRequest(f"say how far the archive has shard {order.shard}")
+    continuation = _continuation_of(request["continuation"])
     if request["first"]:
+        await _revive(context, order.shard, order.vacated)  # its state stays until the base is complete
         try:
-            pump.archived_replicas.begin(order, context.monotonic_ms())
+            pump.archived_replicas.begin(order, continuation, context.monotonic_ms())
         finally:
             await make_durable(context)  # it may have erased an old replica
     records = [(row["name"], row["body"]) for row in request["records"]]
@@ -99,7 +107,7 @@ async def install_archived(context: AdminContext, request: Row) -> Row:
         lineage = Lineage(tuple(base["forks"]), tuple(base["lines"]))
         lineage.check()
         point = BasePoint(base["index"], base["term"], base["through"], base["time_ms"], lineage, base["staged"])
-        pump.archived_replicas.install(order, point, context.monotonic_ms())
+        pump.archived_replicas.install(order, continuation, point, context.monotonic_ms())
     await make_durable(context)
     await wait_until(lambda: order.shard in pump.replicas)
     return {}
@@ -115,9 +123,18 @@ async def append_archived(context: AdminContext, request: Row) -> Row:
     if request.get("staged"):
         context.pump.archived_replicas.stage(shard, run, line)
     else:
+        await _revive(context, shard, vacated)
         context.pump.archived_replicas.append(shard, recovered, run, context.monotonic_ms(), vacated, line)
         await make_durable(context)
     return {}
+
+
+async def _revive(context: AdminContext, shard: ShardId, vacated: tuple[NodeId, ...]) -> None:
+    """Open the replica of a shard if it has lost its log. Raises QuorumStands."""
+    recovery = context.pump.recovery
+    if recovery.revive(shard, vacated, context.monotonic_ms()):
+        await make_durable(context)
+        await wait_until(lambda: recovery.is_settled)
 
 
 def _own_recovery(context: AdminContext, request: Row) -> ShardRecovery:
@@ -136,11 +153,14 @@ async def recover_shard(context: AdminContext, request: Row) -> Row:
     Its log may have a split. That is carried out before the answer, so that the next survey finds the new shard.
     """
     pump, recovery = context.pump, _own_recovery(context, request)
+    await _revive(context, recovery.shard, recovery.vacated)
     pump.recovery.recover(recovery, context.monotonic_ms())
     context.loop.wake()
 
     def leads() -> bool:
         replica = pump.replicas.get(recovery.shard)
+        if recovery.shard in pump.lost and replica is None and pump.recovery.is_settled:
+            raise StaleConfiguration(f"{pump.lost[recovery.shard].why}: plan again")
         if replica is None or pump.recovery.opens_shards:
             return False
         if replica.health.halted:
@@ -206,7 +226,17 @@ def _replica_row(replica: SurvivingReplica) -> Row:
         "splits": [{"at": each.at, "index": each.index} for each in replica.splits],
         "applied_index": replica.applied,
         "outvoted": [{"document": each.document, "index": each.index} for each in replica.outvoted],
+        "saved_index": replica.saved,
+        "detached": replica.detached,
+        "needs_restart": replica.needs_restart,
+        "damaged_through": replica.damaged_through,
     }
+
+
+def _continuation_of(row: Row) -> Continuation:
+    extent = Extent(row["line"], Term(row["last_term"]), LogIndex(row["last_index"]))
+    hashes = row["hash_begin"], row["hash_end"], row["log_begin"]
+    return Continuation(ShardId(row["shard_id"]), *hashes, extent, tuple(row["forfeited"]))
 
 
 def _recovery_of(row: Row) -> ShardRecovery:

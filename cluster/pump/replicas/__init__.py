@@ -14,6 +14,7 @@
 | `old_logs.py` | has logs cut that rest |
 | `unquiesce.py` | wakes quiescent groups, some at a time |
 | `lost_logs.py` | takes down replicas that lost their logs, and has them replaced |
+| `survivors.py` | describes this node's replicas to a recovery, and refuses a plan that would erase more than it says |
 | `quorum_recovery.py` | makes one replica the only voter of a shard that lost its majority for good |
 | `archived_replicas.py` | before that, gives the replica what only the archive has |
 | `unsurveyed.py` | stops a node that a recovery did not know of, before its replicas are erased |

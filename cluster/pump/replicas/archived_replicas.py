@@ -17,11 +17,12 @@ from msgspec.structs import replace
 
 from cluster.errors import InvalidRequest, NoReplica, StaleConfiguration
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
-from cluster.placement.recovery_plan import ShardRecovery
+from cluster.placement.recovery_plan import Continuation, ShardRecovery
 from cluster.pump.context import PumpContext
 from cluster.pump.replicas.held import HeldReplicas
 from cluster.pump.replicas.lifecycle import ReplicaLifecycle
 from cluster.pump.replicas.quorum_recovery import NOBODY, QuorumRecovery
+from cluster.pump.replicas.survivors import Survivors
 from cluster.raft.configuration import encode, highest_of
 from cluster.raft.effects import Persist
 from cluster.raft.events import Receive
@@ -59,22 +60,31 @@ class _Staged:
 class ArchivedReplicas:
     """Every method raises QuorumStands, and changes nothing, if the shard has a majority without the barred nodes."""
 
-    def __init__(self, context: PumpContext, held: HeldReplicas, lifecycle: ReplicaLifecycle, recovery: QuorumRecovery) -> None:
+    def __init__(
+        self,
+        context: PumpContext,
+        held: HeldReplicas,
+        lifecycle: ReplicaLifecycle,
+        recovery: QuorumRecovery,
+        survivors: Survivors,
+    ) -> None:
         self._context = context
         self._held = held
         self._lifecycle = lifecycle
         self._recovery = recovery
+        self._survivors = survivors
         self._proven: dict[ShardId, tuple[ShardReplica, LogIndex]] = {}
         """Up to which entry the log of a replica is known to equal the archive's."""
         self._staged: dict[ShardId, _Staged] = {}
 
-    def begin(self, order: ShardRecovery, now_ms: float) -> None:
+    def begin(self, order: ShardRecovery, continuation: Continuation, now_ms: float) -> None:
         """Prepare for the records of a base, and create a replica if there is none. Raises StaleConfiguration if this node
-        cannot create it now.
+        cannot create it now, or has more than the base and the entries after it.
         """
         context = self._context
         if not context.barred:
             raise InvalidRequest("no node is barred here, so no shard has lost its majority")
+        self._survivors.check_covered([continuation])
         if order.shard not in context.replicas and order.shard not in self._held.reopening:
             shard = Shard(order.shard, order.start, order.end, 1, ())
             self._lifecycle.create(InviteItem(shard, order.replica, Term(0)), now_ms)
@@ -98,11 +108,13 @@ class ArchivedReplicas:
         if line:
             staged.lines[run.first_index] = line
 
-    def install(self, order: ShardRecovery, base: BasePoint, now_ms: float) -> None:
+    def install(self, order: ShardRecovery, continuation: Continuation, base: BasePoint, now_ms: float) -> None:
         """Replace the replica's state, log and history by the base and the staged entries. It is opened again after the next
-        write. Raises StaleConfiguration, and changes nothing, unless exactly these entries were staged.
+        write. Raises StaleConfiguration, and changes nothing, unless exactly these entries were staged, and the replica has no
+        more than `continuation`.
         """
         replica, turn, held = self._receiving(order, now_ms), self._context.turn, self._held
+        self._survivors.check_covered([continuation])
         record, staged = held.records[order.shard], self._staged_for(order.shard)
         lost = ReplicaId(max(record.highest, highest_of(replica.raft.configuration), order.replica) + 1)
         places = ((replica.replica, replica.node), (lost, min(self._context.barred)))
@@ -120,7 +132,7 @@ class ArchivedReplicas:
         replica.log.persist(turn.batch, Persist(term, 0, HardState(term, NOBODY, tuple(staged.lines)), None, runs, None))
         replica.isolations.log_changed(runs, turn.batch)
         held.save(replace(record, shard=replace(record.shard, start=order.start, end=order.end), first=configuration))
-        self._recovery.open_again(order.shard)
+        held.open_again(order.shard)
 
     def append(
         self, shard: ShardId, recovered: LogIndex, run: Run, now_ms: float, vacated: tuple[NodeId, ...] = (), line: int = 0
@@ -141,7 +153,8 @@ class ArchivedReplicas:
         if line:
             _, run = _forked(raft.configuration, run, line)
         if known < run.last_index:
-            sender = self._recovery.lost_members(replica, vacated, now_ms)[0]
+            gone = self._recovery.lost_members(replica, vacated, now_ms)
+            sender = gone[0] if gone else ReplicaId(replica.replica + 1)  # without a configuration, any other id will do
             message = AppendEntries(
                 Term(max(raft.term, run.term) + 1), known, raft.term_of(known), raft.commit_index, runs_after([run], known)
             )

@@ -60,8 +60,8 @@ class HeldReplicas:
         self.opening: dict[ShardId, Child] = {}
         """New shards that a split has created here. They are opened in the next turn."""
         self.reopening: dict[ShardId, int] = {}
-        """Recovered replicas, each with the newest batch that was handed out at that time. They are opened again after a later
-        one: it has the new entry.
+        """Stopped replicas, each with the newest batch that was handed out at that time. They are opened again after a later
+        one: it has their changes.
         """
         for shard, record in records.items():
             self._liveness.floor_term(shard, record.term)
@@ -114,6 +114,17 @@ class HeldReplicas:
         self.erase(shard)
         self.save(replace(record, replica=ReplicaId(0), first=Configuration(()), term=floor))
         self._liveness.floor_term(shard, floor)
+
+    def open_again(self, shard: ShardId) -> None:
+        """Have a stopped replica opened from the disk, when what this turn has changed is written."""
+        self.reopening[shard] = self._outbox.written
+
+    def take_reopening(self) -> list[ShardId]:
+        """The stopped replicas that the caller has to open now."""
+        due = [shard for shard, written in self.reopening.items() if self._outbox.written > written]
+        for shard in due:
+            del self.reopening[shard]
+        return due
 
     def disconnect(self, shard: ShardId) -> None:
         """Drop a replica's unsent messages, and end its transfers and streams."""

@@ -5,6 +5,9 @@ Such a replica no longer knows what it promised. It is taken down and never vote
 running and reports the loss with every heartbeat. The shard's leader then replaces the replica by one with a new id, step by
 step; a new leader goes on from any step (`cluster.placement.move`).
 
+Its data stay until then, for a recovery may need them. Nobody can replace the only voter of a shard. So if its records contain
+all damaged entries, its log is cut, and it runs again (`cluster.shard.salvage`).
+
 A node that lost its whole store does not know which replicas it had. Its data directory says so: it is blank. Leaders tell the
 node what it had, and it records those replicas as lost. Until then it does not vouch for the leader of a shard that it has no
 record of, and takes no invitation to that shard.
@@ -15,12 +18,13 @@ no leader counts the node for a read that the lost replica would have refused. T
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 
 import msgspec
 
 from cluster.errors import ChangePending, InvalidRequest, LearnerBehind, NotLeader, Transferring
-from cluster.ids import SYSTEM_SHARD, NodeId, ReplicaId, ShardId
+from cluster.ids import SYSTEM_SHARD, NodeId, ReplicaId, ShardId, Term
 from cluster.placement.move import Action, next_replacement
 from cluster.pump.context import PumpContext
 from cluster.pump.node_metadata import Held
@@ -31,8 +35,10 @@ from cluster.shard.health import HealthEvent
 from cluster.shard.messages.turn import LogShortItem, LossItem, LostItem
 from cluster.shard.removal import why_log_is_lost
 from cluster.shard.replica import ShardReplica
+from cluster.shard.salvage import Salvage, Unsalvageable
 
 NO_REPLICA = ReplicaId(0)
+ReadSalvage = Callable[[ShardId, Configuration], Salvage | Unsalvageable]
 _WHOLE_STORE = "the node's store was damaged and all of it is lost"
 
 
@@ -49,14 +55,20 @@ class _Report:
 class LostLogs:
     """blank: this node's store replaced one that was lost, so it does not know which replicas it had."""
 
-    def __init__(self, context: PumpContext, held: HeldReplicas, changes: ConfigurationChanges, *, blank: bool) -> None:
+    def __init__(
+        self, context: PumpContext, held: HeldReplicas, changes: ConfigurationChanges, read_salvage: ReadSalvage, *, blank: bool
+    ) -> None:
         self._replicas = context.replicas
         self._liveness = context.liveness
         self._turn = context.turn
         self._replica_changed = context.replica_changed
         self._held = held
         self._changes = changes
+        self._read_salvage = read_salvage
         self._blank = blank
+        self.unexamined = dict.fromkeys(held.lost)
+        """Lost replicas that may be the only voters of their shards. The next heartbeat examines them."""
+        self._salvages: dict[ShardId, Salvage | Unsalvageable] = {}
         self.found: dict[ShardId, str] = {}
         """Replicas that turned out in this turn to have lost their logs, and why. They are taken down at its end."""
         self._reports: dict[NodeId, _Report] = {}
@@ -90,14 +102,43 @@ class LostLogs:
         replica = self._replicas.get(shard)
         if replica is None:
             return
-        record = self._held.records[shard]
-        term = max(record.term, replica.raft.term)
+        if _is_only_voter(replica.replica, replica.raft.configuration):
+            self.unexamined[shard] = None
+        replica.checkpoint(self._turn)
         self._held.stop(shard)
-        nothing = Configuration(())
-        self._held.save(
-            msgspec.structs.replace(record, replica=NO_REPLICA, first=nothing, term=term, lost=replica.replica, why=why)
-        )
+        self._record_loss(shard, replica.raft.term, why)
+
+    def failed_to_open(self, shard: ShardId, why: str) -> None:
+        """Record the loss of a stopped replica that cannot be opened again."""
+        self.unexamined[shard] = None
+        self._record_loss(shard, Term(0), why)
+
+    def _record_loss(self, shard: ShardId, term: Term, why: str) -> None:
+        record = self._held.records[shard]
+        term = max(record.term, term)
+        self._salvages.pop(shard, None)
+        self._held.save(msgspec.structs.replace(record, replica=NO_REPLICA, term=term, lost=record.replica, why=why))
         self._liveness.refuse(shard)
+
+    def salvage(self, shard: ShardId) -> Salvage | Unsalvageable | None:
+        """What is left of a lost replica; None unless one is down and its data are still here."""
+        record = self._held.lost.get(shard)
+        if record is None or record.replica or shard in self._held.erased_at:
+            return None
+        if shard not in self._salvages:
+            self._salvages[shard] = self._read_salvage(shard, record.first)
+        return self._salvages[shard]
+
+    def mend(self) -> None:
+        """Have each only voter opened again that needs none of its damaged entries. Called at every heartbeat."""
+        while self.unexamined:
+            shard, _ = self.unexamined.popitem()
+            salvage, record = self.salvage(shard), self._held.records[shard]
+            if isinstance(salvage, Salvage) and salvage.is_lossless and _is_only_voter(record.lost, salvage.configuration):
+                salvage.write(self._turn.batch)
+                self._held.save(msgspec.structs.replace(record, replica=record.lost, lost=NO_REPLICA, why=""))
+                self._held.open_again(shard)
+                self._liveness.accept(shard)
 
     def announce(self, nodes: list[NodeId]) -> None:
         """Report what is lost, and forget each loss whose new replica votes by now. Called at every heartbeat."""
@@ -131,6 +172,7 @@ class LostLogs:
                 self._liveness.accept(shard)
         elif self._blank and (record is None or item.replica > record.highest):
             term = record.term if record is not None else item.term
+            self._salvages.pop(shard, None)
             self._held.save(
                 Held(item.shard, NO_REPLICA, item.replica, Configuration(()), term, lost=item.replica, why=_WHOLE_STORE)
             )
@@ -184,3 +226,7 @@ class LostLogs:
     def _tell(self, node: NodeId, replica: ShardReplica, lost: ReplicaId, *, over: bool) -> None:
         shard = msgspec.structs.replace(replica.shard, replicas=())
         self._turn.send_now(node, LostItem(shard, lost, replica.raft.term, over))
+
+
+def _is_only_voter(replica: ReplicaId, configuration: Configuration) -> bool:
+    return configuration.voters == (replica,) and not configuration.outgoing

@@ -16,6 +16,8 @@ from tests.seeds import first_seed, share
 
 RARER = (
     "unwell_survivor_ignored",
+    "only_voter_given_up",
+    "entries_after_halt_ignored",
     "silent_node_ignored",
     "unsurveyed_node_joins",
     "damaged_object_ends_the_log",

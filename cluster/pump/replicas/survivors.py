@@ -1,0 +1,199 @@
+"""Describes what this node has on its disk to a recovery, and refuses a plan that would erase more than it says.
+
+A replica counts whether or not it runs, and whether or not it knows its configuration.
+
+Invariant: a recovery goes on only if no replica here has more of a hash range than the source with which that range continues,
+unless the plan names the replica as forfeited. The check does not rely on how the planner has chosen.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from functools import partial
+
+from cluster.errors import StaleConfiguration, StorageDamaged
+from cluster.ids import SYSTEM_SHARD, DocumentId, LogIndex, ShardId, Term
+from cluster.placement.recovery_plan import Continuation
+from cluster.placement.surveys import DocumentEntry, LoggedSplit, SurvivingReplica
+from cluster.pump.context import PumpContext
+from cluster.pump.divergence.reports import DivergenceReports
+from cluster.pump.node_metadata import Held
+from cluster.pump.replicas.held import HeldReplicas
+from cluster.pump.replicas.lost_logs import LostLogs
+from cluster.raft.configuration import highest_of, members_of
+from cluster.raft.messages import Configuration
+from cluster.shard.model.document import decode_head
+from cluster.shard.model.entries import SPLIT_MARK, decode_split
+from cluster.shard.replica import ShardReplica
+from cluster.shard.salvage import Salvage, Unsalvageable
+from cluster.shardmap.hashing import key_hash
+from cluster.shardmap.map import Shard
+from cluster.storage.refused_heals import RefusedHeal
+
+UNAPPLIED_BYTES_MAX = 1024 * 1024
+"""A survey reads about this much of each log at most, because it blocks the event loop."""
+ReadRecord = Callable[[DocumentId], bytes | None]
+
+
+class Survivors:
+    """The replicas of one node, as a recovery sees them."""
+
+    def __init__(
+        self,
+        context: PumpContext,
+        held: HeldReplicas,
+        lost_logs: LostLogs,
+        reports: DivergenceReports,
+        refused_heals: Callable[[], list[RefusedHeal]],
+    ) -> None:
+        self._node = context.node
+        self._replicas = context.replicas
+        self._held = held
+        self._lost_logs = lost_logs
+        self._reports = reports
+        self._refused_heals = refused_heals
+
+    def surveyed(self) -> tuple[SurvivingReplica, ...]:
+        """All replicas that have something, with the details that only the planner needs."""
+        refused = []
+        with suppress(StorageDamaged):  # a damaged note must not keep the last copy from a recovery
+            refused = self._refused_heals()
+        stored = filter(None, map(self._stored, sorted(self._held.records)))
+        return tuple([self._detailed(each, refused) for each in stored])
+
+    def check_covered(self, continuations: Sequence[Continuation]) -> None:
+        """Raise StaleConfiguration if a replica of one of these shards has more than what is to take its place."""
+        ranged = sorted([each for each in continuations if each.end], key=lambda each: each.start)
+        starts, ends = [each.start for each in ranged], [each.end for each in ranged]
+        for own in continuations:
+            if self._node in own.forfeited or (replica := self._stored(own.shard)) is None:
+                continue
+            start = self._held.records[own.shard].shard.start
+            overlapping = ranged[bisect_right(ends, start) : bisect_left(starts, replica.end)]
+            # The log of a descendant has all that this replica had of the descendant's range.
+            for each in [own, *[each for each in overlapping if each.log_start <= start]]:
+                if replica.has_more_than(each.extent):
+                    has = f"{self._node} has entries of shard {own.shard} up to {replica.extent.index}"
+                    keeps = f"the plan would erase them, and continue shard {each.shard} from entry {each.extent.index}"
+                    raise StaleConfiguration(f"{has}: {keeps}", index=replica.extent.index)
+
+    def _stored(self, shard: ShardId) -> SurvivingReplica | None:
+        """None if the disk has nothing of the shard. Raises StaleConfiguration while its replica is about to be opened."""
+        record, replica = self._held.records.get(shard), self._replicas.get(shard)
+        if record is None:
+            return None
+        if replica is not None:
+            configuration = replica.raft.configuration
+            is_detached = not configuration.voters or (bool(record.lost) and replica.replica not in members_of(configuration))
+            found = dataclasses.replace(surviving(replica), detached=is_detached)
+        elif record.replica:
+            raise StaleConfiguration(f"{self._node} has yet to open its replica of shard {shard}")
+        elif (salvage := self._lost_logs.salvage(shard)) is not None:
+            found = _salvaged(record, salvage)
+        else:
+            return None
+        return found if found.extent.index or not found.detached else None
+
+    def _detailed(self, found: SurvivingReplica, refused: list[RefusedHeal]) -> SurvivingReplica:
+        replica = self._replicas.get(found.shard)
+        if replica is not None:
+            outvoted = *self._outvoted(replica.shard, replica.cache.stored, refused), *_overruled_commands(replica)
+            return dataclasses.replace(found, splits=tuple(_unapplied_splits(replica)), outvoted=outvoted)
+        salvage = self._lost_logs.salvage(found.shard)
+        if not isinstance(salvage, Salvage):
+            return found
+        shard, read = self._held.records[found.shard].shard, partial(salvage.records.get, salvage.records.generation)
+        splits = tuple([LoggedSplit(at, index) for at, index in salvage.splits if at > shard.start])
+        return dataclasses.replace(found, splits=splits, outvoted=tuple(self._outvoted(shard, read, refused)))
+
+    def _outvoted(self, shard: Shard, read: ReadRecord, refused: list[RefusedHeal]) -> Iterator[DocumentEntry]:
+        """A split may have moved a document since its report."""
+        for each in self._reports.open.values():
+            document = DocumentId(*each.name)
+            is_here = each.shard == shard.shard or (each.shard != SYSTEM_SHARD and _owns(shard, document))
+            if each.right and self._node in each.wrong and is_here and not _has_reached(read, document, each.epoch + 1):
+                yield DocumentEntry(str(document), LogIndex(each.log_index))
+        for heal in refused if shard.shard != SYSTEM_SHARD else ():
+            if _owns(shard, heal.document) and not _has_reached(read, heal.document, heal.epoch):
+                yield DocumentEntry(str(heal.document), heal.entry)
+
+
+def surviving(replica: ShardReplica) -> SurvivingReplica:
+    """Describe a replica that runs, so that the plan can choose the newest of those that survived."""
+    raft, health = replica.raft, replica.health
+    now, is_sound = raft.configuration, not (health.damaged or health.diverged)
+    has_halted = health.suspected_offset is not None and health.may_vote and is_sound
+    return dataclasses.replace(
+        _configured(replica.id, now, raft.term, raft.term_of(raft.last_index), raft.last_index),
+        commit_index=raft.commit_index,
+        unwell="" if health.may_lead else health.cause,
+        end=replica.cache.interval[1],
+        silent=not health.may_vote,
+        halted_at=replica.next_index if has_halted else LogIndex(0),
+        electing=now.voters == (replica.replica,) and not now.outgoing and health.may_lead and not replica.leads,
+        applied=max(replica.applied, raft.snapshot.index),
+        saved=max(replica.cache.written_through, replica.stored.newest_entry if replica.stored.ahead_of_log else LogIndex(0)),
+        needs_restart=is_sound and not (health.may_lead or has_halted),
+    )
+
+
+def _salvaged(record: Held, salvage: Salvage | Unsalvageable) -> SurvivingReplica:
+    """Describe a replica whose log is lost, as it is once a recovery has revived it."""
+    shard = record.shard
+    if isinstance(salvage, Salvage):
+        found = _configured(shard.shard, salvage.configuration, salvage.term, salvage.last_term, salvage.last_index)
+        found = dataclasses.replace(
+            found, commit_index=salvage.applied, applied=salvage.applied, damaged_through=salvage.damaged_through
+        )
+    else:
+        found = _configured(shard.shard, Configuration(()), record.term, Term(0), LogIndex(0))
+        found = dataclasses.replace(found, unwell=salvage.why, line=salvage.line)
+    return dataclasses.replace(found, end=shard.end, saved=salvage.saved, detached=True)
+
+
+def _configured(shard: ShardId, now: Configuration, term: Term, last_term: Term, last_index: LogIndex) -> SurvivingReplica:
+    nodes = dict(now.places)
+    voters, outgoing = (tuple([nodes[voter] for voter in half]) for half in (now.voters, now.outgoing))
+    highest, lineage = highest_of(now), now.lineage
+    return SurvivingReplica(
+        shard, term, last_term, last_index, LogIndex(0), voters, outgoing, highest, "", lineage.fork, 0, lineage.line
+    )
+
+
+def _owns(shard: Shard, document: DocumentId) -> bool:
+    return shard.start <= key_hash(*document) < shard.end
+
+
+def _has_reached(read: ReadRecord, document: DocumentId, epoch: int) -> bool:
+    """Whether a document is in this epoch or a later one. An outvoted replica leaves its own only with the majority's state."""
+    with suppress(StorageDamaged):
+        stored = read(document)
+        return stored is not None and decode_head(stored).epoch >= epoch
+    return False
+
+
+def _overruled_commands(replica: ShardReplica) -> Iterator[DocumentEntry]:
+    """The commands that a replica has run, although its log has an isolation of them that is not committed here."""
+    for each in replica.isolations.logged:
+        isolation, name = each.isolation, (each.isolation.space, each.isolation.key)
+        has_passed = isolation.index <= replica.applied and name not in replica.cache.parked
+        if isolation.epoch and has_passed and each.index > replica.raft.commit_index:
+            yield DocumentEntry(str(DocumentId(*name)), isolation.index)
+
+
+def _unapplied_splits(replica: ShardReplica) -> Iterator[LoggedSplit]:
+    """See `SurvivingReplica.splits`."""
+    raft, (start, _) = replica.raft, replica.cache.interval
+    read, size = max(replica.applied, raft.snapshot.index), 0
+    with suppress(StorageDamaged):
+        while read < raft.last_index and size < UNAPPLIED_BYTES_MAX:
+            for run in raft.entries(LogIndex(read + 1), raft.last_index, UNAPPLIED_BYTES_MAX - size):
+                for index, payload in enumerate(run.payloads, run.first_index):
+                    if payload and payload[0] == SPLIT_MARK and (at := decode_split(payload).split.at) > start:
+                        yield LoggedSplit(at, LogIndex(index))
+                read, size = run.last_index, size + sum(map(len, run.payloads))
+    if read < raft.last_index:
+        yield LoggedSplit(0, read)

@@ -1,0 +1,172 @@
+"""Finds what is still usable of a replica whose log is damaged. Its records may be the last copy of the shard.
+
+The records contain all entries up to some index, so the log is cut behind the damaged entries up to there, and nothing is lost.
+A later damaged entry ends the log. Records that were saved after that entry stay as they are: they are ahead of the log, as
+after a snapshot.
+
+Invariant: a salvage changes no record.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+
+import msgspec
+
+from cluster.errors import StorageDamaged
+from cluster.ids import DocumentId, LogIndex, ReplicaId, ShardId, Term
+from cluster.raft.configuration import decode, is_reserved
+from cluster.raft.effects import Persist
+from cluster.raft.messages import Configuration, HardState, SnapshotMeta
+from cluster.shard.amnesia import Amnesia
+from cluster.shard.isolations import Isolations
+from cluster.shard.model.document import RecordHead, decode_head
+from cluster.shard.model.entries import SPLIT_MARK, decode_entry, decode_split
+from cluster.shard.model.epochs import EPOCHS_SKIPPED
+from cluster.shard.persistence.snapshot import Lacking, ShardMetadata
+from cluster.storage import keys
+from cluster.storage.engine import Batch, Engine
+from cluster.storage.history import HistoryStore
+from cluster.storage.log import ShardLog, last_stored_entry
+from cluster.storage.records import RecordStore
+
+SCAN_BYTES = 1024 * 1024
+
+
+@dataclass(frozen=True, slots=True)
+class Unsalvageable:
+    """A replica that cannot be opened at all. line, saved: the newest line and entry that can still be found."""
+
+    why: str
+    line: int
+    saved: LogIndex
+
+
+class Salvage:
+    """The replica that `write` makes of the stored data. first: see `open_replica`. Raises StorageDamaged if there is none.
+
+    applied: all records contain the entries up to here. saved: no record contains a later entry than this, or than the log.
+    last_index, last_term, configuration: of the log that remains. splits: the hash and the entry of each one after `applied`.
+    damaged_through: the last entry that is deleted from the end of the log; 0 if none is.
+    is_lossless: whether cutting the log removes all damage, so that the replica still knows its votes and all its entries.
+    """
+
+    def __init__(self, engine: Engine, shard: ShardId, first: Configuration) -> None:
+        self._engine, self._shard = engine, shard
+        log, knows_votes = ShardLog.open_damaged(engine, shard)
+        self.records = records = RecordStore(engine, shard)
+        Isolations(records, log)  # the replica cannot be opened if one of these notes is damaged
+        Amnesia(records, 0)
+        if damage := records.transfer_note(keys.SHARD_DAMAGED):
+            raise StorageDamaged(damage.decode(errors="replace"), shard=shard)
+        self._metadata = msgspec.msgpack.decode(records.metadata() or b"\x90", type=ShardMetadata)
+        self.applied = max(log.snapshot.index, records.written_through())
+        self._configurations = {log.snapshot.configured: log.snapshot.configuration if log.snapshot.index else first}
+        self.splits: list[tuple[int, LogIndex]] = []
+        damaged = self._read(log)
+        later = [index for index in damaged if index > self.applied]
+        self.last_index = LogIndex(later[0] - 1) if later else max(log.last_index, self.applied)
+        self.damaged_through = log.last_index if later else LogIndex(0)
+        self.last_term = log.term(min(self.last_index, log.last_index))
+        self.term = max(log.hard_state.term, log.term(log.last_index))
+        self.configuration = [*self._configurations.values()][-1]
+        is_whole = knows_votes and self.last_index == log.last_index and set(damaged).isdisjoint(log.hard_state.configured)
+        self.is_lossless = is_whole and bool(damaged)
+        line, self.saved = (0, self.applied) if self.is_lossless else _newest_in(records)
+        self._cut = max([log.snapshot.index, *[index for index in damaged if index <= self.applied]])
+        if self.saved > self.last_index or self.applied > log.last_index:
+            self._cut = self.applied  # the log no longer leads to these records, so new replicas must get a snapshot
+        if line > self.configuration.lineage.line or (self.saved > self.last_index and not self._cut):
+            raise StorageDamaged(f"the log of shard {shard} lacks entries without which its records are useless", shard=shard)
+
+    def _read(self, log: ShardLog) -> list[LogIndex]:
+        """Read the entries that remain. Returns the damaged ones, up to the first one that ends the log."""
+        damaged, timed = [], b""
+        for index, payload in log.checked_entries():
+            if payload is None:
+                damaged.append(index)
+                if index > self.applied:
+                    break
+            elif is_reserved([payload]):
+                self._configurations[index] = decode(payload)
+            elif payload and payload[0] == SPLIT_MARK:
+                self.splits += [(decode_split(payload).split.at, index)] if index > self.applied else []
+            elif payload and index <= self.applied:
+                timed = payload
+        if timed:
+            self._metadata = ShardMetadata(max(self._metadata.now_ms, decode_entry(timed).now_ms))
+        return damaged
+
+    def write(self, batch: Batch) -> None:
+        """Remove the damaged entries. The replica can be opened when the batch is written. Unless the salvage is lossless, it
+        has forgotten what it promised, and needs a new id.
+        """
+        log, _ = ShardLog.open_damaged(self._engine, self._shard)
+        configured = max(index for index in self._configurations if index <= self._cut)
+        cut_term = log.term(min(self._cut, log.last_index))
+        snapshot = SnapshotMeta(self._cut, cut_term, self._configurations[configured], configured)
+        kept = tuple([index for index in self._configurations if index > self._cut])
+        vote = log.hard_state.vote if log.hard_state.term == self.term else ReplicaId(0)
+        hard_state, end = HardState(Term(self.term), vote, kept), LogIndex(self.last_index + 1)
+        log.persist(batch, Persist(self.term, 0, hard_state, end, [], snapshot if self._cut > log.snapshot.index else None))
+        self.records.put_metadata(batch, msgspec.msgpack.encode(self._metadata))
+        if not self.is_lossless:
+            self._cut_histories(batch)
+        if self.saved > self.last_index:
+            self.records.put_transfer_note(batch, keys.SHARD_LACKING, msgspec.msgpack.encode(self._lacking()))
+
+    def _cut_histories(self, batch: Batch) -> None:
+        """Delete the commands that a history has and its record lacks. Replay adds those again that the log still has."""
+        history = HistoryStore(self._engine, self._shard)
+        for document, head in _heads(self.records):
+            with suppress(StorageDamaged):  # whoever reads that history is told
+                if (row := history.last(document)) is not None and row.last > (head.epoch, head.index):
+                    history.cut(batch, document, head.epoch, head.index + 1)
+
+    def _lacking(self) -> Lacking:
+        """The note that tells the replica how far its records are ahead of its log."""
+        first = LogIndex(0)
+        with suppress(StorageDamaged):
+            body = self.records.transfer_note(keys.SHARD_LACKING)
+            first = self.last_index if body is None else msgspec.msgpack.decode(body, type=Lacking).first
+        return Lacking(min(first, self.last_index), self.saved, b"")
+
+
+def read_salvage(engine: Engine, shard: ShardId, first: Configuration) -> Salvage | Unsalvageable:
+    """Examine a replica that does not run. This reads its log, and possibly all its records. It changes nothing."""
+    try:
+        return Salvage(engine, shard, first)
+    except StorageDamaged as error:
+        return _remains(engine, shard, error.message)
+
+
+def _remains(engine: Engine, shard: ShardId, why: str) -> Unsalvageable:
+    """Every part may be damaged, so each one that can be read counts."""
+    line, saved = 0, LogIndex(0)
+    with suppress(StorageDamaged):
+        saved = last_stored_entry(engine, shard)
+        saved = ShardLog.open_damaged(engine, shard)[0].last_index
+    with suppress(StorageDamaged):
+        records = RecordStore(engine, shard)
+        saved = max(saved, records.written_through())
+        line, newest = _newest_in(records)
+        saved = max(saved, newest)
+    return Unsalvageable(why, line, saved)
+
+
+def _newest_in(records: RecordStore) -> tuple[int, LogIndex]:
+    """The newest line and the newest entry that the records show."""
+    line, index = 0, int(records.written_through())
+    for _, head in _heads(records):
+        line, index = max(line, head.epoch // EPOCHS_SKIPPED), max(index, head.applied_through)
+    return line, LogIndex(index)
+
+
+def _heads(records: RecordStore) -> Iterator[tuple[DocumentId, RecordHead]]:
+    """Raises StorageDamaged."""
+    after = b""
+    while pieces := records.scan_all(records.generation, after, SCAN_BYTES):
+        yield from [(keys.document_of(name), decode_head(body)) for name, body in pieces]
+        after = pieces[-1][0]

@@ -1,0 +1,241 @@
+"""A recovery sees all that a node has on its disk, and the node refuses to erase more than the plan says."""
+
+import json
+from dataclasses import replace
+
+import pytest
+
+from chaos.sim.bare_admin import run_command
+from cluster.errors import NothingSurvives, QuorumStands, StaleConfiguration
+from cluster.overview import recovery as procedure
+from cluster.placement.recovery import plan_recovery
+from cluster.placement.recovery_plan import Continuation, Origin
+from cluster.placement.surveys import ArchivedHistory, DocumentEntry, Extent
+from cluster.pump.replicas.survivors import Survivors
+from cluster.raft.events import Receive
+from cluster.raft.messages import AppendEntries
+from cluster.session.operations import Kind
+from cluster.shard.messages.turn import InviteItem
+from cluster.shardmap.hashing import HASH_SPACE
+from cluster.storage import keys
+from cluster.storage.engine import Family
+from tests.pump.archiving import store as archiving
+from tests.pump.recoveries import REASON, command, planned, recover
+from tests.pump.replicas.test_last_copies import HALF, LOST, WHOLE_IN_ARCHIVE, replica, survey
+from tests.pump.replicas.test_lost_logs import SHARD, rot_entry, rot_vote
+from tests.pump.replicas.test_quorum_recovery import lose
+from tests.pump.world import tallies
+
+THREE = ("n1", "n2", "n3")
+
+
+def add(world, key, times):
+    for _ in range(times):
+        assert world.client("n1").insist(Kind.SEND, key, "add", {"amount": 1}).failure is None
+
+
+def total(world, key):
+    return sum(json.loads(world.client("n1").insist(Kind.READ, key).payload)["numbers"])
+
+
+def bereft():
+    """A world in which only n1 is left, with five commands for each document. Also returns that node and its replica."""
+    world, _ = tallies("a", "b", shards=1, registry=True)
+    add(world, "a", 5)
+    add(world, "b", 5)
+    lose(world, *LOST)
+    node = world.nodes["n1"]
+    return world, node, node.pump.replicas[SHARD]
+
+
+def restart(world, node, damage):
+    world.run(20)
+    node.crash(lose_unsynced=False)
+    damage()
+    node.boot()
+    world.run(500)
+
+
+# -- lost logs -----------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("damaged", ["vote", "saved entry"])
+def test_a_replica_that_has_lost_its_log_is_a_source(damaged):
+    world, node, survivor = bereft()
+    survivor.checkpoint(node.pump._turn)
+    restart(world, node, lambda: rot_vote(node) if damaged == "vote" else rot_entry(node, survivor.applied))
+    assert SHARD in node.pump.lost
+    order = recover(world, *LOST).shards[1]
+    assert (order.origin, order.kept, order.caution) == (Origin.SURVIVOR, (0, survivor.applied), "")
+    assert (total(world, "a"), total(world, "b")) == (5, 5)
+
+
+@pytest.mark.slow
+def test_an_unsaved_damaged_entry_ends_the_log_and_newer_records_stay():
+    world, _ = tallies("a", "b", shards=1, registry=True)
+    node = world.nodes["n1"]
+    survivor = node.pump.replicas[SHARD]
+    world.run(200)
+    survivor.checkpoint(node.pump._turn)
+    add(world, "a", 3)
+    add(world, "b", 3)
+    world.run(200)
+    survivor.cache.save(survivor.cache.get("tally", "b"), node.pump._turn.batch)
+    add(world, "a", 1)
+    for name in LOST:
+        world.nodes[name].crash()
+    last = survivor.log.last_index
+    restart(world, node, lambda: rot_entry(node, last - 4))
+    world.run(2_000)
+    order = recover(world, *LOST).shards[1]
+    assert order.kept == (0, last - 5)
+    assert f"the log on n1 is damaged: its entries {last - 4} to {last} are deleted" in order.caution
+    add(world, "b", 1)
+    assert (total(world, "a"), total(world, "b")) == (2, 4)
+
+
+@pytest.mark.slow
+def test_the_archive_continues_a_log_that_a_damaged_entry_has_ended():
+    world, store, client = archiving.started()
+    archiving.add(client, store, 5)
+    store.run(300)
+    for name in LOST:
+        world.nodes[name].crash()
+    node, shard = world.nodes["n1"], archiving.shard_of(world)
+    last = keys.log_entry(shard, node.pump.replicas[shard].log.last_index)
+    restart(world, node, lambda: node.engine.corrupt(Family.LOG, last, b"rotten"))
+    store.run(2_000)
+    order = next(each for each in recover(world, *LOST, store=store).shards if each.shard == shard)
+    assert (order.origin, order.kept[1], order.caution) == (Origin.SURVIVOR, order.last_index + 1, "")
+    assert total(world, "a") == 5
+
+
+@pytest.mark.slow
+def test_a_learner_continues_a_shard_before_it_has_got_a_configuration():
+    world, _ = tallies("a", nodes=4, shards=1, registry=True)
+    add(world, "a", 5)
+    leader, pump = world.leader_of(SHARD).pump.replicas[SHARD], world.nodes["n4"].pump
+    pump._lifecycle.create(InviteItem(leader.shard, 4, leader.raft.term), world.now_ms)
+    entries = AppendEntries(leader.raft.term, 0, 0, 0, leader.log.runs(1, leader.log.last_index, 1 << 20))
+    pump.replicas[SHARD].handle(Receive(leader.replica, entries), world.now_ms, pump._turn)
+    lose(world, *THREE)
+    assert recover(world, *THREE).dead == ()
+    assert world.client("n4").insist(Kind.READ, "a").payload == b'{"numbers":[0,1,1,1,1,1]}'
+
+
+@pytest.mark.slow
+def test_the_only_voter_cuts_damaged_entries_that_it_has_applied():
+    """First the recovery opens the replica again, then the node restarts."""
+    world, node, survivor = bereft()
+    rot_entry(node, survivor.applied - 1)
+    recover(world, *LOST)
+    add(world, "a", 2)
+    survivor = node.pump.replicas[SHARD]
+    survivor.checkpoint(node.pump._turn)
+    restart(world, node, lambda: rot_entry(node, survivor.applied))
+    assert (total(world, "a"), total(world, "b")) == (7, 5)
+    assert node.pump.replicas[SHARD].replica == survivor.replica
+
+
+@pytest.mark.slow
+def test_a_replica_that_cannot_be_opened_at_all_is_not_taken_for_nothing():
+    world, node, _ = bereft()
+    restart(world, node, lambda: node.engine.corrupt(Family.META, keys.term_start(SHARD, 1), b"rotten"))
+    with pytest.raises(NothingSurvives, match="no survivor of shard 1 could serve"):
+        planned(world, *LOST)
+
+
+@pytest.mark.slow
+def test_a_lost_replica_is_not_revived_beside_a_majority():
+    world, _ = tallies("a", shards=1, registry=True)
+    node = world.nodes["n1"]
+    world.cut_off("n1")
+    restart(world, node, lambda: rot_vote(node))
+    node.pump.recovery.bar(frozenset({"n9"}))
+    with pytest.raises(QuorumStands):
+        node.pump.recovery.revive(SHARD, (), world.now_ms)
+
+
+# -- the check on the node -----------------------------------------------------------------------------------------------
+
+
+@pytest.mark.slow
+def test_a_node_refuses_a_plan_that_keeps_less_than_it_has_unless_its_copy_is_forfeited():
+    _, node, survivor = bereft()
+    has = Extent(0, survivor.log.term(survivor.log.last_index), survivor.log.last_index)
+    less = replace(has, index=has.index - 1)
+    lower, upper = Continuation(SHARD, 0, HALF, 0, has, ()), Continuation(2, HALF, HASH_SPACE, 0, has, ())
+    for plan in ([replace(lower, extent=less), upper], [lower, replace(upper, extent=less)]):
+        with pytest.raises(StaleConfiguration, match=f"n1 has entries of shard 1 up to {has.index}"):
+            node.pump.recovery.bar(LOST, plan)
+    assert not node.pump.barred
+    node.pump.recovery.bar(LOST, [lower, replace(upper, extent=less, log_start=HALF)])
+    node.pump.recovery.bar(LOST, [replace(lower, extent=less, forfeited=("n1",))])
+    assert node.pump.barred == LOST
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("checked_by", ["BarNodes", "InstallArchived"])
+def test_a_plan_that_overlooks_a_replica_does_not_erase_it(checked_by, monkeypatch):
+    world, node, _ = bereft()
+    restart(world, node, lambda: rot_vote(node))
+    with monkeypatch.context() as patch:
+        surveyed = Survivors.surveyed
+        patch.setattr(Survivors, "surveyed", lambda self: tuple(each for each in surveyed(self) if each.shard != SHARD))
+        patch.setattr(procedure, "IDLE_ROUNDS_MAX", 2)
+        if checked_by == "InstallArchived":
+            patch.setattr(procedure, "continuation_fields", lambda order: {"shard_id": 99})
+        work = command(world, *LOST)
+        plan = run_command(work.plan(), world.run)
+        assert plan.dead == (SHARD,)
+        with pytest.raises((StaleConfiguration, procedure.RecoveryInterrupted), match="the plan would erase them"):
+            run_command(work.carry_out(plan, REASON, lambda step: None), world.run)
+    assert bool(node.pump.barred) == (checked_by == "InstallArchived")
+    recover(world, *LOST)
+    assert total(world, "a") == 5
+
+
+# -- the planner ---------------------------------------------------------------------------------------------------------
+
+
+def halted(last, end):
+    return replace(replica(1, last, THREE, end), unwell="halted", halted_at=10)
+
+
+def two_survivors(first, second):
+    """The plan for shard 1, of which n1 and n4 have replicas."""
+    lost, voters = LOST | {"n5"}, (*THREE, "n4", "n5")
+    one = replace(survey(replace(first, voters=voters)), known=lost)
+    other = replace(one, node="n4", replicas=(replace(second, voters=second.voters and voters),))
+    return plan_recovery([one, other], lost).shards[0]
+
+
+def test_an_archive_that_ends_after_a_halt_does_not_replace_the_longer_log():
+    heal = DocumentEntry("tally/a", 5)
+    healed = ArchivedHistory(1, 0, HALF, 0, 1 << 62, 1, 100, 0, True, point=8, heals=(heal,))
+    for last, origin in ((120, Origin.SURVIVOR), (100, Origin.ARCHIVE)):
+        outvoted = replace(halted(last, HALF), outvoted=(heal,))
+        assert plan_recovery([survey(outvoted)], LOST, archived=[healed]).shards[0].origin is origin
+    assert plan_recovery([survey(halted(120, HASH_SPACE))], LOST, archived=WHOLE_IN_ARCHIVE).shards[1].origin is Origin.PARENT
+
+
+def test_an_archive_does_not_replace_records_that_are_ahead_of_their_log():
+    ahead = replace(replica(1, 20, THREE, HASH_SPACE), saved=101)
+    assert plan_recovery([survey(ahead)], LOST, archived=WHOLE_IN_ARCHIVE).shards[0].origin is Origin.SURVIVOR
+
+
+def test_a_newer_survivor_is_restarted_if_that_may_help_and_otherwise_named():
+    newer = replace(replica(1, 130, THREE, HASH_SPACE), unwell="an error")
+    with pytest.raises(NothingSurvives, match=r"n4 has more of shard 1 than n1.*restart it"):
+        two_survivors(replica(1, 120, THREE, HASH_SPACE), replace(newer, needs_restart=True))
+    order = two_survivors(halted(120, HASH_SPACE), newer)
+    assert order.forfeited == ("n4",)
+    assert "n1 has halted" in order.caution
+    assert "n4 has entries up to 130" in order.caution
+
+
+def test_a_learner_without_a_configuration_is_a_source_and_no_majority():
+    learner = replace(replica(1, 130, (), HASH_SPACE), detached=True)
+    assert two_survivors(replica(1, 120, THREE, HASH_SPACE), learner).source == "n4"
+    assert plan_recovery([survey(learner)], LOST).shards[0].origin is Origin.SURVIVOR
