@@ -68,7 +68,7 @@ def test_every_checker_has_a_planted_bug():
 
 def test_random_seeds_reach_every_episode():
     unreached = set(SCRIPTED)
-    for seed in range(1, 2_000):
+    for seed in range(1, 100 * len(SCRIPTED)):
         unreached -= {each.episode for each in DISASTERS.draw(seed).disasters.disasters if isinstance(each, Scripted)}
         if not unreached:
             break
