@@ -178,7 +178,10 @@ def lost_code_not_fetched(patch: Patch) -> None:
 
 @mutant("a recovery ignores survivors that cannot serve, however much they have", _in("unwell-survivor"), checker="losses")
 def unwell_survivor_ignored(patch: Patch) -> None:
-    before = patch.set(Survivors, "surveyed", lambda survivors: tuple([each for each in before(survivors) if not each.unwell]))
+    def surveyed(survivors: Survivors) -> Any:
+        return tuple([each for each in before(survivors) if not each.unwell])
+
+    before = patch.set(Survivors, "surveyed", surveyed)
     _trust_the_plan(patch)
 
 
@@ -216,6 +219,7 @@ def damaged_pack_trusted(patch: Patch) -> None:
 @mutant("the archive replaces a survivor that has the last copy of another range", _in("named-shard"), checker="losses")
 def unnamed_range_stranded(patch: Patch) -> None:
     patch.set(recovery_ranges, "_endangered_copies", lambda *arguments: ())
+    _trust_the_plan(patch)
 
 
 @mutant("a range is given up while a recovered shard has yet to split it off", _in("pending-cession"), checker="losses")

@@ -124,7 +124,8 @@ class QuorumRecovery:
         decided = self._directory.decisions.shard_map
         reported = {shard.shard: shard.start for shard in decided.shards} if decided is not None else {}
         starts = {split.child: split.at for split in decided.splits} if decided is not None else {}
-        known = [*self._router.map.shards, *[each.shard for each in (*self._held.lost.values(), *self._replicas.values())]]
+        known = [*self._router.map.shards, *[record.shard for record in self._held.lost.values()]]
+        known += [replica.shard for replica in self._replicas.values()]
         starts |= {shard.shard: shard.start for shard in known} | reported
         return tuple([ShardStart(shard, start, shard in reported) for shard, start in sorted(starts.items())])
 
