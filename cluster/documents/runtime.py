@@ -757,6 +757,14 @@ class Projection(Protocol):
         ...
 
 
+class Answers(Protocol):
+    """Withholds hidden state from the stored answers of one program."""
+
+    def redact(self, channel: str, payload: bytes, code: int, answer: bytes) -> bytes:
+        """The answer to a command as its sender may see it."""
+        ...
+
+
 class Program(Protocol):
     """The document class of one bundle, compiled and checked."""
 
@@ -767,6 +775,11 @@ class Program(Protocol):
 
     @property
     def settings(self) -> Settings: ...
+
+    @property
+    def answers(self) -> Answers:
+        """What every stored answer passes on its way to a sender."""
+        ...
 
     @property
     def aggregates(self) -> Mapping[str, Aggregated]:

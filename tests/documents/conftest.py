@@ -46,8 +46,8 @@ def handler_source(body: str, top: str = "", result: str = "None") -> str:
 class Stage:
     """One document of a deployed source, and the log it was fed."""
 
-    def __init__(self, source: str, settings: Settings | None = None) -> None:
-        self.program = loaded(textwrap.dedent(source), settings)
+    def __init__(self, source: str, settings: Settings | None = None, *, format: int = bundle.FORMAT) -> None:
+        self.program = loaded(textwrap.dedent(source), settings, format=format)
         self.instance = self.program.new(DocumentId("stage", "one"))
         self.index = 0
 

@@ -21,6 +21,7 @@ from cluster.documents.runtime import (
     ReadFailure,
     Settings,
 )
+from cluster.documents.views.answers import AnswerRedactor
 from cluster.empty import NO_ENTRIES
 from cluster.errors import ApplyHalted, InvalidArguments, InvalidBundle, InvalidPayload, StorageDamaged, UnknownChannel
 from cluster.ids import DocumentId, Principal
@@ -51,6 +52,7 @@ class TallyProgram:
         return self.settings_now
 
     aggregates = NO_ENTRIES
+    answers = AnswerRedactor()
 
     @property
     def creates_missing(self) -> bool:

@@ -12,13 +12,13 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from cluster.documents import canonical_json
-from cluster.documents.declaration.document import Document
+from cluster.documents.declaration.document import Document, anyone
 from cluster.documents.declaration.newer_values import Defaults, without_unknown
 from cluster.documents.execution.blobs import sent_form
 from cluster.documents.handlers.context import NOTHING, Command, Maybe
 from cluster.documents.meter import METER, charge
 from cluster.documents.runtime import CONSTRUCT_CHANNEL
-from cluster.documents.state import StateType, Tally
+from cluster.documents.state import FieldSpec, StateType, Tally
 from cluster.documents.state.blob import naming_uploads
 from cluster.documents.state.spellings import respelled
 from cluster.documents.views.record_redaction import redactor_of
@@ -228,12 +228,29 @@ class Guarded:
 class Adding:
     """The handler of a Tally with `add=`: clients add to the field by a message."""
 
-    __slots__ = ("_name",)
+    __slots__ = ("_answers", "_name")
 
-    def __init__(self, name: str) -> None:
+    def __init__(self, name: str, *, answers: bool) -> None:
         self._name = name
+        self._answers = answers
 
-    def __call__(self, document: Document, ctx: Command, by: int = 1) -> int:
+    def __call__(self, document: Document, ctx: Command, by: int = 1) -> int | None:
         charge(ADDING_STEPS)
         tally: Tally = document._moot_root.get(self._name)
-        return tally.add(by)
+        value = tally.add(by)
+        return value if self._answers else None
+
+
+class HiddenTally(Channel):
+    """The channel of a Tally that some viewer may not see. Senders get null instead of the sum (see views/answers.py)."""
+
+    __slots__ = ()
+
+    def schema(self, definitions: dict[str, Any]) -> dict[str, Any]:
+        """See Channel."""
+        return super().schema(definitions) | {"result": {"type": "null"}}
+
+
+def is_for_everyone(spec: FieldSpec) -> bool:
+    """Whether everybody whom the gate admits sees a field of the document."""
+    return spec.visibility in ("public", anyone)

@@ -13,7 +13,17 @@ from collections.abc import Callable, Iterator
 from typing import Any, Final, get_args, get_origin, get_type_hints
 
 from cluster.documents.declaration.aggregates import Aggregate, read_aggregates
-from cluster.documents.declaration.channels import Adding, Answering, Channel, Export, Guarded, Parameter, View
+from cluster.documents.declaration.channels import (
+    Adding,
+    Answering,
+    Channel,
+    Export,
+    Guarded,
+    HiddenTally,
+    Parameter,
+    View,
+    is_for_everyone,
+)
 from cluster.documents.declaration.class_source import ClassSource
 from cluster.documents.declaration.declaration import NO_CONSTRUCT, Declaration, Hook, InvalidDeclaration
 from cluster.documents.declaration.document import (
@@ -254,7 +264,10 @@ class _ClassReader:
             self._refuse(policy, "policy", f"who may add to {name} is said by something else", "mark it with @read.policy")
         self._check_name(policy, name)
         by = Parameter("by", ADDED, required=False)
-        self.declaration.channels[name] = Channel(name, Adding(name), (by,), _INT, policy)
+        public = is_for_everyone(self.declaration.fields[name])
+        answers = public or self.declaration.semantics < 4  # the sum is part of the replay of older code
+        made = Channel if public else HiddenTally
+        self.declaration.channels[name] = made(name, Adding(name, answers=answers), (by,), _INT if answers else None, policy)
 
     def _guarded(self, spec: FieldSpec) -> Guarded:
         policy = spec.visibility

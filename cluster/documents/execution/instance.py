@@ -72,7 +72,7 @@ from cluster.documents.runtime import (
     Settings,
 )
 from cluster.documents.sandbox.costs import charge_traversal
-from cluster.documents.state import Changes, Journal, Refused, StateRoot
+from cluster.documents.state import Changes, Journal, Refused, StaleEdit, StateRoot
 from cluster.documents.state.node import check_stored
 from cluster.documents.state.places import settle
 from cluster.documents.views.evaluator import Evaluator, verdict_of
@@ -682,6 +682,8 @@ class DocumentInstance:
 
     def _refused(self, refusal: Exception, invocation: Invocation, trigger: Trigger | None) -> Outcome:
         """The answer of a declared refusal. Its arguments must have a JSON form. Operators are told if nobody else is."""
+        if isinstance(refusal, StaleEdit) and METER.semantics >= 4 and self._program.answers.hides_text:
+            refusal = StaleEdit("", refusal.index)  # before the size of the text can decide how the command ends
         try:
             answer = canonical_json.encode(refusal_body(refusal))
         except Exhausted as error:

@@ -41,6 +41,7 @@ from cluster.documents.runtime import (
 )
 from cluster.documents.source import parsed
 from cluster.documents.state.blob import naming_uploads
+from cluster.documents.views.answers import answer_redactor
 from cluster.errors import InvalidPayload, TooLarge, UnknownChannel
 from cluster.ids import DocumentId, Principal
 
@@ -52,9 +53,10 @@ class DocumentProgram:
     owner: keeps the modules registered while a program is in use.
     places: finds file and line of a member of a class.
     files: paths in the bundle, by the names that tracebacks use.
+    answers: see runtime.Program.
     """
 
-    __slots__ = ("__weakref__", "_code_hash", "_settings", "declaration", "files", "namespace", "owner", "places")
+    __slots__ = ("__weakref__", "_code_hash", "_settings", "answers", "declaration", "files", "namespace", "owner", "places")
 
     def __init__(
         self,
@@ -71,6 +73,7 @@ class DocumentProgram:
         self._code_hash = code_hash
         self._settings = settings
         self.declaration = declaration
+        self.answers = answer_redactor(declaration)
         self.namespace = namespace
         self.owner = owner
 

@@ -73,7 +73,7 @@ class StaleEdit(Refused):
     """A Text edit was made on a text that is too old: later splices are no longer retained. The client rebases its edit and
     sends it again.
 
-    text: the current text.
+    text: the current text. Empty if the class has any `Text` that some viewer may not see.
     index: the document index of the current text.
     """
 

@@ -3,7 +3,8 @@
     likes: Tally = field.public(add=anyone)
 
 Additions commute, so nobody has to read before writing. With `add=policy` the field is also a channel of the same name.
-Clients that the policy admits add to it without a handler: `send("likes", {"by": 3})`. The answer is the value afterwards.
+Clients that the policy admits add to it without a handler: `send("likes", {"by": 3})`. The answer is the value afterwards if
+the field is public, and else null.
 
 Invariant: the value is the sum of everything that was added since `construct`. An addition that would leave 64 bits is
 refused.

@@ -10,6 +10,7 @@ tables.py            tables whose rows are behind a policy, or shown through a w
 windows.py           which rows of a table a viewer asks for
 seen_rows.py         remembers which rows of a table each viewer may see
 record_redaction.py  hides private fields inside of records
+answers.py           withholds hidden sums and texts from stored answers
 exports.py           what other documents are shown
 measures.py          adds up what documents export
 indexes.py           lists documents in the order of what they export

@@ -6,7 +6,8 @@ from typing import Final
 
 import msgspec
 
-from cluster.documents.runtime import NOT_ALLOWED, Code, refusal_of
+from cluster.documents.runtime import NOT_ALLOWED, Answers, Code, refusal_of
+from cluster.documents.views.answers import WITHOUT_CODE
 from cluster.errors import (
     AnsweredError,
     BudgetExceeded,
@@ -22,11 +23,11 @@ from cluster.errors import (
 )
 from cluster.ids import Principal
 from cluster.session.failures import failure_of
-from cluster.session.operations import Failure, Reply
+from cluster.session.operations import Failure, Operation, Reply
 from cluster.session.table import Answer, Verdict
 from cluster.shard.messages.turn import StreamKey, Turn
 from cluster.shard.model.document import LiveDocument
-from cluster.shard.model.entries import CommandKind
+from cluster.shard.model.entries import Command, CommandKind
 
 Origin = tuple[StreamKey, int]
 """Who waits for a command's answer: the client stream, and the id of the operation there."""
@@ -75,6 +76,11 @@ def failure_of_outcome(kind: int, code: int, answer: bytes) -> Failure | None:
     return failure_of(error)
 
 
+def answers_of(live: LiveDocument) -> Answers:
+    """What redacts the stored answers of a document."""
+    return WITHOUT_CODE if live.program is None else live.program.answers
+
+
 def of_stranger(live: LiveDocument, who: Principal) -> PermissionDenied | None:
     """The only error that somebody whom a document does not admit gets for it. None for all others, and without a document."""
     return None if live.instance is None or live.instance.admits(who) else PermissionDenied(DENIED_BY[""])
@@ -91,13 +97,19 @@ def deliver(origins: list[Origin], replies: dict[int, Reply], turn: Turn) -> Non
 
 
 def reply_to_verdict(
-    operation: int, kind: int, live: LiveDocument, verdict: Verdict, stored: Answer | None, expected: int
+    operation: int,
+    kind: int,
+    sent: Command | Operation,
+    live: LiveDocument,
+    verdict: Verdict,
+    stored: Answer | None,
+    expected: int,
 ) -> Reply:
     """The answer to a command of this kind that the session table does not let run."""
     if verdict is Verdict.REPEAT:
         assert stored is not None
-        failure = failure_of_outcome(kind, stored.code, stored.body)
-        return Reply(operation, stored.epoch, stored.index, stored.body, failure)
+        body = answers_of(live).redact(sent.channel, sent.payload, stored.code, stored.body)
+        return Reply(operation, stored.epoch, stored.index, body, failure_of_outcome(kind, stored.code, body))
     error: ClusterError
     if verdict is Verdict.INVALID:
         error = InvalidRequest("a sequence is not negative")

@@ -18,7 +18,7 @@ from cluster.session.operations import Reply
 from cluster.session.table import Answer, Verdict, payload_digest
 from cluster.session.trace_context import Context
 from cluster.shard.apply import aborts, deliveries, upgrades
-from cluster.shard.apply.answers import failure_of_outcome, of_stranger, reply_to_verdict
+from cluster.shard.apply.answers import answers_of, failure_of_outcome, of_stranger, reply_to_verdict
 from cluster.shard.apply.events import note_events
 from cluster.shard.apply.kinds import KINDS, NEED_CODE, Trait, kinds_with
 from cluster.shard.apply.run import Run
@@ -96,7 +96,7 @@ class CommandRunner:
         known = task.entry.limits
         self._limits = limits = None if known is None else known.get(live.id.space)
         settings = _NO_PROGRAM if live.program is None else live.program.settings
-        unchecked = _unchecked_code(live, task)
+        unchecked, answers = _unchecked_code(live, task), answers_of(live)
         ran: Ran | None = None
         size, existence_touched = 0, False
         # A new leader may not know yet that the cluster is upgraded. What is kept already is kept all the same.
@@ -119,7 +119,7 @@ class CommandRunner:
                     if verdict is Verdict.REUSED and stored is not None and upgrades.spelt_otherwise(live, command, stored):
                         verdict = Verdict.REPEAT
                     if origins is not None:
-                        reply = reply_to_verdict(origins[offset][1], command.kind, live, verdict, stored, expected)
+                        reply = reply_to_verdict(origins[offset][1], command.kind, command, live, verdict, stored, expected)
                         denied = stored is not None and stored.code == Code.DENIED and command.kind == _DELETE
                         if (denied or verdict in _BEFORE_THE_GATE) and (refused := _of_stranger(live, command)) is not None:
                             reply.failure = failure_of(refused)
@@ -143,7 +143,7 @@ class CommandRunner:
                     settings = live.program.settings
                 elif command.kind in NEED_CODE:
                     settings = self._directory.program(command.code_hash).settings
-                unchecked = _unchecked_code(live, task)
+                unchecked, answers = _unchecked_code(live, task), answers_of(live)
                 existence_touched |= command.kind not in _KEEPS_EXISTENCE
                 # One entry can delete a document and create it again. What is erased is in rows of its own.
                 if ran is not None and (ran.epoch != live.epoch or command.kind == _ERASE):
@@ -172,10 +172,11 @@ class CommandRunner:
             ran.outcomes.append(outcome)
             size += len(payload) + 64
             if origins is not None:
-                failure = None if outcome.code is _OK else failure_of_outcome(command.kind, outcome.code, outcome.answer)
+                told = answers.redact(command.channel, payload, outcome.code, outcome.answer)
+                failure = None if outcome.code is _OK else failure_of_outcome(command.kind, outcome.code, told)
                 if outcome.code is Code.DENIED and command.kind == _DELETE and _of_stranger(live, command) is not None:
                     failure = failure_of_outcome(_SEND, Code.DENIED, b"")  # it was the gate
-                task.replies[offset] = Reply(origins[offset][1], live.epoch, live.index, outcome.answer, failure)
+                task.replies[offset] = Reply(origins[offset][1], live.epoch, live.index, told, failure)
         if size and rules.limits_answers:
             live.sessions.limit_answers(bodies_alone=not many_sessions)
         if size and self._cache.changed(live, index, size, existence_touched=existence_touched):

@@ -416,7 +416,7 @@ class Batcher:
         if stored is not None and not _may_be_new(error, stored) and self._same_code(operation, live, stored):
             return None  # the code is the same, so that was another message
         verdict = Verdict.REPEAT if stored is not None else verdict
-        return reply_to_verdict(operation.id, ASKED[operation.kind], live, verdict, stored, expected)
+        return reply_to_verdict(operation.id, ASKED[operation.kind], operation, live, verdict, stored, expected)
 
     def _same_code(self, operation: Operation, live: LiveDocument, stored: Answer) -> bool:
         """Whether an operation was checked against the code that gave a stored answer."""

@@ -37,6 +37,7 @@ from cluster.documents.runtime import (
     ReadFailure,
     Settings,
 )
+from cluster.documents.views.answers import AnswerRedactor
 from cluster.empty import NO_ENTRIES
 from cluster.errors import (
     ClusterError,
@@ -185,6 +186,7 @@ class SystemProgram:
         return NO_ENTRIES
 
     engine = ""
+    answers = AnswerRedactor()
 
     @property
     def creates_missing(self) -> bool:

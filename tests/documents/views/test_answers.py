@@ -1,0 +1,124 @@
+"""Answers that the runtime composes from the state have nothing that is hidden, whatever the format of the code."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from cluster.documents.deploy import bundle
+from cluster.documents.runtime import Code, Settings
+from cluster.session.operations import Kind, Reply
+from tests.documents.conftest import Stage, loaded
+from tests.pump.waiting import authored
+
+BOARD = """
+from cluster import Command, Document, Principal, Record, Refused, Tally, Text, anyone, field, on, read
+
+class Card(Record):
+    name: str
+    rank: str = field.private("")
+
+class Taken(Refused):
+    pass
+
+class Board(Document):
+    gate = anyone
+
+    @read.policy
+    def is_chair(self, who: Principal) -> bool:
+        return who.agent == "chair"
+
+    likes: Tally = field.public(add=anyone)
+    yes: Tally = field.private(add=anyone)
+    no: Tally = field.visible(is_chair, add=anyone)
+    notes: Text = field.private("")
+    cards: list[Card] = field.public()
+
+    @on.message
+    def hide(self, ctx: Command, secret: str) -> None:
+        self.notes = Text(secret)
+        self.cards.append(Card("ace", secret))
+
+    @on.message
+    def edit(self, ctx: Command) -> None:
+        self.notes.splice(0, 0, "tea", base=0)
+
+    @on.message
+    def take(self, ctx: Command) -> None:
+        raise Taken(self.cards[0])
+"""
+
+PAGE = """
+from cluster import Document, Principal, Record, Table, Text, anyone, field, read
+
+class Part(Record):
+    body: Text = field.{inner}("")
+
+class Page(Document):
+    gate = anyone
+
+    @read.policy
+    def may_see(self, part: Part, who: Principal) -> bool:
+        return True
+
+    secret: str = field.private("")
+    parts: {kind} = field.{outer}
+"""
+
+
+@pytest.mark.parametrize("format", [1, 3, 4])
+def test_neither_an_answer_nor_its_retry_has_hidden_state(format: int) -> None:
+    _, client = authored("board", replace(bundle.from_source(BOARD), format=format).encode())
+    client.result(Kind.CREATE, "a", space="board")
+    client.result(Kind.SEND, "a", "hide", {"secret": "SECRET"}, space="board")
+
+    def send(channel: str) -> Reply:
+        more: dict[str, Any] = {"space": "board", "session": channel.encode().ljust(16), "sequence": 1}
+        first, retry = (client.insist(Kind.SEND, "a", channel, **more) for _ in range(2))
+        assert (retry.index, retry.payload, retry.failure) == (first.index, first.payload, first.failure)
+        assert "SECRET" not in repr(first)
+        return first
+
+    assert [send(tally).payload for tally in ("likes", "yes", "no")] == [b"1", b"null", b"null"]
+    assert [client.result(Kind.ADD, "a", tally, {"by": 1}, space="board") for tally in ("likes", "yes", "no")] == [
+        2,
+        None,
+        None,
+    ]
+    stale, taken = send("edit"), send("take")
+    assert json.loads(stale.failure.details["arguments"]) == ["", stale.index]
+    assert json.loads(taken.failure.details["arguments"]) == [{"name": "ace"}]
+
+
+def test_new_code_stores_nothing_hidden_and_a_long_text_ends_like_a_short_one() -> None:
+    board = Stage(BOARD, Settings(answer_bytes_max=1024))
+    board.create()
+    board.answer("hide", secret="SECRET" * 1024)
+    stale = board.run("edit")
+    assert (stale.code, json.loads(stale.answer)["arguments"]) == (Code.REFUSED, ["", board.index])
+    assert board.answer("yes") is None
+
+
+def test_older_code_stores_the_sum_as_its_release_did_and_its_schema_says_null() -> None:
+    board = Stage(BOARD, format=3)
+    board.create()
+    assert board.answer("yes", by=7) == 7
+    assert board.program.channel("yes").schema({})["result"] == {"type": "null"}
+
+
+@pytest.mark.parametrize(
+    ("kind", "outer", "inner", "hides"),
+    [
+        ("Table[Part]", "public()", "public", False),
+        ("Table[Part]", "visible(may_see)", "public", True),
+        ("dict[str, list[Part]]", "public()", "private", True),
+        ("list[Part | None]", "private()", "public", True),
+    ],
+)
+def test_a_stale_edit_has_its_text_only_if_every_text_is_public(kind: str, outer: str, inner: str, hides: bool) -> None:
+    answers = loaded(PAGE.format(kind=kind, outer=outer, inner=inner)).answers
+    stored = b'{"name":"StaleEdit","message":"StaleEdit","arguments":["words",7]}'
+    assert json.loads(answers.redact("edit", b"{}", Code.REFUSED, stored))["arguments"] == ["" if hides else "words", 7]
