@@ -74,6 +74,11 @@ ADDED: Final = {
         "replicas.splits": 3,
         "replicas.applied_index": 3,
         "replicas.outvoted": 3,
+        "replicas.saved_index": 3,
+        "replicas.detached": 3,
+        "replicas.needs_restart": 3,
+        "replicas.damaged_through": 3,
+        "codes": 3,
     },
 }
 """Methods with fields of their answers that older releases do not know, and since when there are these. A dot stands before a
