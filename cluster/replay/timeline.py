@@ -195,6 +195,14 @@ def shown(instance: DocumentInstance, who: Principal | None, arguments: bytes = 
     return view
 
 
+def views_of(exported: dict[str, Any], who: Principal) -> dict[Position, dict[str, Any] | None]:
+    """The view of `who` at each position; None where the gate is closed or there is no document. Raises what `steps` raises."""
+    return {
+        position: shown(instance, who) if instance is not None and instance.admits(who) else None
+        for position, instance in states(exported)
+    }
+
+
 def difference(
     exported: dict[str, Any], first: int, last: int, who: Principal | None, epoch: int = 0
 ) -> tuple[Position, Position, list[dict[str, Any]]]:

@@ -12,7 +12,9 @@ connection.py  a visitor's session and its screens
 http.py        HTTP requests of a visitor
 working.py     functions that answer what a document asks
 document_time.py  the event loop on which they sleep
-kit.py         the same for tests in other languages
+worlds.py      `assert_hidden`: runs a scenario with different secrets, and compares what a viewer receives
+recording.py   records that
+kit.py         all of this for tests in other languages
 importing.py   makes tests import the classes that run
 partition.py   keeps documents apart that know of each other
 node.py        one node: the real pump with simulated time, storage and randomness
@@ -26,5 +28,6 @@ from cluster.documents.runtime import Settings
 from cluster.simulate.connection import Screen
 from cluster.simulate.document import Asked, Simulation, Visitor, simulate
 from cluster.simulate.importing import load
+from cluster.simulate.worlds import Inconclusive, Leak, assert_hidden
 
-__all__ = ["Asked", "Screen", "Settings", "Simulation", "Visitor", "load", "simulate"]
+__all__ = ["Asked", "Inconclusive", "Leak", "Screen", "Settings", "Simulation", "Visitor", "assert_hidden", "load", "simulate"]

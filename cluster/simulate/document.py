@@ -54,10 +54,10 @@ from cluster.errors import (
 )
 from cluster.ids import DocumentId, Position, Principal, check_space
 from cluster.replay.file import read_export
-from cluster.replay.timeline import end
+from cluster.replay.timeline import end, views_of
 from cluster.replay.verify import Verdict, instance_in, replay
 from cluster.session.failures import error_of
-from cluster.session.operations import Counted, Failure, Found, Kind, Reply
+from cluster.session.operations import Counted, Failure, FeedChange, Found, Kind, Reply
 from cluster.shard.system.spaces import version_stands
 from cluster.simulate.connection import Arguments, Connection, Screen
 from cluster.simulate.http import Http
@@ -243,6 +243,17 @@ class Simulation:
         """
         return self._node.find(self.space, index, Question(dict(where or {}), start, stop, limit, reverse, after), by)
 
+    def feed(self, aggregate: type[Aggregate] | str, *, after: str = "", by: str = CREATOR) -> list[FeedChange]:
+        """What a feed of an aggregate has now. after: that of a change, to continue there. See `Client.feed`. by: who asks."""
+        changes, more = [], True
+        while more:
+            page = self._node.feed(self.space, aggregate if isinstance(aggregate, str) else aggregate.__name__, after, by)
+            for place, change in enumerate(page["changes"], 1):
+                token = page["after"] if place == len(page["changes"]) else after
+                changes.append(FeedChange(change["document"], change["value"], token))
+            after, more = page["after"], page["more"]
+        return changes
+
     def _create(self, by: str, parameters: dict[str, Any], taken: tuple[str, ...]) -> None:
         """Create the document. taken: arguments that never reach the constructor. Raises TypeError if it needs one of them."""
         construct = self._program.declaration.construct if self._program is not None else None
@@ -364,13 +375,26 @@ class Simulation:
         """Everything in the log, with its code: the content of `moot doc log --export`, which all of cluster.replay reads."""
         return self._node.history(self.document)
 
+    def seen_by(self, who: str | Principal) -> list[dict[str, Any] | None]:
+        """The view of a principal after each command, as `moot doc show --at --as` has it. None where the gate is closed."""
+        principal = Principal.parse(str(who))
+        views = list(views_of(self.history(), principal).values())
+        self._note(principal, "history", views)
+        return views
+
+    def _note(self, who: Principal, channel: str, value: object) -> None:
+        if self._node.recording is not None:
+            self._node.recording.note(who, channel, self.document, self._node.now_ms, value)
+
     def replay(self) -> Verdict:
         """Run the whole log again, apart from the node. Compares outcomes, answers and the chain of writes."""
         return replay(self.history())
 
     def open_asks(self, who: Principal) -> list[OpenAsk]:
         """The asks that the document has for a principal now."""
-        return self._node.document(self.document).open_asks(who)
+        asks = self._node.document(self.document).open_asks(who)
+        self._note(who, "asks", [{"id": ask.id, "request": msgspec.Raw(ask.request), "due_ms": ask.due_ms} for ask in asks])
+        return asks
 
     def flows(self) -> list[FlowStatus]:
         """The flows of the document that wait, oldest first. Raises UnknownDocument if there is no document."""

@@ -12,6 +12,7 @@ the author's code meanwhile, if `error` does not say it: nobody waits for an ala
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import nullcontext
 from datetime import timedelta
 from typing import Any
 
@@ -21,16 +22,22 @@ from msgspec import Struct
 from cluster.documents.declaration.document import Document
 from cluster.documents.views.evaluator import ERRORS_MEMBER
 from cluster.errors import ClusterError, HandlerFailed, InvalidRequest
+from cluster.ids import Principal
 from cluster.simulate.connection import Screen
 from cluster.simulate.document import CREATOR, KEY, Simulation, Visitor, simulate
 from cluster.simulate.importing import load
 from cluster.simulate.node import SimulatedNode
+from cluster.simulate.recording import Recording
+from cluster.simulate.worlds import check_secrets, compare
 
 
 class Request(Struct, frozen=True, forbid_unknown_fields=True):
     """What a test asks for. of: the number of the simulation. who: the visitor. args: of the message, constructor or views, of
     a page of an index, or what an HTTP request has beside its method. screen: the number that `watch` has answered. path: of
     another project or file than the kit's own. key: of a new document. force: see Simulation.deploy.
+
+    `world` begins a run of a scenario, in which `who` is recorded. `compare` checks the runs, whose secrets are its value, and
+    `forget` ends the recording. See `cluster.simulate.worlds`.
     """
 
     do: str
@@ -76,6 +83,7 @@ class TestKit:
         self._documents = {"": document}
         self._simulations: list[Simulation] = []
         self._screens: list[_Shown] = []
+        self._worlds: list[Recording] = []
         self._failures_told: dict[SimulatedNode, int] = {}
 
     def answer(self, line: bytes) -> bytes:
@@ -95,8 +103,18 @@ class TestKit:
             self._failures_told[node] = len(node.failures)
 
     def _do(self, request: Request) -> Any:
-        if request.do == "simulate":
-            return self._create(simulate(self._class_at(request.path), by=None, key=request.key, seed=request.seed), request)
+        match request.do:
+            case "simulate":
+                with self._worlds[-1].active() if self._worlds else nullcontext():
+                    made = simulate(self._class_at(request.path), by=None, key=request.key, seed=request.seed)
+                return self._create(made, request)
+            case "world":
+                check_secrets(request.value)
+                return self._worlds.append(Recording(str(Principal.parse(request.who))))
+            case "compare":
+                return compare(self._worlds, request.value)
+            case "forget":
+                return self._worlds.clear()
         simulation = self._simulations[request.of]
         match request.do:
             case "beside":

@@ -19,6 +19,10 @@ type Creation<M, O> = {} extends CreationOf<M> ? [args?: CreationOf<M>, options?
 /** Create a document in a cluster of one, without sockets, disks or waiting. M: the type of its module. args: of its constructor. */
 export function simulate<M>(...given: Creation<M, Options>): Promise<Simulation<M>>;
 
+/** Runs a scenario with each secret, and rejects unless the viewer receives the same bytes every time. The scenario creates its own
+    simulations. It also rejects if two secrets are equal, the viewer receives nothing, or the scenario does not repeat itself. */
+export function assertHidden<S>(scenario: (secret: S) => Promise<unknown>, options: { secrets: readonly S[]; viewer: string }): Promise<void>;
+
 export interface Simulation<M> {
   /** Somebody with a connection: "ann@acme". */
   visitor(who: string): Visitor<M>;

@@ -57,6 +57,23 @@ function refused({ frames = "", ...told }) {
 
 export const simulate = (args, options) => created({ do: "simulate" }, args, options);
 
+let comparing = false;
+
+export async function assertHidden(scenario, { secrets, viewer }) {
+  if (comparing) throw new Error("another assertHidden is running: await it, and do not run these tests concurrently");
+  comparing = true;
+  try {
+    for (const secret of [secrets[0], ...secrets]) {
+      await ask({ do: "world", who: viewer, value: secrets });
+      await scenario(secret);
+    }
+    await ask({ do: "compare", value: secrets });
+  } finally {
+    comparing = false;
+    await ask({ do: "forget" });
+  }
+}
+
 async function created(how, args = {}, { by, seed, key, path } = {}) {
   const of = await ask({ ...how, who: by, args, seed, key, path });
   const on = (request) => ask({ ...request, of });

@@ -27,7 +27,7 @@ class Note(Document):
         return self.text[0]
 """
 SCRIPT = """import assert from "node:assert/strict";
-import { simulate } from "moot-client/test";
+import { assertHidden, simulate } from "moot-client/test";
 
 setTimeout(() => process.exit(1), 90_000); // the kit does not keep Node.js running
 const note = await simulate(), ann = note.visitor("ann@acme"), screen = await ann.watch();
@@ -39,6 +39,16 @@ await ann.send("write", { text: "😀".slice(0, 1) });
 assert.deepEqual(screen.view, { text: "\\ufffd", first: "\\ufffd" });
 await note.advance(1000);
 await note.now();
+
+const writes = (viewer) => async (text) => {
+  const note = await simulate();
+  await note.visitor(viewer).watch();
+  await note.visitor("ann@acme").send("write", { text });
+};
+const options = { secrets: ["one", "two"], viewer: "bob@acme" };
+await assert.rejects(assertHidden(writes("bob@acme"), options), /field: +.text.*handler: +write by ann@acme/s);
+await assert.rejects(assertHidden(writes("cat@acme"), options), /bob@acme received nothing/);
+await assertHidden(() => writes("bob@acme")("one"), options);
 process.exit(0);
 """
 

@@ -1,0 +1,130 @@
+"""Records everything that simulated nodes give one viewer.
+
+The tap is on the node's streams, below the client. So it has whole replies and deltas, also those that no test looks at, and a
+new kind of operation is recorded without a change here.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+import msgspec
+
+from cluster.documents.runtime import HTTP_CHANNEL
+from cluster.ids import DocumentId, Position, Principal
+from cluster.session.operations import COMMAND_KINDS, Delta, Kind, Operation, Reply
+
+BODY: Final = "body"
+PATCH: Final = "patch"
+VIEW: Final = "view"
+BEGINNING: Final = Position(0, 0)
+History = Callable[[DocumentId], dict[str, Any]]
+
+
+@dataclass(frozen=True, slots=True)
+class Received:
+    """One message to the viewer.
+
+    channel: what it is, such as "patch" or "answer". parts: all its bytes, by name. after, through: it results from the
+    commands between these positions. history: reads the log of the node that sent it.
+    """
+
+    channel: str
+    document: DocumentId
+    time_ms: int
+    parts: dict[str, bytes]
+    after: Position = BEGINNING
+    through: Position = BEGINNING
+    history: History | None = field(default=None, compare=False)
+
+
+class Recording:
+    """What one viewer has received, in order, from all nodes that started while the recording was active."""
+
+    def __init__(self, viewer: str) -> None:
+        self.viewer = viewer
+        self.received: list[Received] = []
+
+    def note(self, who: Principal, channel: str, document: DocumentId, time_ms: int, value: object) -> None:
+        """Record what the test kit gives a principal without a stream."""
+        if str(who) == self.viewer:
+            self.received.append(Received(channel, document, time_ms, {BODY: msgspec.json.encode(value)}))
+
+    @contextmanager
+    def active(self) -> Iterator[None]:
+        """Record the simulations that are created in a `with` block."""
+        token = ACTIVE.set(self)
+        try:
+            yield
+        finally:
+            ACTIVE.reset(token)
+
+
+ACTIVE: Final[ContextVar[Recording | None]] = ContextVar("recording", default=None)
+
+
+class Tap:
+    """Records one stream. now_ms: the clock of its node."""
+
+    def __init__(self, recording: Recording, now_ms: Callable[[], int], history: History) -> None:
+        self._recording = recording
+        self._now_ms = now_ms
+        self._history = history
+        self._operations: dict[int, Operation] = {}
+
+    def sent(self, operations: list[Operation]) -> None:
+        """Note the viewer's operations: their replies and deltas are recorded."""
+        for operation in operations:
+            if operation.principal == self._recording.viewer and operation.kind != Kind.UNWATCH:
+                self._operations[operation.id] = msgspec.structs.replace(operation)  # the node changes the original
+
+    def arrived(self, events: list[Reply | Delta]) -> None:
+        """Record the replies and deltas that are for the viewer."""
+        for event in events:
+            operation = self._operations.get(event.id if isinstance(event, Reply) else event.watch)
+            if operation is None:
+                continue
+            through = after = Position(event.epoch, event.index)
+            if isinstance(event, Delta) and not event.reset:
+                after = Position(event.from_epoch, event.from_index)
+            elif operation.kind in COMMAND_KINDS:
+                after = Position(event.epoch, event.index - 1)
+            channel, document = _channel(operation, event), DocumentId(operation.space, operation.key)
+            self._recording.received.append(
+                Received(channel, document, self._now_ms(), _parts(event), after, through, self._history)
+            )
+
+
+def _channel(operation: Operation, event: Reply | Delta) -> str:
+    """What an event is, in the words of an author."""
+    if operation.kind == Kind.QUERY or (operation.kind == Kind.WATCH and not operation.key):
+        return f"result of {operation.aggregate}"
+    if isinstance(event, Delta):
+        return VIEW if event.reset else PATCH
+    if operation.channel == HTTP_CHANNEL:
+        return "HTTP response"
+    if operation.kind == Kind.READ:
+        return "file" if operation.channel else VIEW
+    if operation.kind in (Kind.SEND, Kind.ADD):
+        return f"answer to {operation.channel}"
+    return f"answer to {Kind(operation.kind).name.lower()}"
+
+
+def _parts(event: Reply | Delta) -> dict[str, bytes]:
+    """All fields of an event. Those without a part of their own are in the envelope."""
+    fields = msgspec.structs.asdict(event)
+    body, failure = fields.pop("payload" if isinstance(event, Reply) else "body"), fields.pop("failure")
+    emitted = [
+        {each.name: msgspec.Raw(each.payload), "position": (each.epoch, each.index)}
+        for each in fields.pop("emitted", None) or ()
+    ]
+    return {
+        "error": msgspec.json.encode(failure and msgspec.structs.asdict(failure)),
+        BODY: body,
+        "events": msgspec.json.encode(emitted),
+        "envelope": msgspec.json.encode(fields),
+    }

@@ -1,0 +1,167 @@
+"""Checks non-interference: two runs that differ only in a secret must give a viewer the same bytes.
+
+Each run of a scenario is a world. The comparison knows neither the secret nor the policies. So it also finds a secret that
+shows only as a sum, a length, an order or an ETag.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine, Sequence
+from itertools import zip_longest
+from typing import Any, Final, TypeVar
+
+import msgspec
+
+from cluster.ids import Principal
+from cluster.replay.file import position_of
+from cluster.replay.timeline import views_of
+from cluster.simulate.recording import BEGINNING, BODY, PATCH, VIEW, Received, Recording
+
+SecretT = TypeVar("SecretT")
+CONTEXT_BYTES: Final = 60
+"""How much a report shows on each side of the first byte that differs."""
+COMMANDS_SHOWN_MAX: Final = 5
+
+
+class Leak(AssertionError):
+    """A viewer can tell two secrets apart."""
+
+
+class Inconclusive(AssertionError):
+    """A scenario cannot show whether a secret is hidden."""
+
+
+def assert_hidden(scenario: Callable[[SecretT], object], *, secrets: Sequence[SecretT], viewer: str | Principal) -> None:
+    """Run `scenario(secret)` with each secret, and check that `viewer` receives the same bytes every time.
+
+    The scenario creates its own simulations. It runs twice with the first secret, to show that it repeats itself. Raises Leak
+    with the first byte that differs. Raises Inconclusive if two secrets are equal, if the viewer receives nothing, or if the
+    scenario does not repeat itself.
+    """
+    __tracebackhide__ = True
+    check_secrets(secrets)
+    worlds = [record(scenario, secret, viewer) for secret in (secrets[0], *secrets)]
+    compare(worlds, secrets)
+
+
+def record(scenario: Callable[[SecretT], object], secret: SecretT, viewer: str | Principal) -> Recording:
+    """Run one world, and return what the viewer has received."""
+    __tracebackhide__ = True
+    recording = Recording(str(Principal.parse(str(viewer))))
+    with recording.active():
+        if isinstance(started := scenario(secret), Coroutine):
+            started.close()
+            raise TypeError("a scenario is a plain function: simulations do not wait, so it needs no `async`")
+    return recording
+
+
+def check_secrets(secrets: Sequence[object]) -> None:
+    """Raise Inconclusive unless there are at least two secrets, and all differ."""
+    __tracebackhide__ = True
+    if isinstance(secrets, str | bytes) or len(secrets) < 2:
+        raise Inconclusive(f"secrets must be a list of at least two values, not {secrets!r}")
+    for place, secret in enumerate(secrets):
+        if secret in secrets[:place]:
+            raise Inconclusive(f"two secrets are equal ({secret!r}), so their runs cannot differ")
+
+
+def compare(worlds: Sequence[Recording], secrets: Sequence[object]) -> None:
+    """Raise Leak or Inconclusive, as `assert_hidden` does. worlds: two of the first secret, then one of each other secret."""
+    __tracebackhide__ = True
+    first, again, *others = worlds
+    if not any(world.received for world in worlds):
+        raise Inconclusive(
+            f"{first.viewer} received nothing. Create the simulation inside the scenario, and let {first.viewer} watch, read "
+            "or send there"
+        )
+    if found := difference(first, again, ("first run", "second run")):
+        raise Inconclusive(
+            "the scenario does not repeat itself: two runs with the same secret differ. Use no clock, random value or state "
+            f"from outside the scenario\n{found}"
+        )
+    for other, secret in zip(others, secrets[1:], strict=True):
+        if found := difference(first, other, (f"with {secrets[0]!r}", f"with {secret!r}")):
+            raise Leak(f"{first.viewer} can tell {secrets[0]!r} from {secret!r}\n{found}")
+
+
+def difference(one: Recording, other: Recording, labels: tuple[str, str]) -> str:
+    """A report of the first byte that differs between two worlds. Empty if there is none."""
+    pairs = enumerate(zip_longest(one.received, other.received), 1)
+    number, (left, right) = next(((number, pair) for number, pair in pairs if pair[0] != pair[1]), (0, (None, None)))
+    present = left or right
+    if present is None:
+        return ""
+    lines = [("message", f"{number}, the {_title(present)}")]
+    if left is None or right is None or _title(left) != _title(right) or left.parts == right.parts:
+        lines.append(("handler", _handlers(present, present, one.viewer)))
+        for label, each in zip(labels, (left, right), strict=True):
+            lines.append((label, "nothing" if each is None else f"the {_title(each)}, at {each.time_ms} ms"))
+    else:
+        part = next(name for name in left.parts if left.parts[name] != right.parts[name])
+        both = [left.parts[part], right.parts[part]]
+        offset = next(at for at, pair in enumerate(zip_longest(*both)) if pair[0] != pair[1])
+        lines.append(("field", _field(*both, is_patch=(left.channel, part) == (PATCH, BODY))))
+        lines.append(("handler", _handlers(left, right, one.viewer)))
+        lines.append(("byte", f"{offset} of the {part}"))
+        lines += [(label, _excerpt(data, offset)) for label, data in zip(labels, both, strict=True)]
+    lines = [(name, text) for name, text in lines if text]
+    width = max(len(name) for name, _ in lines) + 1
+    return "\n".join(f"  {f'{name}:':<{width}} {text}" for name, text in lines)
+
+
+def _title(received: Received) -> str:
+    document = received.document
+    return f"{received.channel} from {document if document.key else document.space}"
+
+
+def _excerpt(data: bytes, offset: int) -> str:
+    start, end = max(0, offset - CONTEXT_BYTES), offset + CONTEXT_BYTES
+    return f"{'…' * (start > 0)}{data[start:end].decode(errors='replace')}{'…' * (end < len(data))}" or "nothing"
+
+
+def _field(one: bytes, other: bytes, *, is_patch: bool) -> str:
+    """The JSON Pointer of the first value that differs. In a patch, it points into the view."""
+    values = [msgspec.json.decode(data or b"null") for data in (one, other)]
+    path = _first_path(*values)
+    if is_patch and path:
+        operation = next(patch[path[0]] for patch in values if path[0] < len(patch))
+        return "/".join([operation["path"], *map(str, path[2:])])
+    return "".join(f"/{step}" for step in path)
+
+
+def _first_path(one: Any, other: Any) -> list[Any]:
+    """The steps to the first value that differs. The order of members counts."""
+    if type(one) is not type(other) or not isinstance(one, dict | list):
+        return []
+    members = [each.items() if isinstance(each, dict) else enumerate(each) for each in (one, other)]
+    for left, right in zip_longest(*members):
+        if left is None or right is None or left[0] != right[0]:
+            return [(left or right)[0]]
+        if not _same(left, right):
+            return [left[0], *_first_path(left[1], right[1])]
+    return []
+
+
+def _handlers(one: Received, other: Received, viewer: str) -> str:
+    """The commands that a message results from. Empty if that is not known, as for a query."""
+    if one.history is None or other.history is None or not one.document.key:
+        return ""
+    history = one.history(one.document)
+    after, through = one.after, one.through
+    if one.channel == VIEW:  # it results from all commands, so name the one since which the views differ
+        who = Principal.parse(viewer)
+        left, right = views_of(history, who), views_of(other.history(other.document), who)
+        equal = [at for at, view in left.items() if at <= through and _same(view, right.get(at))]
+        after = max(equal, default=BEGINNING)
+        through = min([at for at in left if after < at <= through], default=after)
+    named = [
+        f"{row['channel'] if row['kind'] == 'send' else row['kind']} by {row['sender']} at {position_of(row)}"
+        for row in history["commands"]
+        if after < position_of(row) <= through
+    ]
+    return ", ".join(named[:COMMANDS_SHOWN_MAX]) + ", …" * (len(named) > COMMANDS_SHOWN_MAX)
+
+
+def _same(one: Any, other: Any) -> bool:
+    """Whether two values are the same JSON, including the order of members."""
+    return msgspec.json.encode(one) == msgspec.json.encode(other)
