@@ -18,6 +18,7 @@ from dataclasses import dataclass
 from typing import Any, Final, get_type_hints
 
 from cluster.documents.sandbox.author_types import TYPES_BY_GUARD
+from cluster.documents.sandbox.costs import charge_traversal
 from cluster.documents.state import Dict, List, OrderedSet, Record, Refused, StateType, state_type
 from cluster.documents.state.annotations import json_form
 from cluster.documents.state.frozen import is_written
@@ -102,6 +103,23 @@ def carried_by(refusal: Refused, *, whole: bool = False) -> list[object]:
     ValueError for what has no JSON form.
     """
     return [_to_json(name, value, kind, whole) for name, value, kind in _given_to(refusal)]
+
+
+def quotes_hidden(refusal: Refused) -> bool:
+    """Whether the text that Moot makes for a refusal may quote hidden fields of a value that the refusal does not carry,
+    such as a field with `init=False`. Charges for the search.
+    """
+    fields = dataclasses.fields(refusal) if dataclasses.is_dataclass(refusal) else ()
+    carried = {id(value) for _, value, _ in _given_to(refusal)}
+    quoted = [*refusal.args, *(getattr(refusal, one.name, None) for one in fields if one.repr)]
+    others = [value for value in quoted if id(value) not in carried]
+    if not others:
+        return False
+    charge_traversal(others)
+    try:
+        return _form_of(others, whole=False) != _form_of(others, whole=True)
+    except (TypeError, ValueError):
+        return True
 
 
 def _given_to(refusal: Refused) -> Iterator[tuple[str, Any, StateType | None]]:

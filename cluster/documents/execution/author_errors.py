@@ -13,7 +13,7 @@ from types import CodeType, FrameType, TracebackType
 from typing import Any, Final
 
 from cluster.documents.canonical_json import encodable
-from cluster.documents.declaration.refusals import carried_by, constructor_of
+from cluster.documents.declaration.refusals import carried_by, constructor_of, quotes_hidden
 from cluster.documents.handlers.flow_calls import FLOWS_MAX, VARIABLES_BYTES_MAX
 from cluster.documents.handlers.links import KEYS_MAX
 from cluster.documents.meter import METER, Exhausted, Fault
@@ -56,7 +56,9 @@ def refusal_body(refusal: Exception) -> dict[str, Any]:
     if METER.semantics >= 2:
         charge_traversal(refusal._moot_given)
         arguments = carried_by(refusal)
-        hides = is_text_made(refusal) and arguments != carried_by(refusal, whole=True)
+        hides = is_text_made(refusal) and (
+            arguments != carried_by(refusal, whole=True) or (METER.semantics >= 4 and quotes_hidden(refusal))
+        )
         constructor = constructor_of(type(refusal))
         names = {"names": [one.name for one in constructor.parameters]} if constructor and constructor.parameters else {}
         return {"name": name, "message": name if hides else text_of(refusal), "arguments": arguments} | names

@@ -73,9 +73,9 @@ class DocumentProgram:
         self._code_hash = code_hash
         self._settings = settings
         self.declaration = declaration
-        self.answers = answer_redactor(declaration)
         self.namespace = namespace
         self.owner = owner
+        self.answers = answer_redactor(declaration, lambda: self.classes.values())
 
     @property
     def code_hash(self) -> bytes:

@@ -18,6 +18,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
+from weakref import WeakKeyDictionary
 
 from cluster.documents import canonical_json
 from cluster.documents.declaration.document import is_policy
@@ -25,7 +26,8 @@ from cluster.documents.meter import METER, charge, charge_items, uncounted
 from cluster.documents.runtime import Emission
 from cluster.documents.sandbox.costs import charge_traversal
 from cluster.documents.state import Event, Record
-from cluster.documents.state.record import record_type_of
+from cluster.documents.state.record import RecordType, record_type_of
+from cluster.documents.views.record_redaction import Redactor, deny_all, redactor_of
 from cluster.ids import Principal
 
 if TYPE_CHECKING:
@@ -39,6 +41,7 @@ EMIT_STEPS: Final = 8
 
 ONE_VIEWER = 2
 """Parameters of a policy that takes (self, who). One that takes (self, event, who) has one more."""
+_REDACTORS: Final[WeakKeyDictionary[RecordType, Redactor | None]] = WeakKeyDictionary()
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +73,15 @@ def emit(event: Event, to: Callable[..., bool] | None) -> None:
     if policy is not None and policy.__code__.co_argcount > ONE_VIEWER:
         with uncounted():  # it was paid for with the body
             shown = event._clone()
+    if (redactor := _redactor(kind)) is not None:  # only a manifest can declare such an event
+        body = canonical_json.encode(redactor.redact(event, deny_all))
     METER.emitted = [*emitted, _Emitted(type(event).__name__, body, policy, shown)]
+
+
+def _redactor(kind: RecordType) -> Redactor | None:
+    if kind not in _REDACTORS:
+        _REDACTORS[kind] = redactor_of(kind)
+    return _REDACTORS[kind]
 
 
 def take(evaluator: Evaluator) -> list[Emission]:

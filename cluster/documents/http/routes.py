@@ -37,7 +37,7 @@ from cluster.documents.http.static_files import STATIC, StaticFile
 from cluster.documents.meter import METER, charge_items
 from cluster.documents.runtime import HTTP_CHANNEL
 from cluster.documents.state import StateType
-from cluster.documents.views.record_redaction import PolicyCheck, Redactor, redactor_of
+from cluster.documents.views.record_redaction import PolicyCheck, Redactor
 from cluster.errors import UnknownRoute
 from cluster.ids import Principal
 
@@ -150,9 +150,9 @@ class Route(Channel):
         body: Body,
         allow: Callable[..., bool] | None,
     ) -> None:
-        super().__init__(HTTP_CHANNEL, function, (), body, allow)
-        inner = None if body.shown is None else redactor_of(body.shown)
-        self.redactor = None if inner is None else _JsonBodyRedactor(inner)
+        super().__init__(HTTP_CHANNEL, function, (), body.shown, allow)
+        self.result = body
+        self.redactor = None if self.redactor is None else _JsonBodyRedactor(self.redactor)
         self.method = method
         self.path = path
         self.parts = parts

@@ -9,7 +9,7 @@ Invariant: what is withheld depends on the class alone, so a retry gets the same
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
@@ -19,7 +19,7 @@ from cluster.documents.execution.blobs import inner_types
 from cluster.documents.handlers.additions import decode_additions
 from cluster.documents.runtime import ADDED_CHANNEL, Code
 from cluster.documents.state import StaleEdit, StateType
-from cluster.documents.state.record import RecordType
+from cluster.documents.state.record import Record, RecordType, record_type_of
 from cluster.documents.state.text import TextType
 from cluster.documents.views.record_redaction import is_public
 from cluster.errors import InvalidName, InvalidPayload
@@ -34,7 +34,7 @@ class AnswerRedactor:
 
     hides_text: whether the class has a `Text` that some viewer may not see.
     tallies: the tallies with `add=` that some viewer may not see.
-    records: the hidden fields of each stored record, by the names of all its fields. Empty after format 1, because a refusal
+    records: the hidden fields of each record, by the names of all its fields. Empty after format 1, because a refusal
     then drops these fields before it is stored.
     """
 
@@ -89,21 +89,30 @@ WITHOUT_CODE: Final = AnswerRedactor(hides_text=True)
 """For a document that has no code to ask, such as a deleted one."""
 
 
-def answer_redactor(declaration: Declaration) -> AnswerRedactor:
-    """The redactor of a class."""
+def answer_redactor(declaration: Declaration, classes: Callable[[], Iterable[type]]) -> AnswerRedactor:
+    """The redactor of a class. classes: finds those of its bundle, which takes a search of all modules."""
     specs = declaration.fields.values()
     hidden = [spec.type for spec in specs if not is_for_everyone(spec)]
+    stored = [spec.type for spec in specs]
+    hidden += [kind.fields[name] for kind, names in _hiding_records(stored) for name in names]
     records: dict[frozenset[str], frozenset[str]] = {}
-    for kind in _reachable(spec.type for spec in specs):
-        if isinstance(kind, RecordType) and (names := {name for name in kind.fields if not is_public(kind, name)}):
-            hidden += [kind.fields[name] for name in names]
+    if declaration.semantics < 2:
+        declared = [record_type_of(cls) for cls in classes() if issubclass(cls, Record)]
+        for kind, names in _hiding_records([*stored, *declared]):
             members = frozenset(kind.fields)
             records[members] = records.get(members, frozenset()) | names
     return AnswerRedactor(
         hides_text=any(isinstance(kind, TextType) for kind in _reachable(hidden)),
         tallies=frozenset(name for name, channel in declaration.channels.items() if isinstance(channel, HiddenTally)),
-        records=records if declaration.semantics < 2 else {},
+        records=records,
     )
+
+
+def _hiding_records(kinds: Iterable[StateType]) -> Iterator[tuple[RecordType, set[str]]]:
+    """The records within these types that have hidden fields, each with the names of those fields."""
+    for kind in _reachable(kinds):
+        if isinstance(kind, RecordType) and (names := {name for name in kind.fields if not is_public(kind, name)}):
+            yield kind, names
 
 
 def _reachable(kinds: Iterable[StateType]) -> Iterator[StateType]:

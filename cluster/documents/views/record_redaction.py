@@ -24,18 +24,35 @@ from typing import Any, Final, Protocol
 
 from cluster.documents.state.blob import BlobType
 from cluster.documents.state.dicts import DictType
+from cluster.documents.state.frozen import FrozenType
 from cluster.documents.state.lists import ListType
 from cluster.documents.state.record import Record, RecordType
+from cluster.documents.state.scalars import BoolType, BytesType, FloatType
 from cluster.documents.state.sets import OrderedSetType
 from cluster.documents.state.table import TableType
+from cluster.documents.state.tally import TallyType
+from cluster.documents.state.text import TextType
 from cluster.documents.state.tuples import FixedTupleType, TupleType
-from cluster.documents.state.types import KeyType, MembersType, OptionalType, StateType, expected
+from cluster.documents.state.types import KeyType, MembersType, NoneType, OptionalType, StateType, expected
 
 Policy = Callable[..., bool]
 PolicyCheck = Callable[[Policy, Record], bool]
 """Whether a policy of a record admits the viewer to that record."""
 _COMPOSED: Final = (MembersType, DictType, TableType, BlobType, FixedTupleType, ListType, TupleType, OrderedSetType)
 """Types whose values are objects or arrays in JSON."""
+_WITHOUT_RECORDS: Final = (
+    KeyType,
+    BoolType,
+    BytesType,
+    FloatType,
+    NoneType,
+    BlobType,
+    TallyType,
+    TextType,
+    FrozenType,
+    OrderedSetType,
+)
+"""Types that cannot hold a record. Tuples, which are key types, sets and frozen classes refuse one because it is mutable."""
 
 
 class Redactor(Protocol):
@@ -52,7 +69,10 @@ class Redactor(Protocol):
 
 
 def redactor_of(kind: StateType) -> Redactor | None:
-    """The redactor of a type, or None when its values hide nothing. For a table: the redactor of its rows."""
+    """The redactor of a type, or None when its values hide nothing. For a table: the redactor of its rows.
+
+    Raises TypeError for a type that this module does not know, so that a new container cannot show hidden fields by default.
+    """
     return _redactor(kind, {})
 
 
@@ -118,7 +138,11 @@ def _inner(kind: StateType) -> StateType | None:
         return kind.value
     if isinstance(kind, TableType):
         return kind.row
-    return kind.inner if isinstance(kind, OptionalType) else None
+    if isinstance(kind, OptionalType):
+        return kind.inner
+    if isinstance(kind, (RecordType, _WITHOUT_RECORDS)):
+        return None
+    raise TypeError(f"{kind.name} cannot be shown: no rule says which of its parts are hidden")
 
 
 def _hides(kind: StateType, seen: set[RecordType], *, per_viewer: bool = False) -> bool:

@@ -10,8 +10,12 @@ import pytest
 
 from cluster.documents.deploy import bundle
 from cluster.documents.runtime import Code, Settings
+from cluster.documents.state import StateType
+from cluster.documents.state.lists import ListType
+from cluster.documents.views.record_redaction import redactor_of
+from cluster.errors import InvalidBundle
 from cluster.session.operations import Kind, Reply
-from tests.documents.conftest import Stage, loaded
+from tests.documents.conftest import Stage, handler_source, loaded
 from tests.pump.waiting import authored
 
 BOARD = """
@@ -68,6 +72,29 @@ class Page(Document):
     parts: {kind} = field.{outer}
 """
 
+CARD = """
+from dataclasses import dataclass, field as dataclass_field
+from typing import Any, NamedTuple, TypedDict
+
+class Card(Record):
+    rank: str = field.private("SECRET")
+
+@dataclass(frozen=True)
+class Frozen:
+    card: Card
+
+class Named(NamedTuple):
+    card: Card
+
+class Typed(TypedDict):
+    card: Card
+
+@dataclass
+class No(Refused):
+    seat: int = 1
+    card: Any = dataclass_field(init=False, default=None)
+"""
+
 
 @pytest.mark.parametrize("format", [1, 3, 4])
 def test_neither_an_answer_nor_its_retry_has_hidden_state(format: int) -> None:
@@ -122,3 +149,30 @@ def test_a_stale_edit_has_its_text_only_if_every_text_is_public(kind: str, outer
     answers = loaded(PAGE.format(kind=kind, outer=outer, inner=inner)).answers
     stored = b'{"name":"StaleEdit","message":"StaleEdit","arguments":["words",7]}'
     assert json.loads(answers.redact("edit", b"{}", Code.REFUSED, stored))["arguments"] == ["" if hides else "words", 7]
+
+
+@pytest.mark.parametrize(
+    "result",
+    [
+        *("tuple[Card, int]", "tuple[Card, ...]", "tuple[list[Card], int]", "tuple[Card | None, int]", "OrderedSet[Card]"),
+        *("Card | int", "Any", "dict[Card, int]", "Frozen", "Named", "Typed"),
+    ],
+)
+def test_containers_that_no_redactor_enters_cannot_hold_a_record(result: str) -> None:
+    with pytest.raises(InvalidBundle, match="annotation: result return"):
+        loaded(handler_source("pass", CARD, result))
+
+
+def test_a_type_that_the_redactor_does_not_know_is_not_shown() -> None:
+    with pytest.raises(TypeError, match="Heap cannot be shown"):
+        redactor_of(ListType(StateType("Heap")))
+
+
+@pytest.mark.parametrize(
+    ("change", "message"),
+    [("no.card = Card()", "No"), ("no.args = (Card(),)", "No"), ("no.card = 'ace'", "seat=1, card=ace")],
+)
+def test_the_text_that_is_made_for_a_refusal_quotes_no_hidden_field(change: str, message: str) -> None:
+    stage = Stage(handler_source(f"no = No()\n{change}\nraise no", CARD))
+    stage.create()
+    assert json.loads(stage.run("go").answer)["message"] == message

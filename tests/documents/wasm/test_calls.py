@@ -226,6 +226,12 @@ def test_an_event_is_for_those_whom_its_policy_admits(auction: Auction) -> None:
     assert [emitted.admits(who) for who in (ANN, BOB)] == [True, False]
 
 
+def test_an_event_leaves_without_its_private_fields() -> None:
+    auction = Auction(events={"Sold": {"cents": "int", "limit": {"type": "int", "visible": "private"}}})
+    outcome = auction.play({"ok": None, "effects": [{"do": "emit", "event": "Sold", "fields": {"cents": 5, "limit": 9}}]})
+    assert [emitted.body for emitted in outcome.emitted or []] == [b'{"cents":5}']
+
+
 def test_a_view_that_writes_fails_alone(auction: Auction) -> None:
     for answer in ({"ok": 1, "patch": [PUT]}, {"refused": {"name": "Closed"}}, {"ok": "one"}):
         assert auction.write("replace", "/answer", json.dumps(answer)).code is Code.OK
