@@ -56,6 +56,7 @@ The folders, in the order in which a request passes them. A module imports only 
     other_name.py     gives the package two names, `moot` and `cluster`
     durable_files.py  replaces small files so that a crash leaves the old content or the new
     own_folders.py    keeps folders of data and secrets from other users, and out of git
+    payloads.py       the types of the bytes that replies, deltas and events may carry
     v1/               code generated from proto/cluster/v1
 """
 

@@ -16,6 +16,7 @@ from chaos.sim.randomness import Streams
 from chaos.sim.workload import Work
 from cluster.gateway.identity import scoped_session
 from cluster.ids import NodeId
+from cluster.payloads import Stateless
 from cluster.session.client import ClientSession
 from cluster.session.client_backoff import Pauses
 from cluster.session.client_events import (
@@ -343,7 +344,7 @@ class Listing(Pages):
         return page.next_page_token
 
     def _end(self) -> None:
-        self._world.end(self._call, Reply(0, payload=b"%d documents" % len(self._rows)))
+        self._world.end(self._call, Reply(0, payload=Stateless(b"%d documents" % len(self._rows))))
         self._world.listings.ended(self._call, self._known, self._rows, self._pages)
         self._world.marks["listings_of_pages" if len(self._pages) > 1 else "listings_of_one_page"] += 1
 
@@ -366,7 +367,7 @@ class Search(Pages):
         return page.next
 
     def _end(self) -> None:
-        self._world.end(self._call, Reply(0, payload=b"%d documents" % len(self._rows)))
+        self._world.end(self._call, Reply(0, payload=Stateless(b"%d documents" % len(self._rows))))
         self._world.aggregates.found(self._call, self._principal, self._rows)
 
 

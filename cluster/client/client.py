@@ -58,6 +58,7 @@ from cluster.errors import (
 )
 from cluster.http2.status import RpcError
 from cluster.ids import DocumentId, Position, Principal, check_channel, check_key, check_space
+from cluster.payloads import Relayed
 from cluster.session.client_events import UPLOAD_CHANNEL, Intent, Settings
 from cluster.session.client_writes import is_outcome
 from cluster.session.failures import failure_of
@@ -544,7 +545,7 @@ class Client:
                     error.applied = Applied.UNKNOWN
                 raise
             else:
-                return Answer(Reply(0, response.position.epoch, response.position.index, response.payload))
+                return Answer(Reply(0, response.position.epoch, response.position.index, Relayed(response.payload)))
 
     async def _call_once(
         self, path: str, request: Message, response_type: type[ResponseT], metadata: Metadata, timeout_s: float

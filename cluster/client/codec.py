@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from itertools import pairwise
-from typing import Final
+from typing import Final, cast
 
+from cluster.payloads import Relayed
 from cluster.session.client_events import UPLOAD_CHANNEL, Frame, StreamLimits
 from cluster.session.operations import Consistency, Delta, Emitted, Failure, Kind, Operation, Reply
 from cluster.v1 import documents_pb2 as wire
@@ -139,13 +141,14 @@ def decode_events(response: wire.SessionResponse) -> list[Reply | Delta]:
             reply = event.reply
             position = reply.position
             failure = decode_error(reply.error) if reply.HasField("error") else None
-            events.append(Reply(reply.id, position.epoch, position.index, reply.payload, failure))
+            events.append(Reply(reply.id, position.epoch, position.index, Relayed(reply.payload), failure))
         elif kind == "delta":
             events.append(_delta(event.delta))
         elif kind == "replies":
             run = event.replies
             id, epoch, index = run.first_id, run.first_position.epoch, run.first_position.index
-            events += [Reply(id + place, epoch, index + place, payload) for place, payload in enumerate(run.payloads)]
+            payloads = cast("Iterable[Relayed]", run.payloads)
+            events += [Reply(id + place, epoch, index + place, payload) for place, payload in enumerate(payloads)]
     return events
 
 
@@ -168,13 +171,15 @@ def _delta(delta: wire.Delta) -> Delta:
     event.from_arguments, event.arguments = delta.base_arguments, delta.arguments
     if change == "view":
         event.reset = True
-        event.body = delta.view
+        event.body = Relayed(delta.view)
     elif change == "patch":
-        event.body = delta.patch
+        event.body = Relayed(delta.patch)
     elif change == "error":
         event.failure = decode_error(delta.error)
     if delta.events:
-        event.emitted = [Emitted(one.name, one.payload, one.position.epoch, one.position.index) for one in delta.events]
+        event.emitted = [
+            Emitted(one.name, Relayed(one.payload), one.position.epoch, one.position.index) for one in delta.events
+        ]
     return event
 
 

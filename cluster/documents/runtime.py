@@ -21,6 +21,7 @@ from msgspec import Struct
 
 from cluster.errors import AskClosed, ConnectionUnchanged, HandlerRefused, NotArmed
 from cluster.ids import DocumentId, Principal
+from cluster.payloads import Payload, Redacted
 
 if TYPE_CHECKING:
     from cluster.documents.state import StateType
@@ -169,7 +170,7 @@ class Emission(Struct, frozen=True):
     """
 
     name: str
-    body: bytes
+    body: Redacted
     admits: Callable[[Principal], bool] | None
 
 
@@ -710,7 +711,7 @@ class Instance(Protocol):
         """
         return True
 
-    def view(self, who: Principal, arguments: bytes = b"") -> bytes:
+    def view(self, who: Principal, arguments: bytes = b"") -> Payload:
         """The view for `who`, as a canonical JSON object: visible fields and views by name; under `-errors` the ids of
         members that failed. arguments: as `arguments` returned them.
         """
@@ -728,7 +729,7 @@ class Instance(Protocol):
         """The steps that views, policies and gates have used for readers since the last call."""
         ...
 
-    def patch_since(self, changes: list[Any], who: Principal) -> bytes | None:
+    def patch_since(self, changes: list[Any], who: Principal) -> Redacted | None:
         """A JSON Patch for a viewer who last saw the state before `changes` (consecutive, up to now). None when the changes
         do not tell enough, because a policy or a view may have changed what is visible: the viewer then gets a whole view.
         """
@@ -738,7 +739,7 @@ class Instance(Protocol):
 class Projection(Protocol):
     """The view of one visibility class, followed change by change."""
 
-    def advance(self, changes: list[Any], who: Principal | None = None, arguments: bytes | None = None) -> bytes:
+    def advance(self, changes: list[Any], who: Principal | None = None, arguments: bytes | None = None) -> Payload:
         """A JSON Patch (an array, possibly b"[]") from the state at the previous call to the present one. Changes of a Text
         are {"op": "splice", "path", "at", "delete", "insert"} with offsets in code points: our one extension of RFC 6902.
 
@@ -752,7 +753,7 @@ class Projection(Protocol):
         """A second projection at the same state, for viewers who leave the class or change their arguments."""
         ...
 
-    def full(self) -> bytes:
+    def full(self) -> Payload:
         """The whole view now, as `Instance.view` would give it."""
         ...
 
@@ -760,7 +761,7 @@ class Projection(Protocol):
 class Answers(Protocol):
     """Withholds hidden state from the stored answers of one program."""
 
-    def redact(self, channel: str, payload: bytes, code: int, answer: bytes) -> bytes:
+    def redact(self, channel: str, payload: bytes, code: int, answer: bytes) -> Redacted:
         """The answer to a command as its sender may see it."""
         ...
 

@@ -41,6 +41,7 @@ from cluster.gateway.codec import (
 from cluster.gateway.identity import Caller, scoped_session
 from cluster.gateway.limits import BURST_BYTES_MAX, CLIENT_NAME_BYTES_MAX, NUMBER_MAX, Limits
 from cluster.gateway.logins import LoginProvider
+from cluster.payloads import Stateless
 from cluster.session.failures import failure_of
 from cluster.session.identity import check_identity
 from cluster.session.operations import Delta, Operation, Reply
@@ -428,7 +429,7 @@ class Session:
                     if watch.ending or event.failure is not None:
                         self._forget(event.id)
                     elif self._stream is not None:
-                        event.payload = _encode(self._stream.connection(self._principal, event.id))
+                        event.payload = Stateless(_encode(self._stream.connection(self._principal, event.id)))
             elif (watch := watches.get(event.watch)) is not None:
                 watch.credit -= event.credit_bytes
                 if event.failure is not None:

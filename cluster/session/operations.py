@@ -13,6 +13,7 @@ import msgspec
 from msgspec import Struct
 
 from cluster.ids import Position
+from cluster.payloads import Payload
 
 
 class Kind(enum.IntEnum):
@@ -205,7 +206,7 @@ class Reply(Struct, array_like=True, gc=False):
     id: int
     epoch: int = 0
     index: int = 0
-    payload: bytes = b""
+    payload: Payload = b""
     failure: Failure | None = None
     cause: Cause | None = None
 
@@ -252,7 +253,7 @@ class Emitted(Struct, frozen=True, array_like=True, gc=False):
     """An event that a handler emitted, in the command at this position. payload: JSON."""
 
     name: str
-    payload: bytes
+    payload: Payload
     epoch: int
     index: int
 
@@ -276,7 +277,7 @@ class Delta(Struct, array_like=True, gc=False):
     epoch: int
     index: int
     reset: bool = False
-    body: bytes = b"[]"
+    body: Payload = b"[]"
     failure: Failure | None = None
     from_arguments: int = 0
     arguments: int = 0

@@ -21,10 +21,12 @@ from cluster.documents.runtime import CONSTRUCT_CHANNEL
 from cluster.documents.state import FieldSpec, StateType, Tally
 from cluster.documents.state.blob import naming_uploads
 from cluster.documents.state.spellings import respelled
-from cluster.documents.views.record_redaction import redactor_of
+from cluster.documents.state.types import NoneType
+from cluster.documents.views.record_redaction import public_form, redactor_of
 from cluster.errors import InvalidName, InvalidPayload
 
 ADDING_STEPS: Final = 4
+_NONE: Final = NoneType("None")
 
 
 NO_CONTEXT: Final = nullcontext()
@@ -57,10 +59,23 @@ class Channel:
 
     gated: whether the gate is asked before it runs.
     redactor: hides private fields of records in the result; None when there are none.
+    show: gives the JSON form of a result for which there is no redactor.
     takes_files: whether parameters may name uploaded files.
     """
 
-    __slots__ = ("_known", "_sent", "allow", "function", "gated", "name", "parameters", "redactor", "result", "takes_files")
+    __slots__ = (
+        "_known",
+        "_sent",
+        "allow",
+        "function",
+        "gated",
+        "name",
+        "parameters",
+        "redactor",
+        "result",
+        "show",
+        "takes_files",
+    )
 
     def __init__(
         self,
@@ -80,6 +95,7 @@ class Channel:
         self.result = result
         self.allow = allow
         self.redactor = None if result is None else redactor_of(result)
+        self.show = public_form(result or _NONE)
         self.takes_files = takes_files
         self._known = frozenset(parameter.name for parameter in parameters)
         self._sent = {parameter.name: sent_form(parameter.type) for parameter in parameters}

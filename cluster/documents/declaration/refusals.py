@@ -109,7 +109,7 @@ def quotes_hidden(refusal: Refused) -> bool:
     """Whether the text that Moot makes for a refusal may quote hidden fields of a value that the refusal does not carry,
     such as a field with `init=False`. Charges for the search.
     """
-    fields = dataclasses.fields(refusal) if dataclasses.is_dataclass(refusal) else ()
+    fields: tuple[dataclasses.Field[Any], ...] = dataclasses.fields(refusal) if dataclasses.is_dataclass(refusal) else ()
     carried = {id(value) for _, value, _ in _given_to(refusal)}
     quoted = [*refusal.args, *(getattr(refusal, one.name, None) for one in fields if one.repr)]
     others = [value for value in quoted if id(value) not in carried]

@@ -87,6 +87,7 @@ from cluster.errors import (
     StorageDamaged,
 )
 from cluster.ids import DocumentId, Principal
+from cluster.payloads import Redacted
 
 if TYPE_CHECKING:
     from cluster.documents.declaration.presence import PresenceField
@@ -644,10 +645,7 @@ class DocumentInstance:
         if result.__class__ is not int:
             charge_traversal(result)
         admitted = kind.admit(result)
-        if channel.redactor is not None:
-            shown = self._redacted(channel.redactor, admitted, command)
-        else:
-            shown = kind.plain_to_json(admitted) if kind.plain_is_value else kind.to_json(admitted)
+        shown = channel.show(admitted) if channel.redactor is None else self._redacted(channel.redactor, admitted, command)
         answer = canonical_json.encode(shown)
         if len(answer) > answer_bytes_max:
             METER.exhaust("answer")
@@ -811,10 +809,9 @@ class DocumentInstance:
         """See runtime.Instance."""
         return self._evaluator.prepare(who)
 
-    def view(self, who: Principal, arguments: bytes = b"") -> bytes:
+    def view(self, who: Principal, arguments: bytes = b"") -> Redacted:
         """See runtime.Instance."""
-        evaluator = self._evaluator
-        return canonical_json.encode(evaluator.full_view(evaluator.parts(who, evaluator.arguments(arguments))))
+        return self._evaluator.view(who, arguments)
 
     def blob(self, who: Principal, hash: str, arguments: bytes = b"") -> bytes:
         """See runtime.Blobs."""
@@ -860,6 +857,6 @@ class DocumentInstance:
         steps, self._evaluator.steps = self._evaluator.steps, 0
         return steps
 
-    def patch_since(self, changes: list[Changes], who: Principal) -> bytes | None:
+    def patch_since(self, changes: list[Changes], who: Principal) -> Redacted | None:
         """See runtime.Instance."""
         return self._evaluator.patch_since(changes)

@@ -18,17 +18,15 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
-from weakref import WeakKeyDictionary
 
-from cluster.documents import canonical_json
 from cluster.documents.declaration.document import is_policy
 from cluster.documents.meter import METER, charge, charge_items, uncounted
 from cluster.documents.runtime import Emission
 from cluster.documents.sandbox.costs import charge_traversal
 from cluster.documents.state import Event, Record
-from cluster.documents.state.record import RecordType, record_type_of
-from cluster.documents.views.record_redaction import Redactor, deny_all, redactor_of
+from cluster.documents.views.events import encode_event
 from cluster.ids import Principal
+from cluster.payloads import Redacted
 
 if TYPE_CHECKING:
     from cluster.documents.views.evaluator import Evaluator
@@ -41,15 +39,15 @@ EMIT_STEPS: Final = 8
 
 ONE_VIEWER = 2
 """Parameters of a policy that takes (self, who). One that takes (self, event, who) has one more."""
-_REDACTORS: Final[WeakKeyDictionary[RecordType, Redactor | None]] = WeakKeyDictionary()
 
 
 @dataclass(frozen=True, slots=True)
 class _Emitted:
-    """shown: the event as it was emitted, for a policy that takes it."""
+    """size: of the body with its hidden fields. shown: the event as it was emitted, for a policy that takes it."""
 
     name: str
-    body: bytes
+    body: Redacted
+    size: int
     policy: Callable[..., bool] | None
     shown: Record | None
 
@@ -63,25 +61,16 @@ def emit(event: Event, to: Callable[..., bool] | None) -> None:
     if policy is not None and not (is_policy(policy) and callable(policy)):
         raise TypeError("whom an event is for is said by a @read.policy, such as self.may_hear")
     charge_traversal(event)
-    kind = record_type_of(type(event))
-    body = canonical_json.encode(kind.to_json(event))
-    charge_items(len(body))
+    body, size = encode_event(event)
+    charge_items(size)
     emitted = METER.emitted
-    if len(emitted) >= EVENTS_MAX or sum(len(one.body) for one in emitted) + len(body) > EVENTS_BYTES_MAX:
+    if len(emitted) >= EVENTS_MAX or sum(one.size for one in emitted) + size > EVENTS_BYTES_MAX:
         METER.exhaust("events")
     shown = None
     if policy is not None and policy.__code__.co_argcount > ONE_VIEWER:
         with uncounted():  # it was paid for with the body
             shown = event._clone()
-    if (redactor := _redactor(kind)) is not None:  # only a manifest can declare such an event
-        body = canonical_json.encode(redactor.redact(event, deny_all))
-    METER.emitted = [*emitted, _Emitted(type(event).__name__, body, policy, shown)]
-
-
-def _redactor(kind: RecordType) -> Redactor | None:
-    if kind not in _REDACTORS:
-        _REDACTORS[kind] = redactor_of(kind)
-    return _REDACTORS[kind]
+    METER.emitted = [*emitted, _Emitted(type(event).__name__, body, size, policy, shown)]
 
 
 def take(evaluator: Evaluator) -> list[Emission]:

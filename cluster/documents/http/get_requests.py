@@ -71,9 +71,7 @@ def _run(evaluator: Evaluator, route: Route, settings: Settings, who: Principal,
         result = route.function(document, who, **given) if "who" in route.given else route.function(document, **given)
         charge_traversal(result)
         admitted = kind.admit(result)
-        shown: Any = (
-            kind.to_json(admitted) if route.redactor is None else evaluator.redact_result(route.redactor, admitted, who)
-        )
+        shown: Any = route.show(admitted) if route.redactor is None else evaluator.redact_result(route.redactor, admitted, who)
         return canonical_json.encode(shown)
 
     def refused(refusal: Exception) -> HandlerRefused:

@@ -97,10 +97,6 @@ class Body(StateType):
             raise TypeError(f"the handler answers {self.kind.__name__}, but returned {type(value).__name__}")
         return Response(value) if isinstance(value, str) else value
 
-    def to_json(self, value: Any) -> Any:
-        """See StateType."""
-        return answered(value) if self.shown is None else as_json(self.shown.to_json(value))
-
     def json_schema(self, definitions: dict[str, Any]) -> dict[str, Any]:
         """JSON Schema of a JSON body; the media type of text; empty for a Response."""
         if self.shown is not None:
@@ -152,6 +148,8 @@ class Route(Channel):
     ) -> None:
         super().__init__(HTTP_CHANNEL, function, (), body.shown, allow)
         self.result = body
+        show = self.show
+        self.show = answered if body.shown is None else lambda value: as_json(show(value))
         self.redactor = None if self.redactor is None else _JsonBodyRedactor(self.redactor)
         self.method = method
         self.path = path

@@ -1,4 +1,4 @@
-"""What each viewer sees of a document.
+"""What each viewer sees of a document. This package alone turns state into `Redacted` bytes (docs/internals/exits.md).
 
 evaluator.py         runs gates, policies and views of the author, and remembers their results
 projection.py        the view of one class of viewers, kept up to date with patches
@@ -11,6 +11,7 @@ windows.py           which rows of a table a viewer asks for
 seen_rows.py         remembers which rows of a table each viewer may see
 record_redaction.py  hides private fields inside of records
 answers.py           withholds hidden sums and texts from stored answers
+events.py            encodes events without their hidden fields
 exports.py           what other documents are shown
 measures.py          adds up what documents export
 indexes.py           lists documents in the order of what they export

@@ -23,9 +23,12 @@ from cluster.documents.state.record import Record, RecordType, record_type_of
 from cluster.documents.state.text import TextType
 from cluster.documents.views.record_redaction import is_public
 from cluster.errors import InvalidName, InvalidPayload
+from cluster.payloads import Redacted
 
 if TYPE_CHECKING:
     from cluster.documents.declaration.declaration import Declaration
+
+_REFUSED: Final = Code.REFUSED
 
 
 @dataclass(slots=True, frozen=True)
@@ -42,15 +45,17 @@ class AnswerRedactor:
     tallies: frozenset[str] = frozenset()
     records: Mapping[frozenset[str], frozenset[str]] = field(default_factory=dict)
 
-    def redact(self, channel: str, payload: bytes, code: int, answer: bytes) -> bytes:
+    def redact(self, channel: str, payload: bytes, code: int, answer: bytes) -> Redacted:
         """The answer to a command as its sender may see it."""
-        if code == Code.REFUSED:
-            return self._refusal(answer) if self.hides_text or self.records else answer
-        if not self.tallies or code != Code.OK:
-            return answer
-        if channel == ADDED_CHANNEL:
-            return self._added(payload, answer)
-        return b"null" if channel in self.tallies else answer
+        if code == _REFUSED:
+            if self.hides_text or self.records:
+                answer = self._refusal(answer)
+        elif self.tallies and code == Code.OK:
+            if channel == ADDED_CHANNEL:
+                answer = self._added(payload, answer)
+            elif channel in self.tallies:
+                answer = b"null"
+        return Redacted(answer)
 
     def _added(self, payload: bytes, answer: bytes) -> bytes:
         """The answer to merged additions. A retry may bring a payload that nobody has checked."""

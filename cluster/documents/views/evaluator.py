@@ -39,6 +39,7 @@ from cluster.documents.views.seen_rows import Rows, SeenRows, Viewers
 from cluster.documents.views.tables import TableSource
 from cluster.errors import shortened
 from cluster.ids import Principal
+from cluster.payloads import Redacted
 
 if TYPE_CHECKING:
     from cluster.documents.declaration.declaration import Declaration
@@ -229,13 +230,17 @@ class Evaluator:
             view |= members(name, part.value(self))
         return view | errors(parts)
 
+    def view(self, who: Principal, arguments: bytes) -> Redacted:
+        """The whole view of `who`, encoded. Raises InvalidArguments."""
+        return Redacted(canonical_json.encode(self.full_view(self.parts(who, self.arguments(arguments)))))
+
     def public_patch(self, changes: list[Changes]) -> Patch:
         """What changed in public fields."""
         return operations(changes, self._public)
 
-    def patch_since(self, changes: list[Changes]) -> bytes | None:
+    def patch_since(self, changes: list[Changes]) -> Redacted | None:
         """A patch from the changes alone. None when the view has computed members."""
-        return None if self.computed else encode(self.public_patch(changes))
+        return None if self.computed else Redacted(encode(self.public_patch(changes)))
 
     def arguments(self, raw: bytes) -> Arguments:
         """Checked arguments. Raises InvalidArguments."""

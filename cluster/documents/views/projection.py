@@ -22,6 +22,7 @@ from cluster.documents.views.parts import Patch, Source, members
 from cluster.documents.views.record_redaction import redactor_of
 from cluster.documents.views.tables import TablePart, TableSource, add_in_order
 from cluster.ids import Principal
+from cluster.payloads import Redacted
 
 if TYPE_CHECKING:
     from cluster.documents.declaration.declaration import Declaration
@@ -60,7 +61,7 @@ class DocumentProjection:
         self._revision = evaluator.revision
         self._parts = evaluator.parts(who, arguments) if evaluator.computed else {}
 
-    def advance(self, changes: list[Changes], who: Principal | None = None, arguments: bytes | None = None) -> bytes:
+    def advance(self, changes: list[Changes], who: Principal | None = None, arguments: bytes | None = None) -> Redacted:
         """See runtime.Projection."""
         evaluator, parts = self._evaluator, self._parts
         patch = evaluator.public_patch(changes)
@@ -76,7 +77,7 @@ class DocumentProjection:
                 patch += self._change_arguments(evaluator.arguments(arguments), who)
             if before or any(part.failed for part in parts.values()):
                 patch += diff(before, errors(parts))
-        return encode(patch)
+        return Redacted(encode(patch))
 
     def _change_arguments(self, arguments: Arguments, who: Principal) -> Patch:
         """Go over to other arguments: make the members anew that they concern."""
@@ -103,10 +104,9 @@ class DocumentProjection:
         other._parts = {name: part.copy() for name, part in self._parts.items()}
         return other
 
-    def full(self) -> bytes:
+    def full(self) -> Redacted:
         """See runtime.Projection."""
         evaluator = self._evaluator
         current = self._revision == evaluator.revision
-        return canonical_json.encode(
-            evaluator.full_view(self._parts if current else evaluator.parts(self._who, self._arguments))
-        )
+        view = evaluator.full_view(self._parts if current else evaluator.parts(self._who, self._arguments))
+        return Redacted(canonical_json.encode(view))

@@ -76,6 +76,14 @@ def redactor_of(kind: StateType) -> Redactor | None:
     return _redactor(kind, {})
 
 
+def public_form(kind: StateType) -> Callable[[Any], Any]:
+    """A function that gives the JSON form of a value without what is hidden from anybody."""
+    redactor = redactor_of(kind)
+    if redactor is not None:
+        return lambda value: redactor.redact(value, deny_all)
+    return kind.plain_to_json if kind.plain_is_value else kind.to_json
+
+
 def deny_all(policy: Policy, record: Record) -> bool:
     """The check when there is no viewer: every policy refuses."""
     return False

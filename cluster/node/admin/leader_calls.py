@@ -18,6 +18,7 @@ from cluster.ids import ShardId
 from cluster.logs import log_event
 from cluster.node.admin.leader_messages import LeaderMethod, RequestT, ResponseT
 from cluster.node.admin.node_loop import AdminLoop
+from cluster.payloads import Unredacted
 from cluster.session.failures import error_of, failure_of
 from cluster.session.operations import Kind, Operation, Reply
 from cluster.shard.messages.turn import StreamKey
@@ -92,7 +93,7 @@ class LeaderCalls:
             payload = await handler(operation.payload)
             if len(payload) > ANSWER_BYTES_MAX:
                 raise TooLarge(f"the answer has {len(payload)} bytes: ask for less", limit="answer_bytes_max")
-            reply = Reply(operation.id, payload=payload)
+            reply = Reply(operation.id, payload=Unredacted(payload))
         except ClusterError as error:
             reply = Reply(operation.id, failure=failure_of(error))
         except Exception as error:  # a node of another release may send what this one does not accept

@@ -21,6 +21,7 @@ from cluster.access import Role
 from cluster.decoding import UNDECODABLE
 from cluster.errors import InvalidRequest, PermissionDenied, Unavailable
 from cluster.ids import Principal, ShardId
+from cluster.payloads import Relayed
 from cluster.session.failures import failure_of
 from cluster.session.operations import Reply
 from cluster.shard.model.directory import Directory
@@ -97,5 +98,5 @@ def next_page(reply: Reply, listing: Listing) -> Reply:
         return reply
     here = [(listing.start, page.next_page_token)] if page.next_page_token else []
     page.next_page_token = "|".join([f"{start}:{after}" for start, after in [*here, *listing.later]])
-    reply.payload = msgspec.json.encode(page)
+    reply.payload = Relayed(msgspec.json.encode(page))
     return reply

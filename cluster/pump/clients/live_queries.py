@@ -26,6 +26,7 @@ from cluster.documents.runtime import Aggregated, Followed
 from cluster.documents.views.indexes import spelled
 from cluster.errors import ClusterError, InvalidArguments, InvalidRequest, Overloaded, PermissionDenied, TooLarge
 from cluster.ids import Principal
+from cluster.payloads import Relayed
 from cluster.pump.clients.aggregates import Aggregates, Question
 from cluster.pump.clients.inflight import REMOTE_OPERATION_TIMEOUT_MS
 from cluster.pump.clients.live_parts import LiveParts
@@ -449,10 +450,10 @@ class LiveQueries:
         """Send a whole view, or the patch if there is none."""
         number, watch = watcher.asker
         if view:
-            delta = Delta(watch, 0, 0, at, 0, reset=True, body=view, arguments=watcher.version)
+            delta = Delta(watch, 0, 0, at, 0, reset=True, body=Relayed(view), arguments=watcher.version)
             delta.code = code_name(live.code_hash)  # new code always brings a whole view
         else:
-            delta = Delta(watch, watcher.at, 0, at, 0, body=live.patch)
+            delta = Delta(watch, watcher.at, 0, at, 0, body=Relayed(live.patch))
             delta.from_arguments = delta.arguments = watcher.version
         watcher.at = at
         watcher.credit -= delta.credit_bytes

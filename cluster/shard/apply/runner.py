@@ -13,6 +13,7 @@ from cluster.documents.execution.author_errors import error_id_at
 from cluster.documents.runtime import ADDED_CHANNEL, Code, Invocation, Limits, Outcome, Settings
 from cluster.errors import ApplyHalted, ClusterError, DocumentFrozen, Overloaded, PermissionDenied
 from cluster.ids import Principal, ShardId
+from cluster.payloads import Unredacted
 from cluster.session.failures import failure_of
 from cluster.session.operations import Reply
 from cluster.session.table import Answer, Verdict, payload_digest
@@ -197,7 +198,9 @@ class CommandRunner:
             if command.kind == _DELIVER and not live.frozen and (heard := deliveries.first_answer(live, command)) is not None:
                 if task.origins is not None:
                     failure = failure_of_outcome(_DELIVER, heard.code, heard.answer)
-                    task.replies[offset] = Reply(task.origins[offset][1], live.epoch, live.index, heard.answer, failure)
+                    task.replies[offset] = Reply(
+                        task.origins[offset][1], live.epoch, live.index, Unredacted(heard.answer), failure
+                    )
                 return None
             run = Run(
                 command,

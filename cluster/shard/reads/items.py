@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from cluster.errors import DocumentFrozen, UnknownDocument
+from cluster.payloads import Stateless, Unredacted
 from cluster.session.operations import Operation, Reply
 from cluster.shard.messages.items import HEARD_CHANNEL, Memory, Standing, decode_question, encode
 from cluster.shard.model.document import LiveDocument
@@ -16,9 +17,10 @@ def answer(live: LiveDocument | None, operation: Operation) -> Reply:
     if live is not None and live.frozen and live.alive:  # an isolation in the system document freezes a missing one too
         raise DocumentFrozen(f"{live.id} is frozen: {live.frozen}", why=live.frozen)
     if operation.channel == HEARD_CHANNEL:
-        return Reply(operation.id, payload=encode(_memory(live, operation)))
+        return Reply(operation.id, payload=Unredacted(encode(_memory(live, operation))))
     question = decode_question(operation.payload)
-    return Reply(operation.id, payload=b"true" if live is not None and live.has_sent(question.item) else b"false")
+    is_sent = live is not None and live.has_sent(question.item)
+    return Reply(operation.id, payload=Stateless(b"true" if is_sent else b"false"))
 
 
 def _memory(live: LiveDocument | None, operation: Operation) -> Memory:

@@ -18,6 +18,7 @@ import msgspec
 from cluster.documents.runtime import Presence
 from cluster.errors import ClusterError, Overloaded
 from cluster.ids import Principal
+from cluster.payloads import Payload, Relayed
 from cluster.shard.messages.turn import StreamKey
 
 PRESENT_MAX: Final = 1024
@@ -150,14 +151,14 @@ def _pointer(connection: str) -> bytes:
     return msgspec.json.encode(connection.replace("~", "~0").replace("/", "~1"))[1:-1]
 
 
-def joined(patch: bytes, more: bytes) -> bytes:
+def joined(patch: Payload, more: bytes) -> Payload:
     """Join two patches."""
     if more == b"[]":
         return patch
-    return more if patch == b"[]" else patch[:-1] + b"," + more[1:]
+    return Relayed(more if patch == b"[]" else patch[:-1] + b"," + more[1:])
 
 
-def with_member(view: bytes, name: str, value: bytes) -> bytes:
+def with_member(view: Payload, name: str, value: bytes) -> Relayed:
     """Add a member to a view."""
     member = msgspec.json.encode(name) + b":" + value + b"}"
-    return b"{" + member if view == b"{}" else view[:-1] + b"," + member
+    return Relayed(b"{" + member if view == b"{}" else view[:-1] + b"," + member)

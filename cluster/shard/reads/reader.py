@@ -31,6 +31,7 @@ from cluster.errors import (
     UnknownRoute,
 )
 from cluster.ids import Position, Principal, check_key
+from cluster.payloads import Payload, Relayed, Stateless, Unredacted
 from cluster.session.failures import failure_of
 from cluster.session.operations import COMMAND_KINDS, TAKES_CROWDS, Consistency, Kind, Operation, Reply, code_name
 from cluster.shard.apply.answers import of_stranger
@@ -64,9 +65,9 @@ READS_AT_ONCE = 64
 """Reads that are answered before the time is looked at, unless one of them is of a large document or runs code."""
 
 
-def _with_code(answer: bytes, code_hash: bytes) -> bytes:
+def _with_code(answer: bytes, code_hash: bytes) -> Relayed:
     """The answer to an HTTP request, which tells the page what code has made it."""
-    return b'{"code":"%b",%b' % (code_name(code_hash).encode(), answer[1:])
+    return Relayed(b'{"code":"%b",%b' % (code_name(code_hash).encode(), answer[1:]))
 
 
 _file_with_code = lru_cache(FILES_KEPT_MAX)(_with_code)
@@ -248,6 +249,7 @@ class Reader:
         instance = live.instance
         if operation.channel != HTTP_CHANNEL and not self._prepares(live, who, stream, operation, unanswered):
             return None
+        shown: Payload
         try:
             if operation.channel == HTTP_CHANNEL:
                 if instance.http is None:
@@ -258,9 +260,8 @@ class Reader:
                 if instance.blobs is None:
                     raise UnknownBlob
                 hash, _, part = operation.channel.partition("/")
-                shown = instance.blobs.blob(who, hash, arguments)
-                if part:
-                    shown = self._with_part(shown, operation)
+                blob = instance.blobs.blob(who, hash, arguments)
+                shown = Relayed(self._with_part(blob, operation) if part else blob)
             else:
                 shown = instance.view(who, instance.arguments(operation.arguments))
         finally:
@@ -286,7 +287,7 @@ class Reader:
     def _part(self, operation: Operation) -> Reply:
         """A part of a file. The gateway has seen that the caller may have it."""
         hash, _, part = operation.channel.partition("/")
-        return Reply(operation.id, payload=self._files.part(hash, int(part)))
+        return Reply(operation.id, payload=Unredacted(self._files.part(hash, int(part))))
 
     def _upload(self, operation: Operation, turn: Turn, now_ms: float, unanswered: Unanswered) -> Reply:
         """Somebody uploads a file, which he wants to send to the document."""
@@ -297,7 +298,7 @@ class Reader:
         self._on_read(live, who)
         if not admitted:
             raise PermissionDenied("the document's gate says no")
-        return Reply(operation.id, payload=self._files.take(live, operation, turn, now_ms))
+        return Reply(operation.id, payload=Stateless(self._files.take(live, operation, turn, now_ms)))
 
     @property
     def _files(self) -> UploadedFiles:
@@ -365,7 +366,7 @@ class Reader:
             return None
         if self._cache.totals.keep(stream, operation, part):
             return None
-        return Reply(operation.id, epoch=self.term, payload=part)
+        return Reply(operation.id, epoch=self.term, payload=Unredacted(part))
 
     def get_connections(self) -> Connections:
         """The connections of the shard; created on first use. Only for the leader."""
@@ -406,7 +407,7 @@ class Reader:
                     if len(documents) == limit:
                         more = base64.urlsafe_b64encode(key.encode()).decode()
                         break
-        return Reply(operation.id, 0, 0, msgspec.json.encode({"documents": documents, "next_page_token": more}))
+        return Reply(operation.id, 0, 0, Stateless(msgspec.json.encode({"documents": documents, "next_page_token": more})))
 
     def _rows(self, space: str, prefix: str, after: str, count: int) -> tuple[list[tuple[str, bytes]], bool]:
         """The next records in the order of their keys, as far as LIST_BYTES_MAX reaches, and whether there are no others.

@@ -51,6 +51,7 @@ from cluster.errors import (
     UnknownSpace,
 )
 from cluster.ids import SHARD_ID_MAX, DocumentId, LogIndex, Principal, ShardId, check_node, check_space
+from cluster.payloads import Redacted, Unredacted
 from cluster.raft.configuration import MEMBERS_MAX
 from cluster.shard.model.deployments import Space
 from cluster.shard.model.directory import Bundles, Decisions, Isolated
@@ -524,12 +525,12 @@ class SystemInstance(Instance):
     def visibility_class(self, who: Principal) -> Hashable:
         return None
 
-    def view(self, who: Principal, arguments: bytes = b"") -> bytes:
+    def view(self, who: Principal, arguments: bytes = b"") -> Unredacted:
         shown = [
             {"name": space.name, "code_hash": space.code_hash.hex(), "deployments": space.deployments}
             for space in self.decisions.spaces
         ]
-        return msgspec.json.encode({"version": self.decisions.version, "spaces": shown})
+        return Unredacted(msgspec.json.encode({"version": self.decisions.version, "spaces": shown}))
 
     def projection(self, who: Principal, arguments: bytes = b"") -> Projection:
         return _Whole(self, who)
@@ -540,7 +541,7 @@ class SystemInstance(Instance):
     def steps_read(self) -> int:
         return 0
 
-    def patch_since(self, changes: list[Any], who: Principal) -> bytes | None:
+    def patch_since(self, changes: list[Any], who: Principal) -> Redacted | None:
         return None
 
 
@@ -554,8 +555,8 @@ class _Whole:
     def fork(self) -> Projection:
         return self
 
-    def advance(self, changes: list[Any], who: Principal | None = None, arguments: bytes | None = None) -> bytes:
-        return b'[{"op":"replace","path":"","value":' + self.full() + b"}]"
+    def advance(self, changes: list[Any], who: Principal | None = None, arguments: bytes | None = None) -> Unredacted:
+        return Unredacted(b'[{"op":"replace","path":"","value":' + self.full() + b"}]")
 
-    def full(self) -> bytes:
+    def full(self) -> Unredacted:
         return self._instance.view(self._who)

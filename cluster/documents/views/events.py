@@ -1,0 +1,25 @@
+"""Encodes an event for viewers, who all get the same bytes."""
+
+from __future__ import annotations
+
+from typing import Final
+from weakref import WeakKeyDictionary
+
+from cluster.documents import canonical_json
+from cluster.documents.state import Event
+from cluster.documents.state.record import RecordType, record_type_of
+from cluster.documents.views.record_redaction import Redactor, deny_all, redactor_of
+from cluster.payloads import Redacted
+
+_REDACTORS: Final[WeakKeyDictionary[RecordType, Redactor | None]] = WeakKeyDictionary()
+
+
+def encode_event(event: Event) -> tuple[Redacted, int]:
+    """An event without its hidden fields, which only a manifest can declare, and its size with them. The command pays for the
+    latter, as it did in earlier releases.
+    """
+    kind = record_type_of(type(event))
+    if kind not in _REDACTORS:
+        _REDACTORS[kind] = redactor_of(kind)
+    redactor, whole = _REDACTORS[kind], canonical_json.encode(kind.to_json(event))
+    return Redacted(whole if redactor is None else canonical_json.encode(redactor.redact(event, deny_all))), len(whole)
