@@ -50,6 +50,7 @@ def findings(data: dict[str, Any], now_ms: int) -> list[Finding]:
     found += [
         *_expiries(data["expiries"], now_ms),
         *[_finding("warning", "divergence", *each) for each in divergences.warnings(data.get("divergences", ()), now_ms)],
+        *_exposures(data.get("exposures", [])),
         *_slowness(data),
         *_held_alarms(data),
         *_maintenance(data, now_ms),
@@ -159,6 +160,14 @@ def _secrets(data: dict[str, Any]) -> Iterator[Finding]:
         yield _finding(
             "note", "secrets", text, "first give it those of a node that runs, as its `secrets_file`: docs/security.md"
         )
+
+
+def _exposures(exposures: list[dict[str, Any]]) -> Iterator[Finding]:
+    """Spaces whose code keeps a privacy fault of the release that deployed it."""
+    for space in dict.fromkeys(row["space"] for row in exposures):
+        first, *more = [row["what"] for row in exposures if row["space"] == space]
+        text = f"space {space} keeps privacy faults of an older release: {first}" + (f" (and {len(more)} more)" if more else "")
+        yield _finding("warning", "privacy", text, f"deploy it again, even if it is unchanged: moot space deploy {space} PATH")
 
 
 def _expiries(expiries: list[dict[str, Any]], now_ms: int) -> Iterator[Finding]:

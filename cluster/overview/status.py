@@ -95,7 +95,7 @@ async def overview_data(
     # One whose certificate is refused here tells through its peers whether that has expired.
     tried = {address for address, answer in told.items() if not isinstance(answer, HandshakeFailed)}
     others = [node for node in alive if speaker.way.at(node.gateway_address) not in tried]
-    placement, *more = await asyncio.gather(_placement(speaker), *map(other, others))
+    placement, exposures, *more = await asyncio.gather(_placement(speaker), _exposures(speaker), *map(other, others))
     heard = [*answers.values(), *[answer for answer in more if not isinstance(answer, ClusterError)]]
     by_node = {answer[0].node_id: answer for answer in heard}
     rows = [_node_row(node, by_node.get(node.node_id), local) for node in listed]
@@ -125,6 +125,7 @@ async def overview_data(
         "halted": _halted_rows([(answer.node_id, each) for answer, halted in heard for each in halted.halted]),
         "frozen": sorted({f"{each.space}/{each.key}" for _, halted in heard for each in halted.frozen}),
         "divergences": [{key: row[key] for key in STATUS_KEYS} for row in merged_reports(reports)],
+        "exposures": exposures,
         "replicas_lagging": [
             row_of(each) | {"leader": answer.node_id} for answer, _ in heard for each in answer.replicas_lagging
         ],
@@ -221,6 +222,15 @@ def _halted_rows(told: Sequence[tuple[str, Any]]) -> list[dict[str, Any]]:
 def is_done(row: dict[str, Any] | None) -> bool:
     """Whether no replica moves, and none is going to move by itself, as far as is known."""
     return row is not None and (row["settled"] or row["frozen"] or not row["automatic"])
+
+
+async def _exposures(speaker: Place) -> list[dict[str, Any]]:
+    """What code of older releases may expose. Nodes of those releases report nothing."""
+    try:
+        listed = await ask_one(speaker, "ListSpaces", with_exposures=True, timeout_s=PATIENT_S)
+    except ClusterError:
+        return []
+    return [row_of(each) for each in listed.exposures]
 
 
 async def _placement(speaker: Place) -> dict[str, Any] | None:

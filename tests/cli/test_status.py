@@ -43,6 +43,17 @@ def said(node: ScriptedNode, method: str) -> dict[str, Any]:
     return answer
 
 
+async def test_a_space_that_keeps_a_privacy_fault_is_named_with_its_remedy(tmp_path: Path) -> None:
+    async with scripted("n1") as nodes:
+        well(nodes)
+        nodes[0].answers["ListSpaces"] = [{"exposures": [{"space": "board", "what": what} for what in ("one", "two")]}]
+        data = (await typed(nodes, tmp_path, "--json")).json
+    (finding,) = [each for each in data["findings"] if each["about"] == "privacy"]
+    assert finding["text"] == "space board keeps privacy faults of an older release: one (and 1 more)"
+    assert "moot space deploy board" in finding["next"]
+    assert data["healthy"]
+
+
 async def test_unknown_values_are_null_and_never_zero(tmp_path: Path) -> None:
     async with scripted("n1", "n2") as nodes:
         well(nodes)

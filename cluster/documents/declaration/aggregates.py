@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal
 
 from cluster.documents import canonical_json
 from cluster.documents.declaration.document import Document, marks_of
+from cluster.documents.declaration.policies import RESOLVING_SEMANTICS, resolve_policy
 from cluster.documents.declaration.stateless_gate import StatelessGate
 from cluster.documents.state import StateType
 from cluster.documents.state.fields import check_option
@@ -238,7 +239,7 @@ def read_aggregates(
         if not any(getattr(kind, source.__name__, None) is source for kind in cls.__mro__):
             continue  # it is about other documents of the bundle
         export = next((export for export in exports if export.name == source.__name__), None)
-        gate = _gate_of(each, refuse)
+        gate = _gate_of(each, refuse, semantics)
         declared = {name: value for name, value in vars(each).items() if isinstance(value, Declared | DeclaredIndex)}
         if not 1 <= len(declared) <= MEASURES_MAX:
             refuse(
@@ -257,14 +258,16 @@ def read_aggregates(
             except ValueError as error:
                 refuse((each, measured), "aggregate", f"{name}.{measured}: {error}", "name a field that the export has for it")
         if gate is not None and export is not None:
-            asked, show = StatelessGate(gate, each(), semantics), partial(public_part, export.type)
+            asked, show = StatelessGate(gate, each(), semantics), partial(public_part, export.type, viewing=True)
             found[name] = AggregateDeclaration(name, export.name, asked, kinds, measures, indexes, show)
     if len(found) > AGGREGATES_MAX:
         refuse(cls, "aggregate", f"there are more than {AGGREGATES_MAX} aggregates", "put several measures into one")
     return found
 
 
-def _gate_of(cls: type[Aggregate], refuse: Callable[[object, str, str, str], None]) -> Callable[..., bool] | None:
+def _gate_of(
+    cls: type[Aggregate], refuse: Callable[[object, str, str, str], None], semantics: int
+) -> Callable[..., bool] | None:
     gates = [value for value in vars(cls).values() if any(mark.kind == "gate" for mark in marks_of(value))]
     if len(gates) != 1:
         refuse(cls, "gate", f"{cls.__name__} does not say who may ask for it", "write `gate = anyone`, or one @read.gate")
@@ -272,6 +275,9 @@ def _gate_of(cls: type[Aggregate], refuse: Callable[[object, str, str, str], Non
     gate: Callable[..., bool] = gates[0]
     if len(inspect.signature(gate).parameters) != 2:
         refuse(gate, "signature", "it takes (self, who: Principal)", "change its parameters")
+    gate, problem = resolve_policy(cls, gate, semantics)
+    if problem is not None and semantics >= RESOLVING_SEMANTICS:
+        refuse(problem.where, "policy", problem.reason, problem.replacement)
     return gate
 
 
@@ -297,7 +303,9 @@ def _made(declared: Declared, exported: StateType, kinds: dict[str, StateType]) 
         return partial(Group, by, _amount(declared.of or Declared("count"), exported, kinds))
     kinds[by] = _kind_of(declared, exported, _ORDERED)
     if declared.kind == "top":
-        return partial(Top, by, kinds[by], declared.most, lowest=declared.lowest, show=partial(public_part, exported))
+        return partial(
+            Top, by, kinds[by], declared.most, lowest=declared.lowest, show=partial(public_part, exported, viewing=True)
+        )
     return partial(Extreme, by, kinds[by], lowest=declared.lowest)
 
 
@@ -318,7 +326,7 @@ def _order(name: str, declared: DeclaredIndex, exported: StateType, kinds: dict[
         people = kinds[declared.of].without_none
         if not isinstance(people.item if isinstance(people, _SEVERAL) else people, PrincipalType):
             raise ValueError(f"of={declared.of!r} needs a Principal, or a list or set of them, not {people.name}")
-    return Order(name, fields, declared.of, partial(public_part, exported))
+    return Order(name, fields, declared.of, partial(public_part, exported, viewing=True))
 
 
 def _amount(declared: Declared, exported: StateType, kinds: dict[str, StateType]) -> Amount:

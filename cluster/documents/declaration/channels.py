@@ -61,6 +61,7 @@ class Channel:
     redactor: hides private fields of records in the result; None when there are none.
     show: gives the JSON form of a result for which there is no redactor.
     takes_files: whether parameters may name uploaded files.
+    viewing: whether it is a read, and not a command (see `RecordType.visibility_of`).
     """
 
     __slots__ = (
@@ -87,6 +88,7 @@ class Channel:
         *,
         gated: bool = True,
         takes_files: bool = False,
+        viewing: bool = False,
     ) -> None:
         self.gated = gated and name != CONSTRUCT_CHANNEL
         self.name = name
@@ -94,7 +96,7 @@ class Channel:
         self.parameters = parameters
         self.result = result
         self.allow = allow
-        self.redactor = None if result is None else redactor_of(result)
+        self.redactor = None if result is None else redactor_of(result, viewing=viewing)
         self.show = public_form(result or _NONE)
         self.takes_files = takes_files
         self._known = frozenset(parameter.name for parameter in parameters)

@@ -10,6 +10,7 @@ import functools
 import inspect
 import re
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from typing import Any, Final, get_args, get_origin, get_type_hints
 
 from cluster.documents.declaration.aggregates import Aggregate, read_aggregates
@@ -37,6 +38,7 @@ from cluster.documents.declaration.document import (
     marks_of,
 )
 from cluster.documents.declaration.links import read_links
+from cluster.documents.declaration.policies import NOBODY, RESOLVING_SEMANTICS, Policy, holder_of, resolve_policy
 from cluster.documents.declaration.presence import Unreadable, is_presence, read_presence
 from cluster.documents.declaration.sent_tables import table_warning
 from cluster.documents.declaration.stateless_gate import StatelessGate
@@ -60,7 +62,7 @@ from cluster.documents.sandbox.author_types import TYPES_BY_GUARD
 from cluster.documents.state import Event, FieldOptions, FieldSpec, Record, Refused, StateType, field_spec, state_type
 from cluster.documents.state.annotations import told_of, unresolved
 from cluster.documents.state.fields import default_in
-from cluster.documents.state.table import SentTableType, TableType
+from cluster.documents.state.table import SentTableType, TableType, ViewedTableType
 from cluster.documents.state.tally import ADDED
 from cluster.documents.views.projection import sources_of
 from cluster.errors import InvalidName
@@ -97,6 +99,11 @@ def read_class(
     return reader.declaration
 
 
+def is_constant(annotation: object, semantics: int) -> bool:
+    """Whether an annotation in a document class declares a constant, and not a field."""
+    return "ClassVar" in str(annotation) or (semantics >= 2 and _FINAL.match(str(annotation)) is not None)
+
+
 class _ClassReader:
     """Collects the declaration of one class, and everything that is wrong with it."""
 
@@ -109,10 +116,41 @@ class _ClassReader:
         """Each with the link that it was marked with."""
         self._unclear: set[object] = set()
         """Functions whose annotations cannot be read. Nothing more is said about them, because it would follow from that."""
+        self._roles: dict[str, Policy] = {}
+        """The gate and the listing."""
+        self._owners: dict[str, type | None] = {}
+        """For each field, the class whose body gives its value, and so names its policies."""
 
     def _refuse(self, where: object, code: str, reason: str, replacement: str) -> None:
         if where not in self._unclear:
             self.findings.append((where, code, reason, replacement))
+
+    def _resolved(self, named: Policy, owner: type | None) -> Policy:
+        """The policy that decides about reads where the body of `owner` names one."""
+        policy, problem = resolve_policy(self._cls, named, self.declaration.semantics, owner)
+        if problem is not None and self.declaration.semantics >= RESOLVING_SEMANTICS:
+            finding = (problem.where, "policy", problem.reason, problem.replacement)
+            if finding not in self.findings:
+                self._refuse(*finding)
+        return policy
+
+    def _for_commands(self, named: Policy, owner: type | None, what: str) -> Policy:
+        """The same for commands. Older code must replay unchanged, so it keeps the function that it names."""
+        policy = self._resolved(named, owner)
+        if self.declaration.semantics >= RESOLVING_SEMANTICS:
+            return policy
+        if policy is not named:
+            self.declaration.exposures.append(f"{what} ignores the override of {named.__name__}")
+        return named
+
+    def _allow(self, function: Callable[..., Any], mark: Mark) -> Policy | None:
+        """The policy that a decorator names with `allow=` or `to=`."""
+        if mark.allow is None:
+            return None
+        owner = holder_of(self._cls, function)
+        if mark.namespace == "read":
+            return self._resolved(mark.allow, owner)
+        return self._for_commands(mark.allow, owner, f"allow= of {function.__name__}")
 
     def read(self, refusals: tuple[type[Refused], ...]) -> None:
         cls, declaration = self._cls, self.declaration
@@ -153,6 +191,7 @@ class _ClassReader:
             self._refuse(cls, "gate", f"{cls.__name__} does not say who may connect", "write `gate = anyone`, or a @read.gate")
         specs = declaration.fields.values()
         declaration.guarded = tuple(self._guarded(spec) for spec in specs if callable(spec.visibility))
+        declaration.fields = {spec.name: replace(spec, visibility=self._visibility(spec)) for spec in specs}
         declaration.public, declaration.sources = sources_of(declaration)
         policies = (policy for source in declaration.sources for policy in source.policies)
         declaration.class_policies = tuple(dict.fromkeys(policies))
@@ -219,13 +258,14 @@ class _ClassReader:
         yield from found.values()
 
     def _field(self, name: str, annotation: Any, value: Any, owner: type) -> None:
-        if "ClassVar" in str(annotation) or (self.declaration.semantics >= 2 and _FINAL.match(str(annotation))):
+        if is_constant(annotation, self.declaration.semantics):
             return
         if marks_of(value):
             self._refuse(
                 (owner, name), "annotation", f"{name} is a field and a function", "choose another name for one of them"
             )
             return
+        self._owners[name] = holder_of(owner, value)
         if (shown := is_presence(name, annotation, owner)) is not None:
             return self._presence(name, shown, value, owner)
         if value is inspect.Parameter.empty:
@@ -238,11 +278,10 @@ class _ClassReader:
             reason, instead = told_of(error)
             self._refuse((owner, name), "annotation", f"field {reason}", instead)
             return
-        if isinstance(spec.type, TableType) and spec.type.key_field is not None and self.declaration.semantics >= 2:
-            key = spec.type.key_field
-            if spec.visibility != "private" and spec.type.row.options[key].visibility != "public":
-                reason = f"whoever sees the rows of {name} sees their keys, and {key} is not public"
-                self._refuse((owner, name), "privacy", reason, "choose another key, or no key and an index")
+        is_shown = spec.visibility != "private" and self.declaration.semantics >= 2
+        if is_shown and isinstance(spec.type, TableType) and spec.type.hides_key(viewing=False):
+            reason = f"whoever sees the rows of {name} sees their keys, and {spec.type.key_field} is not public"
+            self._refuse((owner, name), "privacy", reason, "choose another key, or no key and an index")
         self.declaration.fields[name] = spec
         setattr(owner, name, FieldDescriptor(name))
         if spec.add is not None:
@@ -256,6 +295,8 @@ class _ClassReader:
         )
         if presence is not None and (why := table_warning(presence.type, by_default=False)):
             self.declaration.warnings.append((name, why))
+        if presence is not None and presence.policy is not None:
+            self.declaration.presence = replace(presence, policy=self._resolved(presence.policy, self._owners[name]))
         setattr(owner, name, Unreadable(name))
 
     def _adding(self, name: str, policy: Callable[..., bool]) -> None:
@@ -267,7 +308,15 @@ class _ClassReader:
         public = is_for_everyone(self.declaration.fields[name])
         answers = public or self.declaration.semantics < 4  # the sum is part of the replay of older code
         made = Channel if public else HiddenTally
-        self.declaration.channels[name] = made(name, Adding(name, answers=answers), (by,), _INT if answers else None, policy)
+        allow = self._for_commands(policy, self._owners[name], f"add= of {name}")
+        self.declaration.channels[name] = made(name, Adding(name, answers=answers), (by,), _INT if answers else None, allow)
+
+    def _visibility(self, spec: FieldSpec) -> Any:
+        """Who sees a field: "public", "private" or the resolved policy."""
+        if spec.visibility != "private" and isinstance(spec.type, TableType) and spec.type.hides_key(viewing=True):
+            self.declaration.exposures.append(f"{spec.name} is withheld from viewers, because its key is not public")
+            return NOBODY  # newly deployed code is refused
+        return self._resolved(spec.visibility, self._owners[spec.name]) if callable(spec.visibility) else spec.visibility
 
     def _guarded(self, spec: FieldSpec) -> Guarded:
         policy = spec.visibility
@@ -311,14 +360,17 @@ class _ClassReader:
     def _function(self, name: str, function: Callable[..., Any], mark: Mark) -> None:
         declaration = self.declaration
         if mark.kind == "listing" or (name == "listing" and function is anyone and declaration.semantics >= 3):
-            if declaration.listing is not None:
+            if self._is_second("listing", function):
                 self._refuse(function, "gate", "two functions say who may list documents", "keep one")
-            declaration.listing = StatelessGate(function, object.__new__(self._cls), declaration.semantics)
+            declaration.listing = StatelessGate(
+                self._resolved(function, None), object.__new__(self._cls), declaration.semantics
+            )
             self._viewer(function)
         elif mark.kind == "gate":
-            if declaration.gate is not None:
+            if self._is_second("gate", function):
                 self._refuse(function, "gate", "there are two gates", "keep one")
-            declaration.gate = function
+            declaration.gate = self._resolved(function, None)
+            declaration.command_gate = self._for_commands(function, None, "the gate for messages")
             self._viewer(function)
         elif mark.kind == "construct":
             if declaration.construct is not None:
@@ -352,6 +404,13 @@ class _ClassReader:
         elif mark.kind == "export":
             self._export(name, function, mark)
 
+    def _is_second(self, role: str, function: Policy) -> bool:
+        """Whether a class has a gate, or a listing, besides this one. `gate = read.gate(is_member)` has two names for one."""
+        is_first = role not in self._roles
+        before = self._roles.setdefault(role, self._resolved(function, None))
+        is_same = before is self._resolved(function, None) and function is not anyone
+        return not is_first and not (is_same and self.declaration.semantics >= RESOLVING_SEMANTICS)
+
     def _connection(self, function: Callable[..., Any], mark: Mark) -> None:
         """A handler that is told of connections."""
         if getattr(self.declaration, mark.kind) is not None:
@@ -379,6 +438,7 @@ class _ClassReader:
 
     def _http(self, function: Callable[..., Any], mark: Mark) -> None:
         hints, refuse = self._hints(function), functools.partial(self._refuse, function)
+        mark = replace(mark, allow=self._allow(function, mark))
         route = read_route(function, mark, hints, lambda: self._type(function, hints, "return", "result"), refuse)
         if route is not None and (taken := self.declaration.routes.add(route)):
             refuse("http-route", taken, "choose another path")
@@ -449,7 +509,7 @@ class _ClassReader:
         elif hints["return"] is not type(None):
             result = self._type(function, hints, "return", "result")
         takes_files = self.declaration.semantics >= 3 and any(holds_blobs(one.type) for one in wire)
-        return Channel(name, function, wire, result, mark.allow, takes_files=takes_files)
+        return Channel(name, function, wire, result, self._allow(function, mark), takes_files=takes_files)
 
     def _parameters(
         self, function: Callable[..., Any], hints: dict[str, Any], parameters: list[inspect.Parameter], *, answer: bool = False
@@ -496,7 +556,7 @@ class _ClassReader:
             self._refuse(function, "policy", f"export {name} is opened by something else", "mark it with @read.policy")
         found = self._result_of(function)
         if found is not None:
-            self.declaration.exports = (*self.declaration.exports, Export(name, function, found, mark.allow))
+            self.declaration.exports = (*self.declaration.exports, Export(name, function, found, self._allow(function, mark)))
 
     def _result_of(self, function: Callable[..., Any]) -> StateType | None:
         """What an export shows other documents, which keep it."""
@@ -538,4 +598,19 @@ class _ClassReader:
             return None
         if name == "return":
             self._warn_of_tables(function, what, self._as_sent(found))
-        return found
+        return self._table_result(function, found) if isinstance(found, SentTableType) else found
+
+    def _table_result(self, function: Callable[..., Any], kind: SentTableType) -> StateType:
+        """Check a result that is a table: it must not bring the values of a hidden key as the names of its rows."""
+        reads = any(mark.namespace == "read" for mark in marks_of(function))
+        for name, spec in self.declaration.fields.items():
+            table = spec.type
+            if isinstance(table, TableType) and table.row is kind.value and table.hides_key(viewing=True):
+                reason = f"{function.__name__} returns a {kind.name}, and the rows of {name} are named by {table.key_field}"
+                reason += ", which is not public"
+                if self.declaration.semantics >= 4:
+                    self._refuse(function, "privacy", reason, f"return a list[{table.row.name}]")
+                else:
+                    self.declaration.exposures.append(reason)
+                    return ViewedTableType(table.row) if reads else kind
+        return kind

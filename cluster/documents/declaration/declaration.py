@@ -73,6 +73,8 @@ class Declaration:
     disconnect: Channel | None = None
     """Both or none: what a class lacks of the two does nothing."""
     gate: Callable[..., bool] | None = None
+    command_gate: Callable[..., bool] | None = None
+    """The gate that commands ask. It differs from `gate` only in code of formats 1 to 3, where it ignores overrides."""
     listing: StatelessGate | None = None
     """Says who may list all documents, besides owners and operators."""
     public: tuple[str, ...] = ()
@@ -103,6 +105,8 @@ class Declaration:
     """Hooks for records, by the version that they start from and the class that they return."""
     warnings: list[tuple[str, str]] = field(default_factory=list)
     """What can never work, each with the name of its member. It is not refused, because the rest of the class works."""
+    exposures: list[str] = field(default_factory=list)
+    """What code of formats 1 to 3 may expose, because it must replay unchanged. Only a new deployment ends that."""
 
     @property
     def handlers(self) -> frozenset[str]:

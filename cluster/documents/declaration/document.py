@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar, overload
 
 from cluster.documents.meter import METER, check_loading
 from cluster.documents.state import FieldOptions, Record, StateRoot, Window
+from cluster.documents.state.census import note_marker
 from cluster.documents.state.fields import ABSENT, check_option
 from cluster.documents.state.record import record_type_of
 from cluster.ids import Principal, check_space
@@ -334,7 +335,9 @@ def _options(default: Any, visibility: Any, key: Any, index: Any, window: Any, a
     check_option("window", window, window is None or isinstance(window, Window), "window=latest(50)")
     check_option("was", was, was is None or type(was) is str, 'the name in the previous version: was="name"')
     _check_policy("add", add)
-    return FieldOptions(default, visibility, key, was, index=index, window=window, add=add)
+    options = FieldOptions(default, visibility, key, was, index=index, window=window, add=add)
+    note_marker(options)
+    return options
 
 
 on: Final = _On()

@@ -8,6 +8,7 @@ The way of a document class, in this order:
     lint.py               checks the source before any of it runs; then sandbox/ rewrites it
     importer.py           executes the modules
     class_check.py        checks what they hold
+    privacy_check.py      accounts for every visibility marker, and settles who sees the fields of records
     entry.py              finds the document class; then declaration/ reads it
 
 What these use:

@@ -519,7 +519,7 @@ _CLASSES: Final = (
     ),
     Explanation(
         "policy",
-        "a function that is not marked as a policy, where one is needed",
+        "a function that is not marked as a policy, where one is needed or overridden",
         "`@read.policy` above it",
         "A policy decides who may see a value, so it cannot write.",
         _class(
@@ -623,9 +623,10 @@ _STATE: Final = (
     ),
     Explanation(
         "privacy",
-        "a table that shows rows under a private key",
-        "another key, or no key and an index",
-        "Everybody who sees the rows of a table sees their keys.",
+        "a visibility marker that would be ignored, or a table that shows rows under a private key",
+        "`pin: int = field.private()`; another key, or no key and an index",
+        "A marker counts only as the value of a field of a Document or Record, and a record that declares a hidden field again "
+        "must repeat it. Everybody who sees the rows of a table sees their keys, also in a result.",
         "class Vote(Record):\n    who: str = field.private()\n    choice: str = field.public()\n\n"
         + _class("gate = anyone\n\nvotes: Table[Vote] = field.public(key='who')"),
         "class Vote(Record):\n    who: str = field.private()\n    choice: str = field.public()\n\n"

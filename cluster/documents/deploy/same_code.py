@@ -15,18 +15,20 @@ def as_deployed(bundle: bytes, deployed: bytes | None, load: Callable[[bytes], D
     """The bundle that a space has already, if the given one has the same files and the same document class; else the given one.
 
     So to deploy the same code again changes nothing, also after a release that has new rules for code, and also if the class is
-    named this time: `box.py:Box` after `box.py`. Raises InvalidBundle or TooLarge, and what `load` raises.
+    named this time: `box.py:Box` after `box.py`. The exception is code that exposes something under its old rules: it gets
+    the new ones. Raises InvalidBundle or TooLarge, and what `load` raises.
     """
     if deployed is None:
         return bundle
     load = load or BundleLoader().load
     given, known = decode(bundle), decode(deployed)
+    has_newer_rules = given.format > known.format
     given = replace(given, format=known.format)
     if _contents(given) != _contents(known) or (
         given.entry != known.entry and _document_class(load(given.encode())) != _document_class(load(known.encode()))
     ):
         return bundle
-    return deployed
+    return bundle if has_newer_rules and load(deployed).declaration.exposures else deployed
 
 
 def _contents(bundle: Bundle) -> dict[str, bytes]:

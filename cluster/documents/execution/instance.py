@@ -165,6 +165,7 @@ class DocumentInstance:
         "_caches_reads",
         "_caused",
         "_channels",
+        "_command_gate",
         "_document",
         "_evaluator",
         "_gate",
@@ -205,6 +206,7 @@ class DocumentInstance:
         self.connections = DocumentConnections(self._root, settings) if declaration.connect is not None else None
         self._blobs = DocumentBlobs(declaration.blobs, self._root, journal) if declaration.blobs.fields else None
         self._gate = None if declaration.gate is anyone else declaration.gate
+        self._command_gate = None if declaration.command_gate is anyone else declaration.command_gate
         self._evaluator = Evaluator(declaration, settings, self._document, self._root, journal, str(document), program.files)
         self.links = DocumentLinks(self._root, self._evaluator, declaration.links) if declaration.links else None
         """See runtime.Instance."""
@@ -532,7 +534,7 @@ class DocumentInstance:
         additions, settings = decode_additions(invocation.payload), self._settings_of(invocation)
         channel, denied, steps = self._program.tally(additions.tally), {}, 0  # steps: of the gate
         failed: Outcome | None = None
-        asks = self._gate is not None or channel.allow is not anyone
+        asks = self._command_gate is not None or channel.allow is not anyone
         for who in additions.by if asks else ():
             if steps >= settings.steps_max:
                 denied[who] = canonical_json.encode(NOT_ASKED)
@@ -561,7 +563,7 @@ class DocumentInstance:
         meter.begin(settings.steps_max, settings.call_depth_max, self._program.declaration.semantics)
         journal.end_handles()  # the gate runs before the command
         try:
-            if self._gate is not None or channel.allow is not None:
+            if self._command_gate is not None or channel.allow is not None:
                 gated = channel.gated and (trigger is None or trigger.gated)
                 if gated and (denied := self._denial(channel, invocation, invocation.sender)):
                     denied.steps = meter.end()
@@ -713,7 +715,7 @@ class DocumentInstance:
         denied = _DENIED
         error: BaseException | None = None
         try:
-            admitted = self._gate is None or verdict_of(self._gate(self._document, who))
+            admitted = self._command_gate is None or verdict_of(self._command_gate(self._document, who))
             if admitted and channel.allow is not None:
                 denied = _DENIED_BY_ALLOW if METER.semantics >= 2 else _DENIED
                 admitted = verdict_of(channel.allow(self._document, who))

@@ -19,7 +19,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from cluster.documents.declaration.document import is_policy
+from cluster.documents.declaration.document import Document, is_policy
 from cluster.documents.meter import METER, charge, charge_items, uncounted
 from cluster.documents.runtime import Emission
 from cluster.documents.sandbox.costs import charge_traversal
@@ -43,13 +43,16 @@ ONE_VIEWER = 2
 
 @dataclass(frozen=True, slots=True)
 class _Emitted:
-    """size: of the body with its hidden fields. shown: the event as it was emitted, for a policy that takes it."""
+    """size: of the body with its hidden fields. shown: the event as it was emitted, for a policy that takes it.
+    is_bound: Python has resolved the policy already.
+    """
 
     name: str
     body: Redacted
     size: int
     policy: Callable[..., bool] | None
     shown: Record | None
+    is_bound: bool
 
 
 def emit(event: Event, to: Callable[..., bool] | None) -> None:
@@ -60,6 +63,9 @@ def emit(event: Event, to: Callable[..., bool] | None) -> None:
     policy = None if to is None else getattr(to, "__func__", to)
     if policy is not None and not (is_policy(policy) and callable(policy)):
         raise TypeError("whom an event is for is said by a @read.policy, such as self.may_hear")
+    is_bound = policy is not to
+    if is_bound and METER.semantics >= 4 and not isinstance(getattr(to, "__self__", None), Document):
+        raise TypeError("whom an event is for is said by a policy of the document, and not by that of another object")
     charge_traversal(event)
     body, size = encode_event(event)
     charge_items(size)
@@ -70,7 +76,7 @@ def emit(event: Event, to: Callable[..., bool] | None) -> None:
     if policy is not None and policy.__code__.co_argcount > ONE_VIEWER:
         with uncounted():  # it was paid for with the body
             shown = event._clone()
-    METER.emitted = [*emitted, _Emitted(type(event).__name__, body, size, policy, shown)]
+    METER.emitted = [*emitted, _Emitted(type(event).__name__, body, size, policy, shown, is_bound)]
 
 
 def take(evaluator: Evaluator) -> list[Emission]:
@@ -83,6 +89,8 @@ def _question(emitted: _Emitted, evaluator: Evaluator) -> Callable[[Principal], 
     policy, event = emitted.policy, emitted.shown
     if policy is None:
         return None
+    if not emitted.is_bound:
+        policy = evaluator.resolved(policy)
     if event is None:
         return lambda who: evaluator.allows(policy, who)
     return lambda who: evaluator.admits_event(policy, event, who)

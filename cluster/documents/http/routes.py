@@ -146,7 +146,7 @@ class Route(Channel):
         body: Body,
         allow: Callable[..., bool] | None,
     ) -> None:
-        super().__init__(HTTP_CHANNEL, function, (), body.shown, allow)
+        super().__init__(HTTP_CHANNEL, function, (), body.shown, allow, viewing=method == "GET")
         self.result = body
         show = self.show
         self.show = answered if body.shown is None else lambda value: as_json(show(value))

@@ -2,6 +2,7 @@
 
     root.py             StateRoot: the fields of a document; dump and load
     fields.py           FieldOptions: what a declaration says about a field beside its type
+    census.py           records the markers and records that a bundle creates while it loads
     annotations.py      from an annotation to a type, or why it cannot be declared
     types.py            StateType: the three forms of a value (the author's, plain, JSON)
     scalars.py          types of single immutable values
@@ -69,7 +70,7 @@ With `sources=` it takes that of another version: fields that are gone are dropp
 Field options. What `field.public(...)` and its like return is a `FieldOptions`; Record understands it as a class attribute
 (default, visibility), and `field_spec(name, annotation, value, owner=cls)` makes a FieldSpec from a declaration.
 
-`record_type.options[name].visibility` keeps what a record's own field declares; views/record_redaction.py hides it.
+`RecordType.visibility_of` says who sees a field of a record; views/record_redaction.py hides it.
 
 Patches. `operations(changes, visible) -> list[dict]` takes Changes or a list of them; `encode(ops)`, `apply_patch(view, ops)`,
 `diff(old, new)`, `touched_rows(changes, field) -> set of row keys as they appear in the view`. Wire shapes: see patch.py.

@@ -20,6 +20,7 @@ from typing import Any, Final
 
 from cluster.documents.meter import METER
 from cluster.documents.state.blob import BLOB, Blob
+from cluster.documents.state.census import note_metadata
 from cluster.documents.state.dicts import Dict, DictType
 from cluster.documents.state.frozen import frozen_type, is_frozen
 from cluster.documents.state.lists import List, ListType
@@ -192,6 +193,7 @@ def _generic(resolved: Any, owner: type, sent: bool) -> StateType:
     if origin is Table:
         raise TypeError("a Table is a field of a document: it cannot be inside of something else")
     if origin is typing.Annotated:
+        note_metadata(args[1:], owner)
         return _of(args[0], owner, sent)
     kind = origin or resolved
     instead = _INSTEAD.get(kind) if isinstance(kind, abc.Hashable) else None

@@ -20,6 +20,7 @@ from functools import partial
 from typing import Any, ClassVar, Final, dataclass_transform
 
 from cluster.documents.meter import METER, uncounted
+from cluster.documents.state.census import note_record
 from cluster.documents.state.fields import ABSENT, FieldOptions, default_in
 from cluster.documents.state.journal import REPLACE, Journal
 from cluster.documents.state.node import Node, check_depth, clone, set_lifetime, set_parent, set_slot, stored
@@ -50,12 +51,14 @@ class Record(Node):
     def __init_subclass__(cls, **kwargs: Any) -> None:
         super().__init_subclass__(**kwargs)
         cls._record_type = None
-        declared = {}
+        declared: dict[str, Declaration] = {}
         for base in reversed(cls.__mro__[1:]):
             if issubclass(base, Record):
-                declared.update(base._declared)
+                # In a diamond, what a base only inherits must not replace what another base declares.
+                declared |= {name: each for name, each in base._declared.items() if each[2] is base or METER.semantics < 4}
         declared.update(_declarations(cls))
         cls._declared = declared
+        note_record(cls)
         cls.__match_args__ = tuple(declared)  # type: ignore[misc,attr-defined]
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
@@ -265,6 +268,8 @@ class RecordType(MembersType):
     is_simple: whether all fields are known, and none holds a node.
     last_defaults: by a number of positional arguments, the defaults of the remaining fields, if they are all immutable.
     finishes: whether the author wrote a `__post_init__`.
+    narrowed: in code of formats 1 to 3, the visibility of fields that viewers must see less of than `options` says. Outcomes
+    of commands are replayed, so they keep to `options`.
     to_convert: the fields whose plain form is not their value.
     to_show: the fields whose JSON form is not their plain form.
     sized: the fields whose size differs. size_of_rest: the size of a record without their values.
@@ -275,6 +280,7 @@ class RecordType(MembersType):
         "flat_parts",
         "is_simple",
         "last_defaults",
+        "narrowed",
         "options",
         "parts",
         "record",
@@ -292,6 +298,7 @@ class RecordType(MembersType):
         self.record = record
         self.finishes = METER.semantics >= 2 and hasattr(record, "__post_init__")
         self.options: dict[str, FieldOptions] = {}
+        self.narrowed: dict[str, Any] = {}
         self.parts: tuple[str, ...] = ()
         self.to_convert: list[tuple[str, StateType]] = []
         self.to_show: list[tuple[str, StateType]] = []
@@ -300,6 +307,11 @@ class RecordType(MembersType):
         self.last_defaults: dict[int, tuple[Any, ...]] = {}
         self.sized: list[tuple[str, StateType]] = []
         self.size_of_rest = 0
+
+    def visibility_of(self, name: str, *, viewing: bool) -> Any:
+        """Who sees a field: "public", "private" or a policy. viewing: in a read, and not in the outcome of a command."""
+        visibility = self.options[name].visibility
+        return self.narrowed.get(name, visibility) if viewing else visibility
 
     def sort_fields(self) -> None:
         """Note which fields need what, when all are known."""
@@ -439,7 +451,9 @@ def record_type_of(cls: type[Record]) -> RecordType:
             record_type.options[name] = options
             default = options.default
             if default is ABSENT and options is not _REQUIRED and hasattr(field_type, "empty") and METER.semantics >= 2:
-                default = field_type.to_json(field_type.empty())
+                empty = field_type.empty()
+                is_table = isinstance(empty, Node) and empty._moot_is_table and METER.semantics >= 4
+                default = () if is_table else field_type.to_json(empty)  # a table is not made from its JSON form
             if default is not ABSENT:
                 record_type.defaults[name] = tuple(default) if type(default) is list and not field_type.leaf else default
         for name, default in record_type.defaults.items():
@@ -471,8 +485,9 @@ def _declarations(cls: type[Record]) -> dict[str, Declaration]:
         given = FieldOptions(default=value, visibility="public") if value is not ABSENT else _REQUIRED
         options = value if isinstance(value, FieldOptions) else given
         found[name] = (annotation, options, cls)
+    typed = inspect.get_annotations(cls) if METER.semantics >= 4 else found  # deploy/privacy_check.py refuses a ClassVar
     for name, value in vars(cls).items():
-        if isinstance(value, FieldOptions) and name not in found and METER.semantics >= 2:
+        if isinstance(value, FieldOptions) and name not in typed and METER.semantics >= 2:
             raise TypeError(f"{cls.__name__}.{name} has no type: write `{name}: TYPE = field...`")
     return found
 

@@ -578,6 +578,10 @@ class TableType(StateType):
         """A free table without rows."""
         return Table(self, {})
 
+    def hides_key(self, *, viewing: bool) -> bool:
+        """Whether the names of the rows are the values of a field that is not public. See `RecordType.visibility_of`."""
+        return self.key_field is not None and self.row.visibility_of(self.key_field, viewing=viewing) != "public"
+
     def key_of(self, wire: str) -> Any:
         """The name of a row, from its name in JSON. Raises TypeError, ValueError or InvalidName."""
         return int(wire, 16) if self.key_field is None else self.name_type.from_wire_key(wire)
@@ -624,6 +628,17 @@ class SentTableType(DictType):
             if value:
                 raise expected(self.name, value, f"these rows have no names, so declare list[{self.value.name}]")
             value = {}
+        return super().admit(value, depth)
+
+
+class ViewedTableType(SentTableType):
+    """`Table[R]` as the result of a read. It takes no table whose row names are the values of a hidden field."""
+
+    __slots__ = ()
+
+    def admit(self, value: Any, depth: int = 0) -> Dict[Any, Any]:
+        if isinstance(value, Table) and value._type.hides_key(viewing=True):
+            raise TypeError(f"the rows are named by {value._key_field}, which is not public: return a list[{self.value.name}]")
         return super().admit(value, depth)
 
 

@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from cluster.documents import canonical_json
 from cluster.documents.declaration.document import Document, anyone
+from cluster.documents.declaration.policies import resolve_policy
 from cluster.documents.execution.author_errors import budget_error, check_no_fault, traceback_of
 from cluster.documents.meter import METER, Exhausted
 from cluster.documents.quarantine import QUARANTINE, ReadAborted
@@ -286,6 +287,10 @@ class Evaluator:
         return part
 
     # Author code
+
+    def resolved(self, policy: Policy) -> Policy:
+        """What decides where a handler names a policy by its class, as in `to=Room.may_hear`."""
+        return resolve_policy(self._declaration.cls, policy, self._declaration.semantics, self._declaration.cls).policy
 
     def allows(self, policy: Policy, who: Principal) -> bool:
         """Whether a gate or a policy admits a viewer. An error counts as a refusal."""

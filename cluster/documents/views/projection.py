@@ -37,7 +37,7 @@ def sources_of(declaration: Declaration) -> tuple[tuple[str, ...], tuple[Source,
         if spec.visibility == "private":
             continue
         policy = None if spec.visibility in ("public", anyone) else spec.visibility
-        redactor = redactor_of(spec.type)
+        redactor = redactor_of(spec.type, viewing=True)
         if isinstance(spec.type, TableType) and (name in by_row or spec.window is not None or redactor is not None):
             guard, row = (None, policy) if name in by_row else (policy, None)
             sources.append(TableSource(name, spec.type, guard, row, spec.window, redactor))
@@ -45,7 +45,7 @@ def sources_of(declaration: Declaration) -> tuple[tuple[str, ...], tuple[Source,
             sources.append(FieldSource(name, policy, redactor))
         else:
             public.append(name)
-    sources += [ViewSource(view, redactor_of(view.type)) for view in declaration.views]
+    sources += [ViewSource(view, redactor_of(view.type, viewing=True)) for view in declaration.views]
     return tuple(public), tuple(sources)
 
 

@@ -68,12 +68,13 @@ class Redactor(Protocol):
         ...
 
 
-def redactor_of(kind: StateType) -> Redactor | None:
+def redactor_of(kind: StateType, *, viewing: bool = False) -> Redactor | None:
     """The redactor of a type, or None when its values hide nothing. For a table: the redactor of its rows.
 
+    viewing: see `RecordType.visibility_of`.
     Raises TypeError for a type that this module does not know, so that a new container cannot show hidden fields by default.
     """
-    return _redactor(kind, {})
+    return _redactor(kind, {}, viewing)
 
 
 def public_form(kind: StateType) -> Callable[[Any], Any]:
@@ -89,7 +90,7 @@ def deny_all(policy: Policy, record: Record) -> bool:
     return False
 
 
-def public_part(kind: StateType, value: Any) -> Any:
+def public_part(kind: StateType, value: Any, *, viewing: bool = False) -> Any:
     """A value in JSON form, without what is hidden from anybody. Older code may have made it. That may have hidden fields which
     the type no longer has, so these are left out too. Raises TypeError or ValueError for a value of another type.
     """
@@ -99,36 +100,36 @@ def public_part(kind: StateType, value: Any) -> Any:
         return None
     if isinstance(value, dict):
         if isinstance(kind, MembersType):
-            public = {name: of for name, of in kind.fields.items() if name in value and is_public(kind, name)}
-            return {name: public_part(of, value[name]) for name, of in public.items()}
+            public = {name: of for name, of in kind.fields.items() if name in value and is_public(kind, name, viewing=viewing)}
+            return {name: public_part(of, value[name], viewing=viewing) for name, of in public.items()}
         if isinstance(kind, DictType | TableType):
             inner = kind.value if isinstance(kind, DictType) else kind.row
-            return {name: public_part(inner, each) for name, each in value.items()}
+            return {name: public_part(inner, each, viewing=viewing) for name, each in value.items()}
         if isinstance(kind, BlobType):
             kind.from_plain(dict(value))
             return value
     elif isinstance(value, list):
         if isinstance(kind, FixedTupleType):
-            return [public_part(*each) for each in zip(kind.items, value, strict=False)]
+            return [public_part(*each, viewing=viewing) for each in zip(kind.items, value, strict=False)]
         if isinstance(kind, ListType | TupleType | OrderedSetType):
-            return [public_part(kind.item, each) for each in value]
+            return [public_part(kind.item, each, viewing=viewing) for each in value]
     elif not isinstance(kind, _COMPOSED):
         return value
     raise expected(kind.name, value)
 
 
-def is_public(kind: StateType, name: str) -> bool:
+def is_public(kind: StateType, name: str, *, viewing: bool = False) -> bool:
     """Whether everybody who sees a value of this type sees the field."""
-    return not isinstance(kind, RecordType) or kind.options[name].visibility == "public"
+    return not isinstance(kind, RecordType) or kind.visibility_of(name, viewing=viewing) == "public"
 
 
-def _redactor(kind: StateType, made: dict[RecordType, _RecordRedactor]) -> Redactor | None:
+def _redactor(kind: StateType, made: dict[RecordType, _RecordRedactor], viewing: bool) -> Redactor | None:
     inner = _inner(kind)
     if isinstance(kind, RecordType):
-        if not _hides(kind, set()):
+        if not _hides(kind, set(), viewing):
             return None
-        return made[kind] if kind in made else _record_redactor(kind, made)
-    redactor = None if inner is None else _redactor(inner, made)
+        return made[kind] if kind in made else _record_redactor(kind, made, viewing)
+    redactor = None if inner is None else _redactor(inner, made, viewing)
     if redactor is None or isinstance(kind, TableType):
         return redactor
     if isinstance(kind, ListType):
@@ -153,34 +154,34 @@ def _inner(kind: StateType) -> StateType | None:
     raise TypeError(f"{kind.name} cannot be shown: no rule says which of its parts are hidden")
 
 
-def _hides(kind: StateType, seen: set[RecordType], *, per_viewer: bool = False) -> bool:
+def _hides(kind: StateType, seen: set[RecordType], viewing: bool, *, per_viewer: bool = False) -> bool:
     """Whether the type hides anything inside. per_viewer: only count what some viewers see and others do not."""
     if not isinstance(kind, RecordType):
         inner = _inner(kind)
-        return inner is not None and _hides(inner, seen, per_viewer=per_viewer)
+        return inner is not None and _hides(inner, seen, viewing, per_viewer=per_viewer)
     if kind in seen:
         return False
     seen.add(kind)
     for name, field_type in kind.fields.items():
-        visibility = kind.options[name].visibility
+        visibility = kind.visibility_of(name, viewing=viewing)
         if visibility == "private" and not per_viewer:
             return True
         if callable(visibility):
             return True
-        if visibility != "private" and _hides(field_type, seen, per_viewer=per_viewer):
+        if visibility != "private" and _hides(field_type, seen, viewing, per_viewer=per_viewer):
             return True
     return False
 
 
-def _record_redactor(kind: RecordType, made: dict[RecordType, _RecordRedactor]) -> _RecordRedactor:
+def _record_redactor(kind: RecordType, made: dict[RecordType, _RecordRedactor], viewing: bool) -> _RecordRedactor:
     redactor = made[kind] = _RecordRedactor(
-        _hides(kind, set(), per_viewer=True)
+        _hides(kind, set(), viewing, per_viewer=True)
     )  # stored before its fields are read: a record may contain itself
     for name, field_type in kind.fields.items():
-        visibility = kind.options[name].visibility
+        visibility = kind.visibility_of(name, viewing=viewing)
         if visibility != "private":
             policy = visibility if callable(visibility) else None
-            inner = _redactor(field_type, made)
+            inner = _redactor(field_type, made, viewing)
             if inner is not None and isinstance(field_type, TableType):  # that is the redactor of its rows
                 inner = _DictRedactor(field_type.name_type, inner)
             redactor.fields.append((name, field_type, policy, inner))

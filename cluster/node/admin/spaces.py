@@ -15,6 +15,7 @@ from itertools import count
 import msgspec
 
 from cluster.access import caller_of
+from cluster.documents.declaration.policies import RESOLVING_SEMANTICS
 from cluster.documents.deploy.bundle import MANIFEST, Bundle, decode, format_of
 from cluster.documents.deploy.same_code import as_deployed
 from cluster.documents.deploy.version_check import (
@@ -28,6 +29,7 @@ from cluster.documents.deploy.version_check import (
     names_gone,
     values_lost,
 )
+from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.runtime import Program
 from cluster.errors import ClusterError, InvalidBundle, InvalidRequest, Unavailable
 from cluster.ids import SYSTEM_SHARD, ShardId
@@ -292,7 +294,22 @@ async def retry_upgrades(context: AdminContext, request: Row) -> Row:
 
 async def list_spaces(context: AdminContext, request: Row) -> Row:
     """AdminService.ListSpaces."""
-    return {"spaces": [_space_row(context.pump, space) for space in context.pump.directory.decisions.spaces]}
+    spaces = context.pump.directory.decisions.spaces
+    exposures = [row for space in spaces for row in await _exposures(context, space)] if request["with_exposures"] else []
+    return {"spaces": [_space_row(context.pump, space) for space in spaces], "exposures": exposures}
+
+
+async def _exposures(context: AdminContext, space: Space) -> list[Row]:
+    """What the codes that documents of a space can stay on may expose. Code that this node lacks is left out."""
+    found: list[str] = []
+    for deployment in reversed([each for each in space.walked if not each.withdrawn]):
+        bundle = context.pump.bundle(deployment.code_hash)
+        if bundle is not None and format_of(bundle) < RESOLVING_SEMANTICS:
+            (program,) = await _programs(context, deployment.code_hash)
+            found += program.declaration.exposures if isinstance(program, DocumentProgram) else []
+        if deployment.plan.everybody:
+            break
+    return [{"space": space.name, "what": what} for what in dict.fromkeys(found)]
 
 
 async def get_space(context: AdminContext, request: Row) -> Row:

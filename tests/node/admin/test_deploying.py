@@ -15,7 +15,7 @@ import pytest
 from cluster.client import connect
 from cluster.documents.deploy import analysis, bundle
 from cluster.documents.deploy.loader import BundleLoader
-from cluster.errors import CodeMissing, InvalidBundle
+from cluster.errors import CodeMissing, InvalidBundle, PermissionDenied
 from cluster.node import code_analysis
 from cluster.node.admin import spaces
 from cluster.simulate.node import SimulatedNode
@@ -150,3 +150,47 @@ async def test_other_documents_are_served_while_code_is_analysed(tmp_path: Path,
         held.released.set()
         assert (await deployment).changed
         await client.create("large", "a")
+
+
+OVERRIDDEN = """
+from cluster import Command, Document, Principal, anyone, on, read
+
+class Report(Document):
+    gate = anyone
+
+    @read.policy
+    def is_reader(self, who: Principal) -> bool:
+        return True
+
+    @on.message(allow=is_reader)
+    def quote(self, ctx: Command) -> None:
+        pass
+
+class Board(Report):
+    @read.policy
+    def is_reader(self, who: Principal) -> bool:
+        return False
+"""
+
+
+@pytest.mark.slow
+async def test_an_ignored_override_is_reported_until_the_same_source_is_deployed_again(tmp_path: Path) -> None:
+    code = bundle.from_source(OVERRIDDEN, name="board", entry="board:Board")
+    async with (
+        a_cluster(tmp_path, placement="off") as (node, _),
+        connect(f"127.0.0.1:{node.config.client_port}", principal="ann@acme", call_timeout_ms=60_000) as client,
+    ):
+
+        async def exposures() -> list[tuple[str, str]]:
+            return [(each.space, each.what) for each in (await client.admin("ListSpaces", with_exposures=True)).exposures]
+
+        await client.admin("DeploySpace", space="board", bundle=replace(code, format=3).encode())
+        board = client.document("board", "one")
+        await board.create()
+        await board.send("quote")
+        assert await exposures() == [("board", "allow= of quote ignores the override of is_reader")]
+
+        assert (await client.admin("DeploySpace", space="board", bundle=code.encode())).changed
+        assert await exposures() == []
+        with pytest.raises(PermissionDenied):
+            await board.send("quote")

@@ -1,0 +1,188 @@
+"""Finds visibility markers that would have no effect, and settles who sees each field of a record.
+
+The check fails closed: it does not list the wrong places for a marker. Every marker that a bundle creates must be the value of
+a field of a document or a record (see state/census.py).
+
+Newly deployed code is refused for these findings. Code of formats 1 to 3 must still load and replay, so its records only hide
+from viewers what their authors meant to hide (`RecordType.narrowed`), and `moot status` reports the findings.
+"""
+
+from __future__ import annotations
+
+import ast
+import dataclasses
+import inspect
+import linecache
+import re
+from collections.abc import Iterator
+from typing import Any, Final, Generic
+
+from cluster.documents.declaration.class_reader import is_constant
+from cluster.documents.declaration.document import Document, field
+from cluster.documents.declaration.policies import RESOLVING_SEMANTICS, AllOf, resolve_policy
+from cluster.documents.deploy.findings import Finding
+from cluster.documents.deploy.importer import BundleModules, defined_in
+from cluster.documents.source import parsed, walk
+from cluster.documents.state import FieldOptions, Record, state_type
+from cluster.documents.state.census import Census, taking_census
+from cluster.documents.state.record import RecordType, record_type_of
+
+_IGNORED: Final = (
+    "privacy",
+    "this visibility marker would be ignored",
+    "write it as the value of a field of a Document or Record: `pin: int = field.private()`",
+)
+_MARKER: Final = re.compile(r"\.(public|private|visible)\b")
+
+
+class PrivacyCheck:
+    """The check of one bundle. It is created after the modules have run, and before the document class is read."""
+
+    def __init__(self, modules: BundleModules, census: Census, semantics: int) -> None:
+        self._modules = modules
+        self._census = census
+        self._semantics = semantics
+        self._findings: list[Finding] = []
+        self._markers = {id(marker.options) for marker in census.markers}
+        self._placed: set[int] = set()
+        """The markers that are attributes of a class: they declare a field, or have a finding there."""
+        records = [record for record in census.records if issubclass(record, Record)]
+        defined = [kind for module in modules.modules.values() for kind in defined_in(module, object).values()]
+        for kind in dict.fromkeys(base for each in (*defined, *records) for base in each.__mro__):
+            self._account_for(kind)
+        for record_type in list(_types_of(records)):
+            for name in record_type.fields:
+                self._settle(record_type, name)
+
+    def findings(self) -> list[Finding]:
+        """All findings. Call it after the class is read, which evaluates the annotations that are strings."""
+        files, places = self._modules.files, set()
+        for marker in self._census.markers:
+            if id(marker.options) not in self._placed:
+                known = marker.file in files
+                places |= {(files[marker.file], marker.line)} if known else self._annotations_in(marker.module) or {("", 1)}
+        if not places - {("", 1)}:  # markers that also declare a field, or that a function creates for an annotation
+            owners = [owner for value, owner in self._census.metadata if _visibility_of(value) is not None]
+            places = {self._place_in(owner) for owner in owners} or places
+        return [*dict.fromkeys(self._findings), *(Finding(*place, *_IGNORED) for place in places)]
+
+    def _account_for(self, kind: type) -> None:
+        """Check the markers that are attributes of a class."""
+        if issubclass(kind, Record):
+            declared = {name: options for name, (_, options, _) in kind._declared.items()}
+            self._placed.update(map(id, declared.values()))
+            fields = set(declared)
+        else:
+            annotations = inspect.get_annotations(kind) if _is_for_documents(kind) else {}
+            fields = {name for name, annotation in annotations.items() if not is_constant(annotation, self._semantics)}
+        for name, value in vars(kind).items():
+            if isinstance(value, dataclasses.Field) and name in fields:
+                value = value.default
+            if isinstance(value, FieldOptions):
+                self._placed.add(id(value))
+                if name not in fields:
+                    self._findings.append(Finding(*self._modules.place_of(kind, name), *_IGNORED))
+
+    def _settle(self, record_type: RecordType, name: str) -> None:
+        """Decide who sees a field of a record."""
+        record, options = record_type.record, record_type.options[name]
+        meant = [(options.visibility, record._declared[name][2]), *self._inherited(record, name)]
+        if self._semantics < RESOLVING_SEMANTICS:
+            meant += self._annotated(record, name)
+        policies = []
+        for visibility, owner in meant:
+            if inspect.isfunction(visibility):
+                policy, problem = resolve_policy(record, visibility, self._semantics, owner)
+                policies.append(policy)
+                if problem is not None:
+                    self._report(*problem.where, "policy", problem.reason, problem.replacement)
+                elif isinstance(policy, AllOf):
+                    reason = f"answers show {record.__name__}.{name} without asking the override of {visibility.__name__}"
+                    self._report(record, visibility.__name__, "policy", reason, "deploy it again")
+        if any(visibility == "private" for visibility, _ in meant):
+            settled: Any = "private"
+        elif policies:
+            settled = policies[0] if len(policies) == 1 else _all_of(policies)
+        else:
+            return
+        if self._semantics >= RESOLVING_SEMANTICS:
+            record_type.options[name] = dataclasses.replace(options, visibility=settled)
+        elif settled != options.visibility:
+            record_type.narrowed[name] = settled
+
+    def _inherited(self, record: type[Record], name: str) -> list[tuple[Any, type]]:
+        """The visibility that a base gives a field, and that base, if the record has lost it without a marker of its own."""
+        bases = [kind for kind in record.__mro__ if issubclass(kind, Record) and name in kind._declared]
+        own = [(kind._declared[name][1], kind) for kind in bases if kind._declared[name][2] is kind]
+        marked, base = next(((options, kind) for options, kind in own if id(options) in self._markers), (None, record))
+        if marked is None or marked.visibility == "public":
+            return []
+        spelling = "private(...)" if marked.visibility == "private" else f"visible({marked.visibility.__qualname__}, ...)"
+        instead = f"write `{name}: TYPE = field.{spelling}`, or field.public(...) to show it"
+        if marked is not record._declared[name][1]:
+            self._report(record, name, "privacy", f"{base.__name__} hides {name}, and {record.__name__} would show it", instead)
+            return [(marked.visibility, base)]
+        is_plain = name in vars(record) and not hasattr(type(vars(record)[name]), "__get__")
+        if base is not record and is_plain and self._semantics >= RESOLVING_SEMANTICS:
+            self._report(record, name, "privacy", f"{name} has no type, so it does not change the hidden field", instead)
+        return []
+
+    def _annotated(self, record: type[Record], name: str) -> list[tuple[Any, type]]:
+        """What the markers in the annotation of a field say, each with the class that has the annotation."""
+        if not self._census.metadata:
+            return []
+        annotation, _, owner = record._declared[name]
+        with taking_census() as census:
+            state_type(annotation, owner=owner)
+        return [(_visibility_of(value), owner) for value, _ in census.metadata]
+
+    def _report(self, kind: type, member: str, code: str, reason: str, replacement: str) -> None:
+        self._findings.append(Finding(*self._modules.place_of(kind, member), code, reason, replacement))
+
+    def _annotations_in(self, module: str) -> set[tuple[str, int]]:
+        """The places in a module whose annotations spell out a marker."""
+        path = self._modules.paths.get(module.partition(".")[2])
+        file = next((file for file, each in self._modules.files.items() if each == path), None)
+        if path is None or file is None:
+            return set()
+        nodes = walk(parsed("".join(linecache.getlines(file)).encode()))
+        annotations = [getattr(node, "annotation", None) or getattr(node, "returns", None) for node in nodes]
+        return {(path, each.lineno) for each in annotations if each is not None and _MARKER.search(ast.unparse(each))}
+
+    def _place_in(self, owner: type) -> tuple[str, int]:
+        """The place of a class's first field with `Annotated`, or else of the class."""
+        annotations = inspect.get_annotations(owner)
+        return self._modules.place_of(owner, next((name for name in annotations if "Annotated" in str(annotations[name])), ""))
+
+
+def _types_of(records: list[type[Record]]) -> Iterator[RecordType]:
+    """The types of those records that have one. Whatever uses the others is refused."""
+    for record in records:
+        try:
+            yield record_type_of(record)
+        except (TypeError, ValueError):
+            continue
+
+
+def _all_of(policies: list[Any]) -> AllOf:
+    return AllOf(tuple(one for each in policies for one in (each.policies if isinstance(each, AllOf) else (each,))))
+
+
+def _visibility_of(value: object) -> Any:
+    """What a value in `Annotated` says about visibility, if anything. It may lack its parentheses: `field.private`."""
+    if isinstance(value, FieldOptions):
+        return value.visibility
+    if inspect.ismethod(value) and value.__self__ is field:
+        return "public" if value.__name__ == "public" else "private"
+    return None
+
+
+def _is_for_documents(kind: type) -> bool:
+    """Whether a class is a document, or a plain class that nothing but documents mix in."""
+    if issubclass(kind, Document):
+        return True
+    bundle = kind.__module__.partition(".")[0]
+    bases = [base for base in kind.__mro__ if base not in (object, Generic)]
+    if not bases or dataclasses.is_dataclass(kind) or any(base.__module__.partition(".")[0] != bundle for base in bases):
+        return False
+    return all(map(_is_for_documents, type.__subclasses__(kind)))

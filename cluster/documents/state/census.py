@@ -1,0 +1,72 @@
+"""Records what the code of a bundle creates while it loads, so that deploy/privacy_check.py can account for all of it."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from cluster.documents.state.fields import FieldOptions
+
+
+class Marker(NamedTuple):
+    """A result of `field.public`, `field.private` or `field.visible`.
+
+    module, file, line: of the statement that created it. The file of an annotation that is a string is "<string>".
+    """
+
+    options: FieldOptions
+    module: str
+    file: str
+    line: int
+
+
+@dataclass(slots=True)
+class Census:
+    """markers: the visibility markers. records: the Record classes. metadata: what `Annotated` adds to the
+    types that were read, each with the class that has the annotation.
+    """
+
+    markers: list[Marker] = field(default_factory=list)
+    records: list[type] = field(default_factory=list)
+    metadata: list[tuple[object, type]] = field(default_factory=list)
+
+
+_CURRENT: Final[ContextVar[Census | None]] = ContextVar("census", default=None)
+
+
+@contextmanager
+def taking_census() -> Iterator[Census]:
+    """Record what is created inside of the block."""
+    census = Census()
+    token = _CURRENT.set(census)
+    try:
+        yield census
+    finally:
+        _CURRENT.reset(token)
+
+
+def note_marker(options: FieldOptions) -> None:
+    """Record a marker with the statement of a class or module that creates it, perhaps through functions."""
+    if (census := _CURRENT.get()) is None:
+        return
+    frame = inspect.currentframe()
+    while frame is not None and frame.f_code.co_flags & inspect.CO_OPTIMIZED:
+        frame = frame.f_back
+    place = ("", "", 1) if frame is None else (frame.f_globals.get("__name__", ""), frame.f_code.co_filename, frame.f_lineno)
+    census.markers.append(Marker(options, *place))
+
+
+def note_record(record: type) -> None:
+    """Record a new Record class."""
+    if (census := _CURRENT.get()) is not None:
+        census.records.append(record)
+
+
+def note_metadata(metadata: Iterable[object], owner: type) -> None:
+    """Record what a type ignores of an `Annotated`."""
+    if (census := _CURRENT.get()) is not None:
+        census.metadata += [(each, owner) for each in metadata]

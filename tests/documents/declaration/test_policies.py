@@ -1,0 +1,249 @@
+"""A policy that a declaration names resolves like a method, in every place that can name one."""
+
+from __future__ import annotations
+
+import json
+import textwrap
+
+import pytest
+
+from cluster.documents.deploy.bundle import FORMAT
+from cluster.documents.http.requests import Request, encoded
+from cluster.documents.runtime import HTTP_CHANNEL, Code, Invocation, Outcome
+from cluster.errors import InvalidBundle, PermissionDenied
+from cluster.ids import DocumentId, Principal
+from tests.documents.conftest import loaded
+
+PEOPLE = ("ann", "bob", "cat")
+IMPORTS = """
+from moot import Aggregate, Command, Document, Event, Presence, Principal, Record, Table, Tally
+from moot import anyone, field, measure, on, read
+"""
+
+
+def policy(admitted: str, name: str = "may", decorator: str = "@read.policy") -> str:
+    """A method that admits the people with these names."""
+    return f"    {decorator}\n    def {name}(self, who: Principal) -> bool:\n        return who.agent in {admitted.split()}\n"
+
+
+BASE = f"""{IMPORTS}
+class Row(Record):
+    text: str = ""
+
+class Rang(Event):
+    how: str
+
+class Base(Document):
+    gate = anyone
+{policy("ann bob")}
+    @read.policy
+    def may_row(self, row: Row, who: Principal) -> bool:
+        return True
+
+    text: str = field.visible(may, "")
+    rows: Table[Row] = field.visible(may_row)
+    likes: Tally = field.public(add=may)
+    cursors: Presence[Row] = field.visible(may)
+
+    @on.construct
+    def begin(self, ctx: Command) -> None:
+        self.rows.put(Row())
+        ctx.emit(Rang("by class"), to=Base.may)
+
+    @on.message(allow=may)
+    def quote(self, ctx: Command) -> None:
+        pass
+
+    @on.http("/write", allow=may)
+    def write(self, ctx: Command) -> None:
+        pass
+
+    @read.http("/read", allow=may)
+    def page(self) -> str:
+        return ""
+
+    @read.export(to=may)
+    def card(self) -> str:
+        return ""
+"""
+READS = ("field", "presence", "export", "get", "event")
+COMMANDS = ("allow", "add", "post")
+
+
+class Subject:
+    """A new document of the class `Sub`."""
+
+    def __init__(self, source: str, format: int = FORMAT) -> None:
+        self.program = loaded(source, entry="document:Sub", format=format)
+        self.instance = self.program.new(DocumentId("space", "key"))
+        self.index = 0
+        self.created = self.run("", "ann")
+        assert self.created.code is Code.OK, self.created.error
+
+    def run(self, channel: str, name: str, payload: bytes = b"{}") -> Outcome:
+        self.index += 1
+        payload = self.program.check(channel, payload)
+        return self.instance.run(Invocation(channel, payload, Principal(name, "acme"), 0, bytes(32), self.index))
+
+    def view(self, name: str) -> dict[str, object]:
+        return dict(json.loads(self.instance.view(Principal(name, "acme"))))
+
+    def admits(self, place: str, name: str) -> bool:
+        who = Principal(name, "acme")
+        match place:
+            case "field":
+                return "text" in self.view(name)
+            case "presence":
+                return self.instance.sees_presence(who)
+            case "export":
+                return self.instance.exported("card", who) is not None
+            case "event":
+                (event,) = self.created.emitted
+                return event.admits is None or event.admits(who)
+            case "get":
+                try:
+                    return bool(self.instance.respond(who, encoded(Request("GET", "/read"))))
+                except PermissionDenied:
+                    return False
+            case "post":
+                return self.run(HTTP_CHANNEL, name, encoded(Request("POST", "/write"))).code is Code.OK
+        return self.run({"allow": "quote", "add": "likes"}[place], name).code is Code.OK
+
+    def admitted(self, *places: str) -> dict[str, str]:
+        return {place: " ".join(name for name in PEOPLE if self.admits(place, name)) for place in places}
+
+
+OVERRIDES = {
+    "subclass": "class Sub(Base):\n" + policy("bob cat"),
+    "grandchild": "class Middle(Base):\n" + policy("bob cat") + "class Sub(Middle):\n    pass\n",
+    "mixin": "class Rules:\n" + policy("bob cat") + "class Sub(Rules, Base):\n    pass\n",
+    "diamond": "class Left(Base):\n    pass\nclass Right(Base):\n" + policy("bob cat") + "class Sub(Left, Right):\n    pass\n",
+    "borrowed": "class Other:\n" + policy("bob cat", "rule") + "class Sub(Base):\n    may = Other.rule\n",
+}
+MISFITS = {
+    "not marked as one": "class Sub(Base):\n" + policy("bob", decorator=""),
+    "not a function": "class Sub(Base):\n    may = False\n",
+    "is not a function": "class Sub(Base):\n" + policy("bob", decorator="@staticmethod"),
+    "other parameters": "class Sub(Base):\n" + policy("bob").replace("self, who", "self, row: Row, who"),
+    "also names Base.may": "class Sub(Base):\n" + policy("bob") + "    more: str = field.visible(Base.may, '')\n",
+    "unclear whether": "class Middle(Base):\n    other = Base.may\nclass Sub(Middle):\n" + policy("bob", "other"),
+}
+
+
+@pytest.mark.parametrize("way", OVERRIDES)
+def test_an_override_decides_in_every_place(way: str) -> None:
+    admitted = Subject(BASE + OVERRIDES[way]).admitted(*READS, *COMMANDS)
+    assert admitted.pop("event") == "bob", "a handler that names the policy by its class needs both"
+    assert set(admitted.values()) == {"bob cat"}
+
+
+@pytest.mark.parametrize("way", OVERRIDES)
+def test_deployed_code_shows_what_both_admit_and_replays_its_commands(way: str) -> None:
+    subject = Subject(BASE + OVERRIDES[way], format=3)
+    assert subject.admitted(*READS) == dict.fromkeys(READS, "bob")
+    assert subject.admitted(*COMMANDS) == dict.fromkeys(COMMANDS, "ann bob")
+    assert subject.program.declaration.exposures == [
+        f"{what} ignores the override of may" for what in ("add= of likes", "allow= of quote", "allow= of write")
+    ]
+
+
+@pytest.mark.parametrize("format", [3, FORMAT])
+def test_a_mixin_behind_the_base_overrides_nothing(format: int) -> None:
+    subject = Subject(BASE + "class Rules:\n" + policy("cat") + "class Sub(Base, Rules):\n    pass\n", format)
+    assert set(subject.admitted(*READS, *COMMANDS).values()) == {"ann bob"}
+    assert subject.program.declaration.exposures == []
+
+
+@pytest.mark.parametrize("format", [3, FORMAT])
+def test_an_override_of_a_row_policy_may_call_super(format: int) -> None:
+    override = """
+        class Sub(Base):
+            @read.policy
+            def may_row(self, row: Row, who: Principal) -> bool:
+                return super().may_row(row, who) and who.agent == "cat"
+    """
+    subject = Subject(BASE + textwrap.dedent(override), format)
+    assert [name for name in PEOPLE if subject.view(name)["rows"]] == ["cat"]
+
+
+def test_a_policy_of_an_unrelated_class_is_not_overridden() -> None:
+    source = IMPORTS + "class Other:\n" + policy("ann") + "class Sub(Document):\n    gate = anyone\n" + policy("bob")
+    assert Subject(source + "    text: str = field.visible(Other.may, '')\n").admitted("field") == {"field": "ann"}
+
+
+@pytest.mark.parametrize("reason", MISFITS)
+def test_an_override_that_cannot_decide_is_refused_and_widens_nothing_in_deployed_code(reason: str) -> None:
+    with pytest.raises(InvalidBundle, match=rf"document.py:\d+: policy: .*{reason}"):
+        Subject(BASE + MISFITS[reason])
+    assert Subject(BASE + MISFITS[reason], format=3).admitted("field")["field"] in ("", "bob")
+
+
+CLUB = (
+    IMPORTS
+    + "class Base(Document):\n"
+    + policy("ann bob")
+    + "    {0}\n    @on.message\n    def go(self, ctx: Command) -> None:\n        pass\n"
+)
+
+
+@pytest.mark.parametrize(("format", "readers", "senders"), [(FORMAT, "bob cat", "bob cat"), (3, "bob", "ann bob")])
+def test_an_override_decides_at_the_gate(format: int, readers: str, senders: str) -> None:
+    subject = Subject(CLUB.format("gate = read.gate(may)") + OVERRIDES["subclass"], format)
+    assert [name for name in PEOPLE if subject.instance.admits(Principal(name, "acme"))] == readers.split()
+    assert [name for name in PEOPLE if subject.run("go", name).code is Code.OK] == senders.split()
+    assert bool(subject.program.declaration.exposures) == (format == 3)
+
+
+def test_a_policy_that_is_also_the_gate_is_one_gate() -> None:
+    subject = Subject(CLUB.format("gate = read.gate(may)") + "class Sub(Base):\n    pass\n")
+    assert [name for name in PEOPLE if subject.instance.admits(Principal(name, "acme"))] == ["ann", "bob"]
+
+
+@pytest.mark.parametrize(("format", "admitted"), [(FORMAT, ["bob", "cat"]), (3, ["bob"])])
+def test_an_override_decides_who_lists_and_who_asks_an_aggregate(format: int, admitted: list[str]) -> None:
+    rest = "gate = anyone\n    listing = read.listing(may)\n    @read.export\n    def one(self) -> int:\n        return 1"
+    total = "class Total(Aggregate, Rules, source=Sub.one):\n    gate = read.gate(Rules.may)\n    count = measure.count()\n"
+    source = CLUB.format(rest) + OVERRIDES["subclass"] + "class Rules:\n" + policy("ann bob") + total + policy("bob cat")
+    program = Subject(source, format).program
+    for admits in (program.lists_to, program.aggregates["Total"].admits):
+        assert [name for name in PEOPLE if admits(Principal(name, "acme"))] == admitted
+
+
+NOTES = f"""{IMPORTS}
+class Note(Record):
+{policy("ann bob")}
+    text: str = field.visible(may, "secret")
+
+{{0}}
+class Sub(Document):
+    gate = anyone
+    notes: list[{{1}}] = field.public()
+
+    @on.message
+    def add(self, ctx: Command) -> {{1}}:
+        notes = [Personal()]
+        self.notes.extend(notes)
+        return Personal()
+"""
+
+
+@pytest.mark.parametrize("way", OVERRIDES)
+@pytest.mark.parametrize(("format", "viewers", "callers"), [(FORMAT, "bob cat", "bob cat"), (3, "bob", "ann bob")])
+def test_an_override_decides_in_a_record(way: str, format: int, viewers: str, callers: str) -> None:
+    subject = Subject(NOTES.format(OVERRIDES[way].replace("Sub", "Personal").replace("Base", "Note"), "Personal"), format)
+    assert [name for name in PEOPLE if b"secret" in subject.run("add", name).answer] == callers.split()
+    assert [name for name in PEOPLE if "secret" in str(subject.view(name))] == viewers.split()
+    assert bool(subject.program.declaration.exposures) == (format == 3)
+
+
+def test_a_record_cannot_escape_its_override_in_a_field_of_its_base() -> None:
+    subject = Subject(NOTES.format("class Personal(Note):\n" + policy("cat"), "Note"))
+    assert subject.run("add", "ann").code is Code.FAILED
+    assert subject.view("ann") == {"notes": []}
+
+
+def test_a_policy_of_a_record_cannot_choose_who_hears_an_event() -> None:
+    source = NOTES.format("class Rang(Event):\n    pass\n", "Note").replace(
+        "notes = [", "ctx.emit(Rang(), to=Note().may)\n        notes = ["
+    )
+    assert "a policy of the document" in Subject(source.replace("Personal", "Note")).run("add", "ann").error
