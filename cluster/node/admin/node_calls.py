@@ -56,6 +56,7 @@ ADDED: Final = {
     "ListHalted": {"halted.kind": 3, "frozen": 3},
     "PoisonCommand": {"pending": 3, "epoch": 3},
     "DeploySpace": {"warnings": 2},
+    "ListSpaces": {"exposures": 3},
     "GetUsage": {"steps_read": 2},
     "EraseDocument": {"archive_keeps_versions": 2},
     "ReadHistory": {"commands.asks_bytes_max": 2},

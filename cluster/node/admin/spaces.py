@@ -295,7 +295,8 @@ async def retry_upgrades(context: AdminContext, request: Row) -> Row:
 async def list_spaces(context: AdminContext, request: Row) -> Row:
     """AdminService.ListSpaces."""
     spaces = context.pump.directory.decisions.spaces
-    exposures = [row for space in spaces for row in await _exposures(context, space)] if request["with_exposures"] else []
+    checked = spaces if request.get("with_exposures") else ()  # a gateway of 0.3.0 does not pass it on
+    exposures = [row for space in checked for row in await _exposures(context, space)]
     return {"spaces": [_space_row(context.pump, space) for space in spaces], "exposures": exposures}
 
 
