@@ -125,18 +125,18 @@ class _ClassReader:
         if where not in self._unclear:
             self.findings.append((where, code, reason, replacement))
 
-    def _resolved(self, named: Policy, owner: type | None) -> Policy:
+    def _resolved(self, named: Policy, owner: type | None, role: str = "") -> Policy:
         """The policy that decides about reads where the body of `owner` names one."""
-        policy, problem = resolve_policy(self._cls, named, self.declaration.semantics, owner)
+        policy, problem = resolve_policy(self._cls, named, self.declaration.semantics, owner, role)
         if problem is not None and self.declaration.semantics >= RESOLVING_SEMANTICS:
             finding = (problem.where, "policy", problem.reason, problem.replacement)
             if finding not in self.findings:
                 self._refuse(*finding)
         return policy
 
-    def _for_commands(self, named: Policy, owner: type | None, what: str) -> Policy:
+    def _for_commands(self, named: Policy, owner: type | None, what: str, role: str = "") -> Policy:
         """The same for commands. Older code must replay unchanged, so it keeps the function that it names."""
-        policy = self._resolved(named, owner)
+        policy = self._resolved(named, owner, role)
         if self.declaration.semantics >= RESOLVING_SEMANTICS:
             return policy
         if policy is not named:
@@ -360,17 +360,16 @@ class _ClassReader:
     def _function(self, name: str, function: Callable[..., Any], mark: Mark) -> None:
         declaration = self.declaration
         if mark.kind == "listing" or (name == "listing" and function is anyone and declaration.semantics >= 3):
-            if self._is_second("listing", function):
+            listing = self._resolved(function, None, "listing")
+            if self._is_second("listing", listing):
                 self._refuse(function, "gate", "two functions say who may list documents", "keep one")
-            declaration.listing = StatelessGate(
-                self._resolved(function, None), object.__new__(self._cls), declaration.semantics
-            )
+            declaration.listing = StatelessGate(listing, object.__new__(self._cls), declaration.semantics)
             self._viewer(function)
         elif mark.kind == "gate":
-            if self._is_second("gate", function):
+            declaration.gate = self._resolved(function, None, "gate")
+            if self._is_second("gate", declaration.gate):
                 self._refuse(function, "gate", "there are two gates", "keep one")
-            declaration.gate = self._resolved(function, None)
-            declaration.command_gate = self._for_commands(function, None, "the gate for messages")
+            declaration.command_gate = self._for_commands(function, None, "the gate for messages", "gate")
             self._viewer(function)
         elif mark.kind == "construct":
             if declaration.construct is not None:
@@ -378,6 +377,7 @@ class _ClassReader:
             declaration.construct = self._channel(CONSTRUCT_CHANNEL, function, mark)
         elif mark.kind == "delete":
             declaration.delete = self._channel(DELETE_CHANNEL, function, mark)
+            declaration.delete.function = self._for_commands(function, None, "@on.delete")
             if declaration.delete.parameters or self._hints(function).get("return") is not bool:
                 self._refuse(function, "signature", "it takes (self, ctx: Command) -> bool", "change its signature")
         elif mark.kind in ("connect", "disconnect"):
@@ -404,11 +404,10 @@ class _ClassReader:
         elif mark.kind == "export":
             self._export(name, function, mark)
 
-    def _is_second(self, role: str, function: Policy) -> bool:
+    def _is_second(self, role: str, policy: Policy) -> bool:
         """Whether a class has a gate, or a listing, besides this one. `gate = read.gate(is_member)` has two names for one."""
         is_first = role not in self._roles
-        before = self._roles.setdefault(role, self._resolved(function, None))
-        is_same = before is self._resolved(function, None) and function is not anyone
+        is_same = self._roles.setdefault(role, policy) == policy and policy is not anyone
         return not is_first and not (is_same and self.declaration.semantics >= RESOLVING_SEMANTICS)
 
     def _connection(self, function: Callable[..., Any], mark: Mark) -> None:

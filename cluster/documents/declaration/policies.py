@@ -60,11 +60,13 @@ class Resolved(NamedTuple):
     problem: Problem | None = None
 
 
-def resolve_policy(cls: type, named: Policy, semantics: int, owner: type | None = None) -> Resolved:
+def resolve_policy(cls: type, named: Policy, semantics: int, owner: type | None = None, role: str = "") -> Resolved:
     """The policy that decides for instances of `cls` where a declaration names `named`. owner: the class whose body has
-    that declaration.
+    that declaration. role: "gate" or "listing", if the policy is asked as that.
     """
-    names = _names_of(cls, named)
+    names = _names_of(cls, named) if inspect.isfunction(named) else []  # code of format 1 may name any value
+    if names and role and inspect.getattr_static(cls, role, named) is not named:
+        names += [role] if any(vars(kind).get(role) is named for kind in cls.__mro__) else []
     found = {name: inspect.getattr_static(cls, name) for name in names}
     overrides = {name: value for name, value in found.items() if value is not named}
     if not overrides:

@@ -49,21 +49,23 @@ class PrivacyCheck:
         records = [record for record in census.records if issubclass(record, Record)]
         defined = [kind for module in modules.modules.values() for kind in defined_in(module, object).values()]
         for kind in dict.fromkeys(base for each in (*defined, *records) for base in each.__mro__):
-            self._account_for(kind)
+            if kind.__module__.startswith(modules.namespace):
+                self._account_for(kind)
         for record_type in list(_types_of(records)):
             for name in record_type.fields:
                 self._settle(record_type, name)
 
     def findings(self) -> list[Finding]:
         """All findings. Call it after the class is read, which evaluates the annotations that are strings."""
-        files, places = self._modules.files, set()
-        for marker in self._census.markers:
-            if id(marker.options) not in self._placed:
-                known = marker.file in files
-                places |= {(files[marker.file], marker.line)} if known else self._annotations_in(marker.module) or {("", 1)}
-        if not places - {("", 1)}:  # markers that also declare a field, or that a function creates for an annotation
-            owners = [owner for value, owner in self._census.metadata if _visibility_of(value) is not None]
-            places = {self._place_in(owner) for owner in owners} or places
+        files = self._modules.files
+        unplaced = [marker for marker in self._census.markers if id(marker.options) not in self._placed]
+        places = {(files[marker.file], marker.line) for marker in unplaced if marker.file in files}
+        for module in {marker.module for marker in unplaced if marker.file not in files}:
+            places |= self._annotations_in(module)
+        if not places:  # a marker that also declares a field, or that a function creates for an annotation
+            places = {self._place_in(owner) for value, owner in self._census.metadata if _visibility_of(value) is not None}
+        if unplaced and not places:
+            places = {(min(files.values()), 1)}
         return [*dict.fromkeys(self._findings), *(Finding(*place, *_IGNORED) for place in places)]
 
     def _account_for(self, kind: type) -> None:
@@ -117,7 +119,8 @@ class PrivacyCheck:
         marked, base = next(((options, kind) for options, kind in own if id(options) in self._markers), (None, record))
         if marked is None or marked.visibility == "public":
             return []
-        spelling = "private(...)" if marked.visibility == "private" else f"visible({marked.visibility.__qualname__}, ...)"
+        policy = marked.visibility
+        spelling = f"visible({policy.__qualname__}, ...)" if inspect.isfunction(policy) else "private(...)"
         instead = f"write `{name}: TYPE = field.{spelling}`, or field.public(...) to show it"
         if marked is not record._declared[name][1]:
             self._report(record, name, "privacy", f"{base.__name__} hides {name}, and {record.__name__} would show it", instead)

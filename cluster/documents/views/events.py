@@ -15,8 +15,8 @@ _REDACTORS: Final[WeakKeyDictionary[RecordType, Redactor | None]] = WeakKeyDicti
 
 
 def encode_event(event: Event) -> tuple[Redacted, int]:
-    """An event without its hidden fields, which only a manifest can declare, and its size with them. The command pays for the
-    latter, as it did in earlier releases.
+    """An event without its hidden fields, which only a manifest or older code can declare, and its size with them. The
+    command pays for the latter, as it did in earlier releases.
     """
     kind = record_type_of(type(event))
     if kind not in _REDACTORS:

@@ -194,6 +194,21 @@ def test_an_override_decides_at_the_gate(format: int, readers: str, senders: str
     assert bool(subject.program.declaration.exposures) == (format == 3)
 
 
+def test_an_unmarked_override_of_the_gate_is_not_ignored() -> None:
+    source = CLUB.format("gate = read.gate(may)") + "class Sub(Base):\n" + policy("bob cat", "gate", decorator="")
+    with pytest.raises(InvalidBundle, match="policy: gate is overridden"):
+        Subject(source)
+    assert [name for name in PEOPLE if Subject(source, 3).instance.admits(Principal(name, "acme"))] == ["bob"]
+
+
+def test_an_unmarked_override_lets_nobody_delete() -> None:
+    rule = "    def removable(self, ctx: Command) -> bool:\n        return True\n"
+    base, override = IMPORTS + "class Base(Document):\n    gate = anyone\n", "class Sub(Base):\n" + rule
+    assert Subject(base + "    @on.delete\n" + rule + override).program.declaration.delete is None
+    with pytest.raises(InvalidBundle, match="policy: removable is overridden"):
+        Subject(base + rule + "    delete = on.delete(removable)\n" + override)
+
+
 def test_a_policy_that_is_also_the_gate_is_one_gate() -> None:
     subject = Subject(CLUB.format("gate = read.gate(may)") + "class Sub(Base):\n    pass\n")
     assert [name for name in PEOPLE if subject.instance.admits(Principal(name, "acme"))] == ["ann", "bob"]

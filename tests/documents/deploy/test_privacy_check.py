@@ -98,6 +98,19 @@ class Account(Base):
     assert stage.answer("") == {"shown": 2}
 
 
+def test_a_marker_that_declares_one_field_is_refused_in_the_annotation_of_another() -> None:
+    account = "class Account(Record):\n    code: int = HIDE\n    pin: Annotated[int, HIDE] = 0\n"
+    with pytest.raises(InvalidBundle, match=r"document\.py:9: privacy: this visibility marker would be ignored"):
+        loaded(IMPORTS + "HIDE = field.private(0)\n" + account + BANK)
+
+
+def test_a_field_that_a_document_declares_again_without_a_marker_is_private() -> None:
+    base = "class Base(Document):\n    gate = anyone\n    pin: int = field.visible(anyone, 0)\n"
+    stage = Stage(IMPORTS + base + "class Bank(Base):\n    pin: int = 5\n")
+    stage.create()
+    assert stage.view() == {}
+
+
 def created(source: str, format: int) -> tuple[bytes, bytes, list[str]]:
     """The answer of the constructor, the view after it, and the exposures of the code."""
     program = loaded(source, format=format)
