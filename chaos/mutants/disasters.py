@@ -14,6 +14,7 @@ from chaos.sim.batch import SCRIPTED
 from cluster.errors import ApplyHalted, LossIncomplete
 from cluster.ids import LogIndex, ReplicaId, ShardId
 from cluster.node import retention
+from cluster.node.base_checks import BaseChecks
 from cluster.overview import findings, recovery, recovery_messages
 from cluster.placement import recovery as planner
 from cluster.placement import recovery_ranges
@@ -374,6 +375,11 @@ def file_named_again_deleted(patch: Patch) -> None:
 @mutant("retention lets a base from an abandoned run replace older ones", _in("abandoned-base-retained"), checker="archives")
 def abandoned_base_replaces_others(patch: Patch) -> None:
     patch.set(retention, "parse_hint", lambda name: None)
+
+
+@mutant("retention lets a base that it has not read replace older ones", _in("damaged-base-retained"), checker="archives")
+def unread_base_replaces_others(patch: Patch) -> None:
+    patch.set(BaseChecks, "read", lambda *_: iter(()))
 
 
 @mutant("a node does not compare the archive's newest entries with its log", _in("old-directories"), checker="archives")

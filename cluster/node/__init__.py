@@ -30,6 +30,7 @@
 | `folder_objects.py` | creates the files of a folder |
 | `archive_reads.py` | reads there what the pump wants |
 | `retention.py` | deletes from the archive what is outdated |
+| `base_checks.py` | first reads the bases that replace it |
 | `figures.py`, `call_times.py` | what the node has, does and did, in numbers; how long clients wait for answers |
 | `peer_packets.py` | how many packets to other nodes had to be sent again |
 | `handler_failures.py` | remembers, counts and logs failures of authors' code |

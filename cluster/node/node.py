@@ -497,15 +497,16 @@ class Node:
     async def _delete_outdated(self, store: ObjectStore) -> None:
         """Keep the archive small while this node leads the system shard, and may write there."""
         from cluster.node.retention import delete_outdated
+        from cluster.pump.archiving.known import KnownHistory
 
         def leads() -> bool:
             archiver = self.pump.archiver
             return self.pump.routes.leader(SYSTEM_SHARD) == self.node and archiver is not None and archiver.owns_archive
 
-        def recovered_ms() -> int:
-            return max([each.at_ms for each in self.pump.directory.decisions.recoveries], default=0)
+        def known() -> KnownHistory:
+            return KnownHistory.of(self.pump.router.map.state, self.pump.directory.decisions)
 
-        await delete_outdated(store, self._cluster_id.hex(), self.config.archive_days, leads, recovered_ms)
+        await delete_outdated(store, self._cluster_id.hex(), self.config.archive_days, leads, known)
 
     def _build_gateway(self, backend: NodeBackend, limits: Limits) -> Gateway:
         config, security = self.config, self._security

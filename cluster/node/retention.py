@@ -5,6 +5,9 @@ two nodes do it, neither minds.
 
 Bases go before the entries behind them, and the end of each base before its records. So whoever reads the archive meanwhile
 finds no base of which something is missing.
+
+Invariant: nothing is deleted until this run has read the bases that replace it, with their packs and code. Nothing is deleted
+from an archive with a shard or a line that the cluster does not know.
 """
 
 from __future__ import annotations
@@ -12,7 +15,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from contextlib import suppress
 from typing import Final
 
@@ -21,12 +24,16 @@ from cluster.archive.files import parse_file_name
 from cluster.archive.hints import Abandoned, NamedAgain, parse_hint
 from cluster.archive.history import parse_history_name
 from cluster.archive.logs import LogPart, decode_parts
-from cluster.archive.names import BASES, FILES, HINTS, HISTORY, LOGS, PACKS, BaseName, parse_base_name, parse_log_name
+from cluster.archive.names import BASES, FILES, HINTS, HISTORY, LOGS, PACKS, BaseName, day_of, parse_base_name, parse_log_name
 from cluster.archive.retention import Needed, needed_for
 from cluster.errors import ArchiveDamaged, ClusterError
+from cluster.ids import ShardId
 from cluster.logs import log_event
+from cluster.node.base_checks import BaseChecks
 from cluster.node.membership.join_server import wall_ms
 from cluster.node.object_store import ObjectStore
+from cluster.pump.archiving.known import KnownHistory
+from cluster.restore.catalog import Archive
 
 EVERY_S: Final = 24 * 3600.0
 LOOK_EVERY_S: Final = 3600.0
@@ -39,17 +46,15 @@ _log = logging.getLogger(__name__)
 
 
 async def delete_outdated(
-    store: ObjectStore, cluster: str, days: int, leads: Callable[[], bool], recovered_ms: Callable[[], int] = lambda: 0
+    store: ObjectStore, cluster: str, days: int, leads: Callable[[], bool], known: Callable[[], KnownHistory]
 ) -> None:
-    """Runs for ever. store: the folder of this cluster. leads: whether it is the turn of this node. recovered_ms: see
-    `needed_for`.
-    """
+    """Runs for ever. store: the folder of this cluster. leads: whether it is the turn of this node."""
     stopped, thread = threading.Event(), None
     try:
         while True:
             begins = leads() and (thread is None or not thread.is_alive())
             if begins:
-                arguments = (store, cluster, days, recovered_ms(), stopped)
+                arguments = (store, cluster, days, known(), stopped)
                 thread = threading.Thread(target=_delete, args=arguments, name="retention", daemon=True)
                 thread.start()
             await asyncio.sleep(EVERY_S if begins else LOOK_EVERY_S)
@@ -57,10 +62,10 @@ async def delete_outdated(
         stopped.set()
 
 
-def _delete(store: ObjectStore, cluster: str, days: int, recovered_ms: int, stopped: threading.Event) -> None:
+def _delete(store: ObjectStore, cluster: str, days: int, known: KnownHistory, stopped: threading.Event) -> None:
     deleted = 0
     try:
-        for name, is_outdated in judged(store, cluster, days, wall_ms(), recovered_ms):
+        for name, is_outdated in judged(store, cluster, days, wall_ms(), known):
             if is_outdated:
                 store.delete(name)
                 deleted += 1
@@ -72,16 +77,22 @@ def _delete(store: ObjectStore, cluster: str, days: int, recovered_ms: int, stop
                 log_event("archive_trimmed", deleted=deleted, days=days),
             )
     except Exception as error:
-        bug = None if isinstance(error, ClusterError) else error
-        _log.warning(
-            "the archive keeps outdated objects: %(why)s; archive_days = 0 keeps them all",
-            log_event("archive_not_trimmed", why=error),
-            exc_info=bug,
-        )
+        _warn(error)
 
 
-def judged(store: ObjectStore, cluster: str, days: int, now_ms: int, recovered_ms: int = 0) -> Iterator[tuple[str, bool]]:
-    """Objects that may be outdated, and whether they are, in the order in which they are to be deleted. Raises Unavailable."""
+def _warn(error: Exception) -> None:
+    _log.warning(
+        "the archive keeps outdated objects: %(why)s; archive_days = 0 keeps them all",
+        log_event("archive_not_trimmed", why=error),
+        exc_info=None if isinstance(error, ClusterError) else error,
+    )
+
+
+def judged(store: ObjectStore, cluster: str, days: int, now_ms: int, known: KnownHistory) -> Iterator[tuple[str, bool]]:
+    """The objects that were looked at, and whether they are outdated, in the order in which they are to be deleted.
+
+    Raises Unavailable, and ArchiveDamaged if the archive lacks code or holds another history.
+    """
     folders = [folder for line in store.folders(BASES) for folder in store.folders(line)]
     bases = [base for base in map(parse_base_name, folders) if base is not None]
     complete: dict[BaseName, BaseEnd] = {}
@@ -91,23 +102,28 @@ def judged(store: ObjectStore, cluster: str, days: int, now_ms: int, recovered_m
             body = store.read(base.end)
             complete[base] = decode_end(body, cluster, base)
             named |= decode_files(body, cluster, base)
+    for base, end in complete.items():
+        _check_known(known, base.end, base.shard, base.line, day_of(end.now_ms))
     hints = list(map(parse_hint, store.names(HINTS)))
     abandoned = [each for each in hints if isinstance(each, Abandoned)]
-    needed = _needed(store, days, complete, abandoned, now_ms, recovered_ms)
+    checks = BaseChecks(Archive(store, cluster))
+    needed = yield from _needed(checks, days, complete, abandoned, now_ms, known.recovered_ms)
     if needed is None:
         return
+    logs = []
+    for name, day in _logs_before(store, needed.day):
+        parts = _parts(store, cluster, name)
+        for part in parts or ():
+            _check_known(known, name, part.shard, part.line, day)
+        if parts is not None and needed.has_log(parts):
+            needed = needed.with_log_of(day)
+        elif parts is not None:
+            logs.append(name)
+        yield name, False
     for base in bases:
         if not needed.has_base(base):
             yield from [(name, True) for name in reversed(store.names(base.folder))]
-    for day in store.folders(LOGS):
-        if day < LOGS + needed.day:
-            for page in store.pages(day):
-                for name in page:
-                    parts = _parts(store, cluster, name)
-                    is_needed = parts is not None and needed.has_log(parts)
-                    if is_needed and (log := parse_log_name(name)) is not None:
-                        needed = needed.with_log_of(log.day)
-                    yield name, parts is not None and not is_needed
+    yield from [(name, True) for name in logs]
     for page in store.pages(HISTORY):
         old = [(name, parse_history_name(name)) for name in page]
         yield from [(name, parsed is not None and not needed.has_history(parsed)) for name, parsed in old]
@@ -123,30 +139,51 @@ def judged(store: ObjectStore, cluster: str, days: int, now_ms: int, recovered_m
         yield from [(name, file is not None and not needed.has_file(file, named)) for name, file in files]
 
 
-def _needed(
-    store: ObjectStore, days: int, complete: dict[BaseName, BaseEnd], abandoned: list[Abandoned], now_ms: int, recovered_ms: int
-) -> Needed | None:
-    """See `needed_for`. A base cannot replace older ones if it lacks records or packs, or is from an abandoned run.
+def _check_known(known: KnownHistory, name: str, shard: ShardId, line: int, day: str) -> None:
+    """Raise ArchiveDamaged for an object of another history. That history may need any of the older objects."""
+    if not (known.has_shard(shard, day) and known.has_line(line)):
+        raise ArchiveDamaged(f"{name} has shard {shard} in line {line}, which this cluster does not know", object=name)
 
-    Raises Unavailable.
+
+def _needed(
+    checks: BaseChecks, days: int, complete: dict[BaseName, BaseEnd], abandoned: list[Abandoned], now_ms: int, recovered_ms: int
+) -> Generator[tuple[str, bool], None, Needed | None]:
+    """See `needed_for`. A base replaces no older one if it cannot be read, or is from an abandoned run.
+
+    Yields the objects that it reads, as `judged` does.
     """
     usable = dict(complete)
-    packs = set(store.names(PACKS)) if any(end.packs for end in complete.values()) else set()
+    sound: set[BaseName] = set()
     while (needed := needed_for(days, usable, now_ms, recovered_ms)) is not None:
-        broken = [
-            base
-            for base in needed.oldest.values()
-            if any(run.taints(base, usable[base]) for run in abandoned)
-            or not packs.issuperset(usable[base].packs)
-            or not set(store.names(base.folder)).issuperset(map(base.records, range(usable[base].objects)))
-        ]
-        if not broken:
+        unread = [base for base in needed.oldest.values() if base not in sound]
+        if not unread:
             break
-        for base in broken:
+        for base in unread:
+            if not any(run.taints(base, usable[base]) for run in abandoned) and (yield from _read(checks, base, usable[base])):
+                sound.add(base)
+                continue
             del usable[base]
             if not any((other.shard, other.line) == (base.shard, base.line) for other in usable):
                 return None  # the past of this line is in an older one
     return needed
+
+
+def _read(checks: BaseChecks, base: BaseName, end: BaseEnd) -> Generator[tuple[str, bool], None, bool]:
+    """Whether a base can be restored."""
+    for name, damage in checks.read(base, end):
+        if damage is not None:
+            _warn(damage)
+            return False
+        yield name, False
+    return True
+
+
+def _logs_before(store: ObjectStore, day: str) -> Iterator[tuple[str, str]]:
+    """The log objects of earlier days, each with its day."""
+    for folder in store.folders(LOGS):
+        if folder < LOGS + day:
+            for page in store.pages(folder):
+                yield from [(name, log.day) for name in page if (log := parse_log_name(name)) is not None]
 
 
 def _parts(store: ObjectStore, cluster: str, name: str) -> list[LogPart] | None:

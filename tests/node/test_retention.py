@@ -15,12 +15,29 @@ from cluster.archive.bases import decode_end, encode_end
 from cluster.archive.files import FileName
 from cluster.archive.hints import NamedAgain
 from cluster.archive.history import HistoryName, encode_history
-from cluster.archive.names import BASES, DAY_MS, FILES, HINTS, LOGS, PACKS, day_of, pack_name, parse_base_name
-from cluster.errors import InvalidRequest, Unavailable
+from cluster.archive.logs import encode_log, part_of
+from cluster.archive.names import (
+    BASES,
+    CODE,
+    DAY_MS,
+    FILES,
+    HINTS,
+    LOGS,
+    PACKS,
+    BaseName,
+    day_of,
+    log_name,
+    pack_name,
+    parse_base_name,
+)
+from cluster.archive.packs import Pack, encode_pack
+from cluster.errors import ArchiveDamaged, InvalidRequest, Unavailable
 from cluster.node import retention
 from cluster.node.object_store import ObjectStore
 from cluster.node.retention import delete_outdated, judged
 from cluster.pump.archiving.config import ArchiveConfig
+from cluster.pump.archiving.known import KnownHistory
+from cluster.raft.lineage import UNFORKED
 from cluster.restore.catalog import Archive, Catalog
 from cluster.restore.verify import verify
 from cluster.session.operations import Kind
@@ -35,6 +52,7 @@ pytestmark = pytest.mark.slow
 CLUSTER = "0123456789abcdef" * 2
 DAYS = 7
 KEPT = 2
+KNOWN = KnownHistory(highest_shard=2)
 
 
 class Written(Store):
@@ -75,7 +93,7 @@ def folder(written: Written, tmp_path: Path) -> ObjectStore:
 
 def outdated(written: Written, folder: ObjectStore) -> list[str]:
     """What the last days do not need."""
-    return [name for name, is_outdated in judged(folder, CLUSTER, KEPT, written.now_ms) if is_outdated]
+    return [name for name, is_outdated in judged(folder, CLUSTER, KEPT, written.now_ms, KNOWN) if is_outdated]
 
 
 def check_sound(catalog: Catalog) -> None:
@@ -123,7 +141,8 @@ def test_packs_go_when_nothing_needs_them_and_documents_that_rest_come_back(
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(body)
     now_ms = world.wall_ms + world.nodes[NODE].clock_ahead_ms
-    names = [name for name, is_outdated in judged(ObjectStore(str(tmp_path), CLUSTER), CLUSTER, KEPT, now_ms) if is_outdated]
+    verdicts = judged(ObjectStore(str(tmp_path), CLUSTER), CLUSTER, KEPT, now_ms, KNOWN)
+    names = [name for name, is_outdated in verdicts if is_outdated]
     assert any(name.startswith(PACKS) for name in names)
     for name in names:
         del store.objects[name]
@@ -136,17 +155,65 @@ def test_packs_go_when_nothing_needs_them_and_documents_that_rest_come_back(
     }
 
 
-def test_a_base_that_lacks_a_pack_replaces_no_older_one(written: Written, folder: ObjectStore) -> None:
-    before = outdated(written, folder)
-    kept = [parse_base_name(name) for name in written.names(BASES) if name.endswith("/end") and name not in before]
-    base = next(each for each in kept if each.shard == shard_of(written.world))
+def oldest_kept(written: Written, folder: ObjectStore) -> BaseName:
+    """The base that replaces the outdated ones of the shard of `a`."""
+    names = outdated(written, folder)
+    kept = [parse_base_name(name) for name in written.names(BASES) if name.endswith("/end") and name not in names]
+    return next(each for each in kept if each.shard == shard_of(written.world))
+
+
+def overwrite(folder: ObjectStore, name: str, body: bytes) -> None:
+    folder.delete(name)
+    folder.create(name, body)
+
+
+def test_a_base_whose_pack_is_missing_or_damaged_replaces_no_older_one(written: Written, folder: ObjectStore) -> None:
+    before, base = outdated(written, folder), oldest_kept(written, folder)
     end = decode_end(folder.read(base.end), CLUSTER, base)
     pack = pack_name(end.now_ms, NODE, 1, 1)
-    folder.delete(base.end)
-    folder.create(base.end, encode_end(CLUSTER, 1, base, replace(end, packs=(pack,))))
+    body = encode_pack(CLUSTER, 1, pack, Pack([], []))
+    overwrite(folder, base.end, encode_end(CLUSTER, 1, base, replace(end, packs=(pack,))))
     assert set(outdated(written, folder)) < set(before)
-    folder.create(pack, b"")
+    folder.create(pack, body[:-1])
+    assert set(outdated(written, folder)) < set(before)
+    overwrite(folder, pack, body)
     assert outdated(written, folder) == before
+
+
+def test_a_base_with_damaged_records_replaces_no_older_one(written: Written, folder: ObjectStore, caplog) -> None:  # type: ignore[no-untyped-def]
+    before, name = outdated(written, folder), oldest_kept(written, folder).records(0)
+    overwrite(folder, name, folder.read(name)[:-1])
+    assert set(outdated(written, folder)) < set(before)
+    assert f"{name} is damaged" in caplog.text
+
+
+def test_nothing_is_deleted_while_code_is_damaged_or_missing(written: Written, folder: ObjectStore) -> None:
+    (name,) = folder.names(CODE)
+    overwrite(folder, name, folder.read(name)[:-1])
+    assert_refused(written, folder, f"{name} is damaged")
+    folder.delete(name)
+    assert_refused(written, folder, f"{name} is missing")
+
+
+@pytest.mark.parametrize(("shard", "line"), [(3, 0), (1, 1)])
+@pytest.mark.parametrize("kind", [BASES, LOGS])
+def test_nothing_is_deleted_beside_another_history(
+    written: Written, folder: ObjectStore, kind: str, shard: int, line: int
+) -> None:
+    base = oldest_kept(written, folder)
+    if kind == BASES:
+        other = base._replace(shard=shard, line=line)
+        folder.create(other.end, encode_end(CLUSTER, 1, other, decode_end(folder.read(base.end), CLUSTER, base)))
+    else:
+        part = part_of(shard, UNFORKED.forked(5) if line else UNFORKED, 10, 9)
+        folder.create(log_name(written.now_ms - DAYS * DAY_MS, "n9", 1, 1), encode_log(CLUSTER, 1, [(part, [])]))
+    assert_refused(written, folder, f"shard {shard} in line {line}, which this cluster does not know")
+
+
+def assert_refused(written: Written, folder: ObjectStore, why: str) -> None:
+    """Retention gives up before it finds anything outdated."""
+    with pytest.raises(ArchiveDamaged, match=why):
+        any(is_outdated for _, is_outdated in judged(folder, CLUSTER, KEPT, written.now_ms, KNOWN))
 
 
 def test_a_hint_keeps_an_old_file_for_as_long_as_a_new_one_would_stay(written: Written, folder: ObjectStore) -> None:
@@ -189,10 +256,10 @@ def test_large_files_go_some_days_after_their_last_document(tmp_path: Path) -> N
         path.write_bytes(body)
     folder = ObjectStore(str(tmp_path), CLUSTER)
     now_ms = world.wall_ms + world.nodes[NODE].clock_ahead_ms
-    held = list(judged(folder, CLUSTER, DAYS - 1, now_ms))
+    held = list(judged(folder, CLUSTER, DAYS - 1, now_ms, KNOWN))
     assert not any(name.startswith(FILES) for name, is_outdated in held if is_outdated), "a moment of these days has it"
     for _ in range(2):  # the first time, bases are still there that name it
-        for name in [name for name, is_outdated in judged(folder, CLUSTER, KEPT, now_ms) if is_outdated]:
+        for name in [name for name, is_outdated in judged(folder, CLUSTER, KEPT, now_ms, KNOWN) if is_outdated]:
             folder.delete(name)
     assert {name.split("/")[1] for name in folder.names(FILES)} == {kept}
     assert gone != kept
@@ -243,7 +310,7 @@ async def test_only_the_leader_of_the_system_shard_deletes(monkeypatch: pytest.M
         asked.append(True)
         return len(asked) == 3
 
-    task = asyncio.create_task(delete_outdated(folder, CLUSTER, 14, leads))
+    task = asyncio.create_task(delete_outdated(folder, CLUSTER, 14, leads, lambda: KNOWN))
     await ran.wait()
     assert len(asked) == 3
     task.cancel()
@@ -254,12 +321,13 @@ def run(written: Written, folder: ObjectStore, monkeypatch: pytest.MonkeyPatch):
     """Deletes once, as the thread of a node does on the last day."""
     monkeypatch.setattr(retention, "PAUSE_S", 0)
     monkeypatch.setattr(retention, "wall_ms", lambda: written.now_ms)
-    return lambda stopped: retention._delete(folder, CLUSTER, KEPT, 0, stopped)
+    return lambda stopped: retention._delete(folder, CLUSTER, KEPT, KNOWN, stopped)
 
 
-def test_a_node_deletes_until_it_stops(run, written: Written, folder: ObjectStore) -> None:  # type: ignore[no-untyped-def]
+def test_a_node_deletes_until_it_stops(run, written: Written, folder: ObjectStore, monkeypatch) -> None:  # type: ignore[no-untyped-def]
     names, stopped = outdated(written, folder), threading.Event()
-    stopped.set()
+    delete = folder.delete
+    monkeypatch.setattr(folder, "delete", lambda name: (delete(name), stopped.set()))
     run(stopped)
     assert outdated(written, folder) == names[1:]
     run(threading.Event())
@@ -298,5 +366,5 @@ def test_a_large_file_stays_while_its_shard_gets_no_base(tmp_path: Path) -> None
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_bytes(body)
     now_ms = world.wall_ms + world.nodes[NODE].clock_ahead_ms
-    verdicts = judged(ObjectStore(str(tmp_path), CLUSTER), CLUSTER, KEPT, now_ms)
+    verdicts = judged(ObjectStore(str(tmp_path), CLUSTER), CLUSTER, KEPT, now_ms, KNOWN)
     assert [is_outdated for name, is_outdated in verdicts if name.startswith(FILES + hash)] == [False]

@@ -11,6 +11,7 @@ from cluster.archive.bases import BaseEnd, encode_end, encode_records
 from cluster.archive.logs import encode_log, part_of
 from cluster.archive.names import DAY_MS, BaseName, log_name
 from cluster.node.retention import judged
+from cluster.pump.archiving.known import KnownHistory
 from cluster.raft.lineage import UNFORKED, Lineage, next_line
 from cluster.raft.messages import Configuration, Run
 from cluster.restore.catalog import Archive, read_catalog
@@ -128,7 +129,7 @@ def test_every_moment_of_the_window_is_restored_as_before(first: int) -> None:
         history = History(seed)
         before = history.ends()
         recovered_ms = max([at_ms for at_ms, _, _ in history.recoveries], default=0)
-        verdicts = judged(history.folder, CLUSTER, KEPT, history.now_ms, recovered_ms)
+        verdicts = judged(history.folder, CLUSTER, KEPT, history.now_ms, KnownHistory(len(history.shards) - 1, recovered_ms))
         outdated = [name for name, is_outdated in verdicts if is_outdated]
         for name in outdated:
             del history.folder.objects[name]

@@ -24,6 +24,7 @@ from cluster.node.divergence_hook import LeakingLoader
 from cluster.node.object_store import ObjectStore
 from cluster.node.retention import judged
 from cluster.pump.archiving.audit import LOGS_MAX
+from cluster.pump.archiving.known import KnownHistory
 from cluster.restore.catalog import read_catalog
 from cluster.restore.restore import draft_restore, plan_restore
 from cluster.restore.verify import verify
@@ -207,6 +208,27 @@ async def abandoned_base_retained(stage: Stage) -> None:
     stage.resume_uploads(N2, N3)
 
 
+async def damaged_base_retained(stage: Stage) -> None:
+    """Retention runs while a shard's newest base is damaged. The operator removes that base, and plans a restore."""
+    world, store = stage.world, _store(stage)
+    await stage.write()
+    await stage.complete_archive()
+    archive = world.stores.archive_of(world.machines.cluster)
+    first = draft_restore(archive).pasts[FIRST].point
+    while (base := draft_restore(archive).pasts[FIRST].base) is None or base.name.point <= first:
+        await stage.write([KEY], times=4)
+        await stage.ship()
+    copy = dict(world.stores.bucket.objects)
+    _tear(stage, base.name.records(0))
+    _run_retention_days_later(stage)
+    store.delete(base.name.end)
+    try:
+        plan_restore(archive)
+    except ArchiveDamaged as error:
+        raise Violation("archives", f"retention has deleted what a damaged base cannot replace: {error.message}") from error
+    world.stores.bucket.objects |= copy
+
+
 async def restore_after_heal(stage: Stage) -> None:
     """A replica is outvoted and healed. Then everything is lost, and the new machine behaves like that replica."""
     world = stage.world
@@ -281,7 +303,9 @@ def _store(stage: Stage) -> ObjectStore:
 def _run_retention_days_later(stage: Stage) -> None:
     """Delete what is outdated three days after `archive_days`. No run lasts so long, so the period ends in the future."""
     world, store = stage.world, _store(stage)
-    for name, is_outdated in judged(store, world.machines.cluster.hex(), -3, world.true_wall_ms):
+    pumps = [node.pump for node in world.machines.existing if node.up]
+    known = max([KnownHistory.of(pump.router.map.state, pump.directory.decisions) for pump in pumps])
+    for name, is_outdated in judged(store, world.machines.cluster.hex(), -3, world.true_wall_ms, known):
         if is_outdated:
             store.delete(name)
 
@@ -290,6 +314,11 @@ def _delete(stage: Stage, *folders: str) -> None:
     objects = stage.world.stores.bucket.objects
     for path in [path for path in objects if path.partition("/")[2].startswith(folders)]:
         del objects[path]
+
+
+def _tear(stage: Stage, prefix: str) -> None:
+    objects = stage.world.stores.bucket.objects
+    objects |= {path: body[:-1] for path, body in objects.items() if path.partition("/")[2].startswith(prefix)}
 
 
 async def _send(stage: Stage, space: str, channel: str, **arguments: object) -> None:

@@ -4,6 +4,7 @@ archiver   the whole: what is kept for the archive, what is told to other nodes
 identity   which archive the store is
 ownership  whether it holds this cluster's history
 survey     who has written to it, and what they shipped last
+known      the shards and lines that this cluster can explain
 audit      whether it still has what it has acknowledged
 decisions  whether it has the decisions that a restore needs
 uploads    objects on their way to the store, and what is tried again

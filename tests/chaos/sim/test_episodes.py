@@ -37,6 +37,7 @@ RARER = (
     "stale_file_note_trusted",
     "heal_without_a_base",
     "earlier_cluster_overlooked",
+    "unread_base_replaces_others",
 )
 """Variants of the other planted bugs. A gating run has no time for them, nor for most episodes without a planted bug."""
 BUGS = {mutant.name: mutant for mutant in MUTANTS}

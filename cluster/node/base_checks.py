@@ -1,0 +1,53 @@
+"""Reads a base and everything that it depends on, before retention deletes what the base replaces.
+
+Older bases and log entries can hold the only other copy of a record, of a shelved document, or of code. They hold no large
+files, so those are not read.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import cached_property
+
+from cluster.archive.bases import BaseEnd
+from cluster.archive.names import BaseName, code_name
+from cluster.errors import ArchiveDamaged
+from cluster.restore.catalog import Archive, sound
+from cluster.restore.past import Base
+from cluster.shard.model.document import decode_head
+from cluster.shard.system.program import SYSTEM_CODE
+
+
+class BaseChecks:
+    """The checks of one run of retention. Packs and code that several bases share are read once."""
+
+    def __init__(self, archive: Archive) -> None:
+        self._archive = archive
+        self._packs: set[str] = set()
+
+    def read(self, base: BaseName, end: BaseEnd) -> Iterator[tuple[str, ArchiveDamaged | None]]:
+        """Each record object and pack of a base, with its damage.
+
+        Raises ArchiveDamaged if code is damaged or missing. No older base helps then: its copy is in the system shard's log.
+        """
+        archive, codes = self._archive, self._codes
+        for name, records in archive.records(Base(base, end)):
+            if isinstance(records, ArchiveDamaged):
+                yield name, records
+                continue
+            for head in [decode_head(body) for _, body in records]:
+                if head.alive and head.code_hash not in codes:
+                    raise ArchiveDamaged(f"{code_name(head.code_hash)} is missing", object=code_name(head.code_hash))
+            yield name, None
+        for name, pack in archive.packs([name for name in end.packs if name not in self._packs]):
+            if isinstance(pack, ArchiveDamaged):
+                yield name, pack
+            else:
+                self._packs.add(name)
+                yield name, None
+
+    @cached_property
+    def _codes(self) -> set[bytes]:
+        """The hashes of all bundles, once each has been read. Later commands may need those that no base names."""
+        hashes = {code_name(code_hash): code_hash for code_hash in sorted(self._archive.codes)}
+        return {SYSTEM_CODE, *[hashes[name] for name, _ in sound(self._archive.bundles(hashes))]}
