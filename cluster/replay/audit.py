@@ -23,7 +23,7 @@ from cluster.documents.declaration.channels import Channel
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.http.requests import FORM_MEDIA_TYPE, JSON_MEDIA_TYPE, BadRequest, decoded, encoded
 from cluster.documents.runtime import HTTP_CHANNEL, Instance, Outcome, Settings
-from cluster.documents.state.patch import diff
+from cluster.documents.state.differences import diff
 from cluster.errors import InvalidRequest
 from cluster.ids import Position, Principal
 from cluster.replay.file import position_of

@@ -16,7 +16,8 @@ from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.execution.repairs import check_order, order_of
 from cluster.documents.runtime import REPAIR_CHANNEL, Code, Invocation, Outcome
 from cluster.documents.state import Changes
-from cluster.documents.state.patch import diff, same, steps_of
+from cluster.documents.state.differences import diff
+from cluster.documents.state.patch import same, steps_of
 from cluster.errors import InvalidRequest, PermissionDenied, PositionMoved, UnknownDocument
 from cluster.ids import Position, Principal
 from cluster.replay.file import position_of

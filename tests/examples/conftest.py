@@ -52,6 +52,7 @@ class Deployed:
         self.instance = self.program.new(self.document)
         self.index = 0
         self.outcomes: list[Outcome] = []
+        self._patches: list[bytes | None] = []
         self.viewers: dict[str, tuple[Any, Any]] = {}
         created = self.run("", creator, **arguments)
         assert created.code is Code.OK, created
@@ -63,6 +64,8 @@ class Deployed:
         command = Invocation(channel, payload, principal(sender), NOON_MS + self.index * 1000, seed, self.index)
         outcome = self._run_twice(command) if self.index <= REPLAYED_MAX else self.instance.run(command)
         self.outcomes.append(outcome)
+        if outcome.changes is not None:
+            self._patches.append(self.instance.patch_since([outcome.changes], principal("anybody")))
         self._follow(outcome)
         return outcome
 
@@ -110,9 +113,7 @@ class Deployed:
 
     def patches(self) -> list[Any]:
         """The patches of all commands with changes, for documents that look the same to everybody."""
-        changes = [outcome.changes for outcome in self.outcomes if outcome.changes is not None]
-        found = [self.instance.patch_since([change], principal("anybody")) for change in changes]
-        return [json.loads(patch) for patch in found if patch is not None]
+        return [json.loads(patch) for patch in self._patches if patch is not None]
 
 
 @pytest.fixture

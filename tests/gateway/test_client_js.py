@@ -19,7 +19,8 @@ from cluster.client.local_text import LocalText
 from cluster.documents.execution.author_errors import refusal_body
 from cluster.documents.runtime import Code
 from cluster.documents.state import Refused
-from cluster.documents.state.patch import apply_patch, diff
+from cluster.documents.state.differences import diff
+from cluster.documents.state.patch import apply_patch
 from cluster.gateway import frames
 from cluster.gateway.limits import Limits
 from cluster.gateway.websocket_sessions import limits_of_browsers

@@ -269,7 +269,7 @@ class DocumentBlobs:
     def _brought(self, log: list[Write]) -> list[Blob]:
         """The blobs in the writes. Takes them out of the writes, so that the ring of changes does not keep their bytes."""
         found: list[Blob] = []
-        for _, path, kind, plain in log:
+        for _, path, kind, plain, _ in log:
             if kind is not None and path[0] in self._fields.fields:
                 for reference in references(plain):
                     if reference.blob is not None:

@@ -801,7 +801,7 @@ class DocumentInstance:
 
     def gate_may_differ(self, changes: list[Changes]) -> bool:
         """See runtime.Instance."""
-        return self._gate is not None and any(self._evaluator.may_differ(self._gate, change.fields) for change in changes)
+        return self._gate is not None and self._evaluator.may_differ(self._gate, self._evaluator.interval(changes).fields)
 
     def visibility_class(self, who: Principal) -> Hashable:
         """See runtime.Instance."""

@@ -1,4 +1,4 @@
-"""The state of one document: declared types, tracked writes, exact undo, and patches made from the writes.
+"""The state of one document: declared types, tracked writes, exact undo, and patches between committed states.
 
     root.py             StateRoot: the fields of a document; dump and load
     fields.py           FieldOptions: what a declaration says about a field beside its type
@@ -18,7 +18,11 @@
     places.py           where they are while a command runs: stored, removed, or in two places for a while
     iterables.py        charges for the iterables that authors pass to containers
     journal.py          Journal: the writes of the running command; commit and rollback
-    patch.py            from writes to JSON Patch; apply a patch; compare two views
+    patch.py            the format of patches; applies one
+    differences.py      the patch between two values, which depends on nothing else
+    alignment.py        finds the stretches in which two sequences differ
+    trace.py            computes that patch for a state, at the cost of what was written
+    pieces.py           follows which parts of a sequence survive its splices
     conversion.py       how a value of an old class becomes one of a new class
     renewal.py          reads the state of old code as values of new classes, for upgrade hooks
     operator_patch.py   from an operator's JSON Patch to writes
@@ -72,8 +76,8 @@ Field options. What `field.public(...)` and its like return is a `FieldOptions`;
 
 `RecordType.visibility_of` says who sees a field of a record; views/record_redaction.py hides it.
 
-Patches. `operations(changes, visible) -> list[dict]` takes Changes or a list of them; `encode(ops)`, `apply_patch(view, ops)`,
-`diff(old, new)`, `touched_rows(changes, field) -> set of row keys as they appear in the view`. Wire shapes: see patch.py.
+Patches. `operations(root, changes, visible) -> list[dict]` takes the list of Changes that led to the present state;
+`encode(ops)`, `apply_patch(view, ops)`, `diff(old, new)`. Wire shapes: see patch.py.
 """
 
 from __future__ import annotations
@@ -81,17 +85,19 @@ from __future__ import annotations
 from cluster.documents.state.annotations import StateType, state_type
 from cluster.documents.state.blob import Blob, BlobReference
 from cluster.documents.state.dicts import Dict
+from cluster.documents.state.differences import diff
 from cluster.documents.state.errors import Refused, StaleEdit, StaleHandle, WriteInReadHandler
 from cluster.documents.state.fields import Window, latest
 from cluster.documents.state.journal import Changes, Journal
 from cluster.documents.state.lists import List
-from cluster.documents.state.patch import apply_patch, diff, encode, operations, touched_rows
+from cluster.documents.state.patch import apply_patch, encode
 from cluster.documents.state.record import Event, Record
 from cluster.documents.state.root import FieldOptions, FieldSpec, StateRoot, field_spec
 from cluster.documents.state.sets import OrderedSet
 from cluster.documents.state.table import Table
 from cluster.documents.state.tally import Tally
 from cluster.documents.state.text import Text
+from cluster.documents.state.trace import operations
 
 __all__ = [
     "Blob",
@@ -122,5 +128,4 @@ __all__ = [
     "latest",
     "operations",
     "state_type",
-    "touched_rows",
 ]

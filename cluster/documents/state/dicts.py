@@ -16,7 +16,17 @@ from typing import Any, Final, TypeVar
 from cluster.documents.meter import METER, charge, charge_copied, charge_visited
 from cluster.documents.state.errors import known_as
 from cluster.documents.state.journal import ADD, REMOVE, REPLACE, Journal
-from cluster.documents.state.node import Node, check_depth, clone, hand_out, set_parent, set_slot, stored, stored_plain
+from cluster.documents.state.node import (
+    Node,
+    check_depth,
+    clone,
+    hand_out,
+    set_parent,
+    set_slot,
+    snapshot,
+    stored,
+    stored_plain,
+)
 from cluster.documents.state.places import log, place, release, taken
 from cluster.documents.state.types import KeyType, Schema, StateType, expected, kept_for
 
@@ -121,6 +131,15 @@ class Keyed(Node):
             self._next = len(self._items)  # first, because a read may be interrupted in between
             self._order = {present: sequence for sequence, present in enumerate(self._items)}
         return self._order
+
+    def _moot_snapshot(self) -> Any:
+        """The entries, and their sequence numbers if they have some."""
+        items = {key: snapshot(value) for key, value in self._items.items()} if self._moot_has_parts() else self._items.copy()
+        return items, self._order and self._order.copy()
+
+    def _moot_has_parts(self) -> bool:
+        """Whether the values may be nodes."""
+        return True
 
     def _undo_delete(self, key: Any, value: Any, sequence: int, journal: Journal, was_only_here: bool) -> None:
         assert self._order is not None
@@ -240,7 +259,8 @@ class Dict(Keyed, MutableMapping[K, V]):
             step, plain = key_type.step_of(admitted), new if value_type.plain_is_value else value_type.to_plain(new)
             added = value_type.size(new) + (0 if present else key_type.size(admitted))
             removed = value_type.size(old) if present else 0
-            log(journal, self, added, removed, REPLACE if present else ADD, (step,), value_type, plain)
+            was = old if value_type.leaf else snapshot(old)
+            log(journal, self, added, removed, REPLACE if present else ADD, (step,), value_type, plain, was)
             if present:
                 journal.undo.append((items.__setitem__, admitted, old))
         if present:
@@ -274,7 +294,8 @@ class Dict(Keyed, MutableMapping[K, V]):
             key_type = self._type.key
             step = key_type.step_of(admitted)
             removed = self._type.value.size(items[admitted]) + key_type.size(admitted)
-            log(journal, self, 0, removed, REMOVE, (step,), None, None)
+            was = items[admitted] if self._type.value.leaf else snapshot(items[admitted])
+            log(journal, self, 0, removed, REMOVE, (step,), None, None, (was, (self._order or self._sequences())[admitted]))
         self._delete(admitted, journal)
 
     _MISSING: Any = object()
@@ -304,13 +325,16 @@ class Dict(Keyed, MutableMapping[K, V]):
         journal = self._writing()
         if journal is not None:
             journal.charge_for(len(self._items))
-            log(journal, self, 5, self._type.size(self), REPLACE, (), self._type, {})
+            log(journal, self, 5, self._type.size(self), REPLACE, (), self._type, {}, self._moot_snapshot())
         self._reset(journal)
 
     def _locate(self, child: Node, slot: Any) -> str | None:
         if self._items.get(slot) is not child:
             return None
         return self._type.key.step_of(slot)
+
+    def _moot_has_parts(self) -> bool:
+        return not self._type.value.leaf
 
     def _moot_parts(self) -> Collection[tuple[Any, Node]]:
         return () if self._type.value.leaf else [(key, value) for key, value in self._items.items() if value is not None]

@@ -1,9 +1,9 @@
 """`Journal`: every tracked write of the running command, the calls that undo it, and `Changes`, which remain after the
 commit.
 
-A write is a tuple `(operation, path, type, plain)`: a JSON Patch operation with the value in plain form. The plain form is
-taken when the value is written, so later mutation cannot change it. Undo entries are calls, made in reverse order. Both
-lists grow with what is written and with nothing else.
+A write is a tuple `(operation, path, type, plain, old)`: a JSON Patch operation with the value in plain form, and a snapshot of
+what it replaces. Both are taken when the value is written, so later mutation cannot change them. Undo entries are calls, made
+in reverse order. Both lists grow with what is written or removed, and with nothing else.
 
 Invariant: values are checked before the first entry is made, and entries are made before control returns to the author. So
 after `rollback` the state is what it was at `begin`, in value, order and size. The journal does not decide who may see
@@ -37,7 +37,7 @@ Path = tuple[str | int, ...]
 
 _encode = msgspec.msgpack.Encoder().encode
 _recorded = itemgetter(0, 1, 3)
-"""The parts of a write that replicas must agree on: all but the type."""
+"""The parts of a write that replicas must agree on: all but the type and the old value."""
 
 
 class Operation(enum.IntEnum):
@@ -51,8 +51,13 @@ class Operation(enum.IntEnum):
 
 ADD, REPLACE, REMOVE, SPLICE = (int(operation) for operation in Operation)
 
-Write = tuple[int, Path, "StateType | None", Any]
-"""(operation, path, type of the value, plain value). REMOVE has neither; SPLICE has (at, delete, insert) and no type."""
+Write = tuple[int, Path, "StateType | None", Any, Any]
+"""(operation, path, type of the value, plain value, old value). REMOVE has no type and no value; SPLICE has no type, and (at,
+delete, insert) as its value.
+
+The old value is a snapshot (`node.snapshot`), and None for ADD. The removal of a key has (snapshot, sequence number of the
+key). SPLICE has (deleted text, whether it is part of an edit with a base).
+"""
 
 
 class Ordered(Protocol):
@@ -88,9 +93,9 @@ class Changes(msgspec.Struct, frozen=True, eq=False, gc=False):
     """The writes of one command. It refers to nothing of the state, so it can be kept in a ring.
 
     index: the document index of the command.
-    operations: the writes in order.
-    writes: their canonical bytes, b"" when there are none. The same command on the same state gives the same bytes on every
-    supported Python.
+    operations: the writes in order, with those that are `Journal.unlogged`.
+    writes: the canonical bytes of the logged ones, b"" when there are none. The same command on the same state gives the
+    same bytes on every supported Python.
     size: approximate bytes held, for bounding a ring.
     """
 
@@ -119,6 +124,7 @@ class Journal:
     size: the size of the state in approximate bytes, kept with every write.
     shared: values that may have more than one place now, by their ids.
     saved: the ids of values that `undo` restores as a whole, so that further writes to them need no entry.
+    unlogged: writes that are not part of the chain, each with the length of `log` at its time. Patches need their old values.
     author: tells which line of the author is running.
     """
 
@@ -140,6 +146,7 @@ class Journal:
         "size_before",
         "splices_retained_max",
         "undo",
+        "unlogged",
     )
 
     def __init__(self) -> None:
@@ -153,6 +160,7 @@ class Journal:
         self.new_id: Callable[[], int] | None = None
         self.lifetime: Lifetime | None = None
         self.log: list[Write] = []
+        self.unlogged: list[tuple[int, Write]] | None = None
         self.undo: list[tuple[Any, ...]] = []
         self.disordered: dict[int, Ordered] = {}
         self.saved: set[int] = set()
@@ -175,9 +183,21 @@ class Journal:
         assert not self.shared, "values are settled before"
         log = self.log
         writes = _encode(list(map(_recorded, log))) if log else b""
+        if self.unlogged:
+            for place, write in reversed(self.unlogged):
+                log.insert(place, write)
         self.log = []
         self._end()
-        return Changes(self.index, log, writes, len(writes) + CHANGE_BYTES * len(log))
+        size = len(writes) + CHANGE_BYTES * len(log)
+        if self.size < self.size_before:  # the writes keep what was removed
+            size += self.size_before - self.size
+        return Changes(self.index, log, writes, size)
+
+    def unlog(self, logged: int) -> None:
+        """Move the writes after the first `logged` ones to `unlogged`."""
+        self.unlogged = self.unlogged or []
+        self.unlogged += [(logged, write) for write in self.log[logged:]]
+        del self.log[logged:]
 
     def end_unchanged(self) -> None:
         """End a command that wrote nothing. Its handles become invalid."""
@@ -228,6 +248,7 @@ class Journal:
     def _end(self) -> None:
         if self.undo:
             self.undo = []
+            self.unlogged = None
             self.saved.clear()
         if self.disordered:
             self.disordered = {}

@@ -18,7 +18,7 @@ from cluster.documents.portable.sorting import sort
 from cluster.documents.state.errors import known_as
 from cluster.documents.state.iterables import affordable_list
 from cluster.documents.state.journal import ADD, REMOVE, REPLACE, Journal
-from cluster.documents.state.node import Node, check_depth, clone, hand_out, set_slot, stored, stored_plain
+from cluster.documents.state.node import Node, check_depth, clone, hand_out, set_slot, snapshot, stored, stored_plain
 from cluster.documents.state.places import log, log_all, place, release, taken
 from cluster.documents.state.types import Schema, StateType, expected, kept_for
 
@@ -182,7 +182,7 @@ class List(Node, MutableSequence[T]):
             place(new, self, at, journal)
         if journal is not None:
             plain = new if item_type.plain_is_value else item_type.to_plain(new)
-            log(journal, self, item_type.size(new), 0, ADD, (at,), item_type, plain)
+            log(journal, self, item_type.size(new), 0, ADD, (at,), item_type, plain, None)
             journal.undo.append((items.pop,))
         items.append(new)
         return new  # type: ignore[no-any-return]
@@ -251,7 +251,8 @@ class List(Node, MutableSequence[T]):
             release(old, self, at, journal)
             place(new, self, at, journal)
         if journal is not None:
-            log(journal, self, item_type.size(new), item_type.size(old), REPLACE, (at,), item_type, item_type.to_plain(new))
+            plain, was = item_type.to_plain(new), old if item_type.leaf else snapshot(old)
+            log(journal, self, item_type.size(new), item_type.size(old), REPLACE, (at,), item_type, plain, was)
             journal.undo.append((items.__setitem__, at, old))
         items[at] = new
 
@@ -268,7 +269,7 @@ class List(Node, MutableSequence[T]):
         if not item_type.leaf:
             release(old, self, at, journal)
         if journal is not None:
-            log(journal, self, 0, item_type.size(old), REMOVE, (at,), None, None)
+            log(journal, self, 0, item_type.size(old), REMOVE, (at,), None, None, old if item_type.leaf else snapshot(old))
             journal.undo.append((items.insert, at, old))
         del items[at]
 
@@ -291,10 +292,14 @@ class List(Node, MutableSequence[T]):
             writes: list[Any] = []
             at, stop = start, start + len(old)
             for plain in new if item_type.plain_is_value else map(item_type.to_plain, new):
-                writes.append((REPLACE if at < stop else ADD, (at,), item_type, plain))
+                if at < stop:
+                    writes.append((REPLACE, (at,), item_type, plain, snapshot(items[at])))
+                else:
+                    writes.append((ADD, (at,), item_type, plain, None))
                 at += 1
             if at < stop:
-                writes += [(REMOVE, (at,), None, None)] * (stop - at)
+                path = (at,)
+                writes += [(REMOVE, path, None, None, snapshot(item)) for item in items[at:stop]]
             log_all(journal, self, item_type.sizes(new), item_type.sizes(old) if old else 0, writes)
             journal.undo.append((self._undo_splice, start, len(new), old))
         items[start:stop] = new
@@ -339,7 +344,9 @@ class List(Node, MutableSequence[T]):
             place(value, self, index, journal)
         if journal is not None:
             plain = [item_type.to_plain(value) for value in new]
-            log(journal, self, item_type.sizes(new), item_type.sizes(old), REPLACE, (), self._type, plain)
+            log(
+                journal, self, item_type.sizes(new), item_type.sizes(old), REPLACE, (), self._type, plain, self._moot_snapshot()
+            )
             journal.undo.append((self._undo_assign, old))
         self._items = new
 
@@ -364,6 +371,9 @@ class List(Node, MutableSequence[T]):
         if self._type.item.leaf:
             return ()
         return [(index, item) for index, item in enumerate(self._items) if item is not None]
+
+    def _moot_snapshot(self) -> list[Any]:
+        return self._items.copy() if self._type.item.leaf else list(map(snapshot, self._items))
 
     def _clone(self, depth: int = 0) -> List[T]:
         check_depth(depth)

@@ -76,6 +76,10 @@ class Node:
         """A free copy of this node and everything below it. Raises ValueError when it is nested too deeply for `depth`."""
         raise AssertionError(f"{type(self).__name__} cannot be copied")
 
+    def _moot_snapshot(self) -> Any:
+        """See `snapshot`."""
+        raise AssertionError(f"{type(self).__name__} has no snapshot")
+
     def _date(self, journal: Journal) -> None:
         """Called when a command stores this node. Texts remember the command."""
 
@@ -171,6 +175,11 @@ def check_stored() -> None:
 def clone(value: Any, depth: int = 0) -> Any:
     """A free copy of a value as the state keeps it."""
     return value._clone(depth) if isinstance(value, Node) else value
+
+
+def snapshot(value: Any) -> Any:
+    """The content of a value, which later writes do not change. It costs no steps. `trace.py` converts it to JSON."""
+    return value._moot_snapshot() if isinstance(value, Node) else value
 
 
 def hand_out(value: Any, lifetime: Lifetime | None) -> Any:

@@ -180,21 +180,29 @@ def _top(node: Node) -> Node:
 
 
 def log(
-    journal: Journal, node: Node, added: int, removed: int, operation: int, path: Path, kind: StateType | None, plain: Any
+    journal: Journal,
+    node: Node,
+    added: int,
+    removed: int,
+    operation: int,
+    path: Path,
+    kind: StateType | None,
+    plain: Any,
+    old: Any,
 ) -> None:
     """Log a write below a node. Its path begins at the node.
 
     added, removed: sizes of the values that come and go. What comes is copied into the log, and paid for.
     """
     if journal.shared:
-        log_all(journal, node, added, removed, [(operation, path, kind, plain)])
+        log_all(journal, node, added, removed, [(operation, path, kind, plain, old)])
         return
     if added >= _WRITTEN_PER_STEP:
         charge_written(added)
     while (parent := node._parent) is not None:
         if parent._moot_is_root:
             journal.size += added - removed
-            journal.log.append((operation, (node._slot,) + path, kind, plain))  # noqa: RUF005 - faster
+            journal.log.append((operation, (node._slot,) + path, kind, plain, old))  # noqa: RUF005 - faster
             return
         path = (parent._locate(node, node._slot),) + path  # type: ignore[assignment]  # noqa: RUF005
         node = parent
@@ -213,8 +221,8 @@ def log_all(journal: Journal, node: Node, added: int, removed: int, writes: list
         paths = _only_path(node)
     for path in paths:
         journal.size += added - removed
-        for operation, below, kind, plain in writes:
-            journal.log.append((operation, path + below, kind, plain))
+        for operation, below, kind, plain, old in writes:
+            journal.log.append((operation, path + below, kind, plain, old))
 
 
 def _only_path(node: Node) -> list[Path]:

@@ -23,7 +23,7 @@ from cluster.documents.meter import METER, uncounted
 from cluster.documents.state.census import note_record
 from cluster.documents.state.fields import ABSENT, FieldOptions, default_in
 from cluster.documents.state.journal import REPLACE, Journal
-from cluster.documents.state.node import Node, check_depth, clone, set_lifetime, set_parent, set_slot, stored
+from cluster.documents.state.node import Node, check_depth, clone, set_lifetime, set_parent, set_slot, snapshot, stored
 from cluster.documents.state.places import log, place, release, tables_of, taken
 from cluster.documents.state.types import MembersType, Schema, StateType, expected, located, of_another_document
 
@@ -177,6 +177,14 @@ class Record(Node):
             journal.undo.append((partial(self.__dict__.__setitem__, name, part),))  # it may have been in the state before
         return twice
 
+    def _moot_snapshot(self) -> dict[str, Any]:
+        record_type = type(self)._record_type
+        assert record_type is not None
+        values = self.__dict__.copy()
+        for name in record_type.parts:
+            values[name] = snapshot(values[name])
+        return values
+
     def _clone(self, depth: int = 0) -> Record:
         check_depth(depth)
         record = new_record(type(self))
@@ -222,7 +230,8 @@ def write_field(record: Record, name: str, field_type: StateType, new: Any, jour
         place(new, record, name, journal)
     size = field_type.size(new)
     plain = new if field_type.plain_is_value else field_type.to_plain(new)
-    log(journal, record, size, size if field_type.fixed_size else field_type.size(old), REPLACE, (name,), field_type, plain)
+    removed = size if field_type.fixed_size else field_type.size(old)
+    log(journal, record, size, removed, REPLACE, (name,), field_type, plain, old if field_type.leaf else snapshot(old))
     journal.undo.append((values.__setitem__, name, old))
     values[name] = new
     for table, slot in tables:

@@ -15,7 +15,7 @@ import msgspec
 from cluster.documents.state.annotations import TableType, state_type
 from cluster.documents.state.fields import ABSENT, FieldOptions, Window
 from cluster.documents.state.journal import ADD, REPLACE, Journal
-from cluster.documents.state.node import Node, set_lifetime
+from cluster.documents.state.node import Node, set_lifetime, snapshot
 from cluster.documents.state.places import charge_written, claim, place, release, taken
 from cluster.documents.state.tally import TALLY
 from cluster.documents.state.types import StateType, located
@@ -164,12 +164,12 @@ class StateRoot(Node):
         if old is ABSENT:
             journal.size += len(name) + (size or field_type.size(new))
             journal.undo.append((values.__delitem__, name))
-            journal.log.append((ADD, (name,), field_type, plain))
+            journal.log.append((ADD, (name,), field_type, plain, None))
         else:
             if not field_type.fixed_size:
                 journal.size += size - field_type.size(old)
             journal.undo.append((values.__setitem__, name, old))
-            journal.log.append((REPLACE, (name,), field_type, plain))
+            journal.log.append((REPLACE, (name,), field_type, plain, old if leaf else snapshot(old)))
         values[name] = new
 
     def take(self, name: str, value: Any) -> None:

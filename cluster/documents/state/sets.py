@@ -82,7 +82,7 @@ class OrderedSet(Keyed, MutableSet[T], Generic[T]):
             assert self._type is not None
             item_type = self._type.item
             plain = item_type.to_plain(admitted)
-            log(journal, self, item_type.size(admitted), 0, ADD, (len(self._items),), item_type, plain)
+            log(journal, self, item_type.size(admitted), 0, ADD, (len(self._items),), item_type, plain, None)
         self._insert(admitted, None, journal)
 
     def discard(self, value: T) -> None:
@@ -95,7 +95,7 @@ class OrderedSet(Keyed, MutableSet[T], Generic[T]):
             assert self._type is not None
             journal.charge_for(len(self._items))
             at, held = next((at, present) for at, present in enumerate(self._items) if present == admitted)
-            log(journal, self, 0, self._type.item.size(held), REMOVE, (at,), None, None)
+            log(journal, self, 0, self._type.item.size(held), REMOVE, (at,), None, None, held)
         self._delete(admitted, journal)
 
     def pop(self) -> T:
@@ -113,7 +113,7 @@ class OrderedSet(Keyed, MutableSet[T], Generic[T]):
         if journal is not None:
             assert self._type is not None
             journal.charge_for(len(self._items))
-            log(journal, self, 5, self._type.size(self), REPLACE, (), self._type, [])
+            log(journal, self, 5, self._type.size(self), REPLACE, (), self._type, [], self._moot_snapshot())
         self._reset(journal)
 
     def update(self, *others: Iterable[T]) -> None:
@@ -184,6 +184,9 @@ class OrderedSet(Keyed, MutableSet[T], Generic[T]):
         result = OrderedSet(self)
         result.update(*others)
         return result
+
+    def _moot_snapshot(self) -> list[T]:
+        return list(self._items)
 
     def _clone(self, depth: int = 0) -> OrderedSet[T]:
         charge_copied(2 * len(self._items))

@@ -337,7 +337,7 @@ class Table(Keyed, Generic[R]):
             place(new, self, name, journal)
         if journal is not None:
             step, plain = table_type.name_type.step_of(name), row_type.to_plain(new)
-            log(journal, self, row_type.size(new) + 9, 0, ADD, (step,), row_type, plain)
+            log(journal, self, row_type.size(new) + 9, 0, ADD, (step,), row_type, plain, None)
         self._insert(name, new, journal)
         if self._indexes is not None and self._indexes.by_field:
             self._indexes.insert(name, new, journal)
@@ -400,7 +400,8 @@ class Table(Keyed, Generic[R]):
             raise KeyError(slot)
         if journal is not None:
             step = self._type.name_type.step_of(name)
-            log(journal, self, 0, self._type.row.size(present) + 9, REMOVE, (step,), None, None)
+            was = present._moot_snapshot(), (self._order or self._sequences())[name]
+            log(journal, self, 0, self._type.row.size(present) + 9, REMOVE, (step,), None, None, was)
         self._delete(name, journal)
         if self._indexes is not None and self._indexes.by_field:
             self._indexes.delete(name, present, journal)
@@ -442,7 +443,7 @@ class Table(Keyed, Generic[R]):
         journal = self._writing()
         if journal is not None:
             journal.charge_for(len(self._items))
-            log(journal, self, 5, self._type.size(self), REPLACE, (), self._type, {})
+            log(journal, self, 5, self._type.size(self), REPLACE, (), self._type, {}, self._moot_snapshot())
         self._reset(journal)
 
     def _reset(self, journal: Journal | None) -> None:
@@ -513,7 +514,7 @@ def _write_below_free(row: Record, name: str, field_type: StateType, new: Any) -
     logged = len(journal.log)
     with uncounted():
         write_field(row, name, field_type, new, journal)
-    del journal.log[logged:]
+    journal.unlog(logged)
 
 
 class TableType(StateType):

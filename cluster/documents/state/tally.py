@@ -54,7 +54,7 @@ class Tally(Node):
         if new == old:
             return new
         if journal is not None:
-            log(journal, self, 0, 0, REPLACE, (), TALLY, new)
+            log(journal, self, 0, 0, REPLACE, (), TALLY, new, old)
             if id(self) not in journal.saved:
                 journal.saved.add(id(self))
                 journal.undo.append((self._put, old))
@@ -111,6 +111,9 @@ class Tally(Node):
 
     def __repr__(self) -> str:
         return f"Tally({self._value})"
+
+    def _moot_snapshot(self) -> int:
+        return self._value
 
     def _clone(self, depth: int = 0) -> Tally:
         return Tally(self._value)

@@ -134,7 +134,7 @@ class Text(Node):
         for earlier in later:
             edit.over(earlier)
         for start, count, inserts in edit.splices():
-            self._write(start, count, insert if inserts else "", journal)
+            self._write(start, count, insert if inserts else "", journal, has_base=True)
         return edit.point
 
     def edit(self, splices: Iterable[tuple[int, int, str]], *, base: int) -> None:
@@ -158,7 +158,7 @@ class Text(Node):
         carried, _ = rebase([(at, delete, len(insert)) for at, delete, insert in own], later)
         for (_, _, insert), steps in zip(own, carried, strict=True):
             for start, count, inserts in steps:
-                self._write(start, count, insert if inserts else "", journal)
+                self._write(start, count, insert if inserts else "", journal, has_base=True)
 
     def append(self, text: str) -> None:
         """Add at the end."""
@@ -199,7 +199,7 @@ class Text(Node):
         if at < 0 or delete < 0 or at + delete > length:
             raise IndexError(f"a splice of {delete} at {at} is outside the text of length {length}")
 
-    def _write(self, at: int, delete: int, insert: str, journal: Journal | None) -> None:
+    def _write(self, at: int, delete: int, insert: str, journal: Journal | None, has_base: bool = False) -> None:
         if not delete and not insert:
             return
         if journal is None:
@@ -212,9 +212,10 @@ class Text(Node):
         retained, floor = self._retained, self._floor
         room = journal.splices_retained_max - len(retained)
         grown = inserted - delete + SPLICE_SIZE * (1 if room > 0 else room)
-        log(journal, self, grown, 0, SPLICE, (), None, (at, delete, insert))  # first, because it may raise
+        deleted = self._moot_between(at, at + delete) if delete else ""
+        log(journal, self, grown, 0, SPLICE, (), None, (at, delete, insert), (deleted, has_base))  # first, because it may raise
         is_saved = id(self) in journal.saved or (len(journal.undo) >= SAVED_AFTER and self._moot_save(journal))
-        deleted = self._replace(at, delete, insert)
+        self._replace(at, delete, insert)
         retained.append((journal.index, at, delete, inserted))
         evicted: list[Retained] | None = None
         if room <= 0:
@@ -242,8 +243,25 @@ class Text(Node):
 
     # the characters
 
-    def _replace(self, at: int, delete: int, insert: str) -> str:
-        """Change the characters and nothing else. Returns what was deleted."""
+    def _moot_between(self, start: int, stop: int) -> str:
+        """Some characters. It does not join the chunks, and costs no steps."""
+        index, offset = self._cursor, start - self._cursor_start
+        if not 0 <= offset <= len(self._chunks[index]):
+            index, begin = self._seek(start)
+            offset = start - begin
+        found = self._chunks[index][offset : offset + stop - start]
+        rest = stop - start - len(found)
+        if not rest:
+            return found
+        parts = [found]
+        while rest:
+            index += 1
+            parts.append(self._chunks[index][:rest])
+            rest -= len(parts[-1])
+        return "".join(parts)
+
+    def _replace(self, at: int, delete: int, insert: str) -> None:
+        """Change the characters and nothing else."""
         self._joined = None
         self._length += len(insert) - delete
         chunks = self._chunks
@@ -256,24 +274,20 @@ class Text(Node):
             size = len(chunk)
         stop = offset + delete
         if stop <= size:
-            deleted = chunk[offset:stop]
             chunk = f"{chunk[:offset]}{insert}{chunk[stop:]}"
             if CHUNK_MIN <= len(chunk) <= CHUNK_MAX or (len(chunks) == 1 and len(chunk) <= CHUNK_MAX):
                 chunks[first] = chunk
-                return deleted
+                return
             self._place(first, first + 1, chunk)
-            return deleted
+            return
         last = first
-        parts = [chunk[offset:]]
         rest = stop - size
         while rest:
             last += 1
             part = chunks[last]
-            parts.append(part[:rest])
             tail = part[rest:]
             rest -= min(rest, len(part))
         self._place(first, last + 1, chunk[:offset] + insert + tail)
-        return "".join(parts)
 
     def _place(self, first: int, end: int, text: str) -> None:
         """Put `text` in place of the chunks [first, end), joined with a neighbour when it is short."""
@@ -317,6 +331,9 @@ class Text(Node):
 
     def _moot_undo_date(self, floor: int) -> None:
         self._floor = floor
+
+    def _moot_snapshot(self) -> list[str]:
+        return self._chunks.copy()
 
     def _clone(self, depth: int = 0) -> Text:
         return Text(self._content())

@@ -2,6 +2,7 @@
 
 evaluator.py         runs gates, policies and views of the author, and remembers their results
 projection.py        the view of one class of viewers, kept up to date with patches
+interval.py          what the commands between two positions wrote
 budget.py            the total budget of the policies of one field
 parts.py             what the computed members of a view have in common
 field_visibility.py  leaves out fields that a viewer may not see

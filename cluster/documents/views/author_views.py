@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from cluster.documents.sandbox.costs import charge_traversal
-from cluster.documents.state import Changes, diff
+from cluster.documents.state import diff
 from cluster.documents.views.arguments import Arguments
 from cluster.documents.views.parts import ABSENT, Patch, Reads, members
 from cluster.documents.views.record_redaction import Policy, Redactor
@@ -14,6 +14,7 @@ from cluster.ids import Principal
 if TYPE_CHECKING:
     from cluster.documents.declaration.channels import View
     from cluster.documents.views.evaluator import Evaluator
+    from cluster.documents.views.interval import Interval
 
 _NOTHING: Final[Reads] = frozenset()
 
@@ -84,9 +85,9 @@ class ViewPart:
         """See Part."""
         return self._value
 
-    def advance(self, evaluator: Evaluator, changes: list[Changes], written: Reads, who: Principal) -> tuple[ViewPart, Patch]:
+    def advance(self, evaluator: Evaluator, interval: Interval, who: Principal) -> tuple[ViewPart, Patch]:
         """See Part. The patch between two results is computed once for all viewers who share them."""
-        if not self._reads & written:
+        if not self._reads & interval.fields:
             return self, []
         now = self._source.make(evaluator, who, self._arguments)
         if now is self:

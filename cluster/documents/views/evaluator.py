@@ -29,11 +29,12 @@ from cluster.documents.meter import METER, Exhausted
 from cluster.documents.quarantine import QUARANTINE, ReadAborted
 from cluster.documents.runaways import FAULTS, halt_for
 from cluster.documents.runtime import ReadFailure, Settings
-from cluster.documents.state import Changes, Journal, Record, StateRoot, encode, operations
+from cluster.documents.state import Changes, Journal, Record, StateRoot, encode
 from cluster.documents.state.node import hand_out
 from cluster.documents.views.arguments import Arguments, check_arguments
 from cluster.documents.views.author_views import ViewPart, ViewSource
 from cluster.documents.views.budget import ROW_STEPS_MAX, FieldBudget
+from cluster.documents.views.interval import Interval
 from cluster.documents.views.parts import AbortedPart, Part, Patch, Reads, Source, members
 from cluster.documents.views.record_redaction import Policy, Redactor, deny_all
 from cluster.documents.views.seen_rows import Rows, SeenRows, Viewers
@@ -91,6 +92,7 @@ class Evaluator:
         "_declaration",
         "_files",
         "_identity",
+        "_interval",
         "_journal",
         "_last_texts",
         "_member",
@@ -152,6 +154,7 @@ class Evaluator:
         self.revision = 0
         self.rights_revision = 0
         self._viewers: Viewers | None = None
+        self._interval: Interval | None = None
 
     @property
     def viewers(self) -> Viewers:
@@ -163,6 +166,7 @@ class Evaluator:
     def invalidate(self, changes: Changes) -> None:
         """Forget the results that depend on what was written."""
         self.revision += 1
+        self._interval = None
         if self._viewers is not None:
             self._viewers.add(changes)
         fields = changes.fields
@@ -208,14 +212,12 @@ class Evaluator:
         except ReadAborted as aborted:
             return self._aborted_part(arguments, aborted)
 
-    def advance(
-        self, name: str, part: Part, changes: list[Changes], written: Reads, who: Principal, arguments: Arguments
-    ) -> tuple[Part, Patch]:
+    def advance(self, name: str, part: Part, interval: Interval, who: Principal, arguments: Arguments) -> tuple[Part, Patch]:
         """See `Part.advance`. If the read is aborted, the member is removed."""
         self._member, self._budget = name, None
         was_present = part.present
         try:
-            return part.advance(self, changes, written, who)
+            return part.advance(self, interval, who)
         except ReadAborted as aborted:
             return self._aborted_part(arguments, aborted), [{"op": "remove", "path": f"/{name}"}] if was_present else []
 
@@ -225,8 +227,7 @@ class Evaluator:
 
     def full_view(self, parts: dict[str, Part]) -> dict[str, Any]:
         """A whole view: public fields that are set, computed members that are shown, and the ids of views that failed."""
-        root = self._root
-        view = {name: root.to_json(name) for name in self._public if root.is_set(name)}
+        view = {name: self._root.to_json(name) for name in self.public_names()}
         for name, part in parts.items():
             view |= members(name, part.value(self))
         return view | errors(parts)
@@ -235,13 +236,33 @@ class Evaluator:
         """The whole view of `who`, encoded. Raises InvalidArguments."""
         return Redacted(canonical_json.encode(self.full_view(self.parts(who, self.arguments(arguments)))))
 
-    def public_patch(self, changes: list[Changes]) -> Patch:
+    def interval(self, changes: list[Changes]) -> Interval:
+        """What these changes wrote, which led to the present state. Viewers that come from the same position share it."""
+        interval = self._interval
+        if interval is None or not interval.is_of(changes):
+            interval = Interval(self._root, changes)
+            if self.computed or self._declaration.gate is not anyone:  # otherwise nobody calls `invalidate`
+                self._interval = interval
+        return interval
+
+    def was_admitted(self, interval: Interval, policy: Policy | None = None) -> bool:
+        """Whether the gate and a policy have admitted, at every position in between, all whom they admit at both ends."""
+        if len(interval.changes) <= 1:
+            return True
+        return not (self.may_differ(self._declaration.gate, interval.fields) or self.may_differ(policy, interval.fields))
+
+    def public_names(self) -> list[str]:
+        """The public fields that are set."""
+        return [name for name in self._public if self._root.is_set(name)]
+
+    def public_patch(self, interval: Interval) -> Patch:
         """What changed in public fields."""
-        return operations(changes, self._public)
+        admitted, written = self.was_admitted(interval), interval.fields
+        return [operation for name in self._public if name in written for operation in interval.patch(name, edits=admitted)]
 
     def patch_since(self, changes: list[Changes]) -> Redacted | None:
         """A patch from the changes alone. None when the view has computed members."""
-        return None if self.computed else Redacted(encode(self.public_patch(changes)))
+        return None if self.computed else Redacted(encode(self.public_patch(self.interval(changes))))
 
     def arguments(self, raw: bytes) -> Arguments:
         """Checked arguments. Raises InvalidArguments."""

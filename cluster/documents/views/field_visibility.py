@@ -7,14 +7,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from cluster.documents.state import Changes, diff, operations
+from cluster.documents.state import diff
 from cluster.documents.views.arguments import NO_ARGUMENTS, Arguments
-from cluster.documents.views.parts import ABSENT, Patch, Reads, members
+from cluster.documents.views.parts import ABSENT, Patch, members
 from cluster.documents.views.record_redaction import Policy, Redactor
 from cluster.ids import Principal
 
 if TYPE_CHECKING:
     from cluster.documents.views.evaluator import Evaluator
+    from cluster.documents.views.interval import Interval
 
 
 class FieldSource:
@@ -65,25 +66,17 @@ class FieldPart:
             return ABSENT
         return evaluator.field_json(self._source.name) if self._source.redactor is None else self._kept
 
-    def advance(self, evaluator: Evaluator, changes: list[Changes], written: Reads, who: Principal) -> tuple[FieldPart, Patch]:
+    def advance(self, evaluator: Evaluator, interval: Interval, who: Principal) -> tuple[FieldPart, Patch]:
         """See Part."""
         source, name = self._source, self._source.name
-        asked = evaluator.may_differ(source.policy, written)
-        if name not in written and not asked:
+        written = name in interval.fields
+        if not written and not evaluator.may_differ(source.policy, interval.fields):
             return self, []
-        if self._shown and not asked and source.redactor is None:
-            return self, operations(changes, (name,))
         now = source.make(evaluator, who, NO_ARGUMENTS)
         if source.redactor is not None:
             return now, diff(members(name, self._kept), members(name, now._kept))
         if self._shown and now._shown:
-            if name not in written:
-                return now, []
-            if len(changes) == 1:
-                return now, operations(changes, (name,))
-            return now, [
-                {"op": "replace", "path": f"/{name}", "value": now.value(evaluator)}
-            ]  # it may have been hidden in between
+            return now, interval.patch(name, edits=evaluator.was_admitted(interval, source.policy)) if written else []
         if not self._shown:
             return now, [{"op": "add", "path": f"/{name}", "value": now.value(evaluator)}] if now._shown else []
         return now, [{"op": "remove", "path": f"/{name}"}]

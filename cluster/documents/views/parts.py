@@ -6,21 +6,22 @@ A source exists once for the class and says how a member is made. A part is the 
 sees it now. `advance` brings a part up to date and gives the patch. It costs what was written, and the policies that have to
 run again.
 
-Invariant: after `advance` a part is what `make` would give, and its patch leads there from what was shown before. A patch
-is made of what is shown now. It has no value that was hidden at some position in between.
+Invariant: after `advance` a part is what `make` would give, and its patch leads there from what was shown before. The
+patch is a function of these two values (`state/differences.py`), so it has nothing of any position in between. The one
+exception is the edits of a text, for a viewer who could see that text all the time (`state/trace.py`).
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
-from cluster.documents.state import Changes
 from cluster.documents.views.arguments import Arguments
 from cluster.documents.views.record_redaction import Policy
 from cluster.ids import Principal
 
 if TYPE_CHECKING:
     from cluster.documents.views.evaluator import Evaluator
+    from cluster.documents.views.interval import Interval
 
 Patch = list[dict[str, Any]]
 Reads = frozenset[str]
@@ -60,8 +61,8 @@ class Part(Protocol):
         """The JSON form, or ABSENT. Only valid while the part is up to date."""
         ...
 
-    def advance(self, evaluator: Evaluator, changes: list[Changes], written: Reads, who: Principal) -> tuple[Part, Patch]:
-        """The part after `changes`, as `who` sees it, and the patch that leads there. This part must not be used
+    def advance(self, evaluator: Evaluator, interval: Interval, who: Principal) -> tuple[Part, Patch]:
+        """The part after the interval, as `who` sees it, and the patch that leads there. This part must not be used
         afterwards. Raises ReadAborted.
         """
         ...
@@ -87,7 +88,7 @@ class AbortedPart:
         """See Part."""
         return ABSENT
 
-    def advance(self, evaluator: Evaluator, changes: list[Changes], written: Reads, who: Principal) -> tuple[Part, Patch]:
+    def advance(self, evaluator: Evaluator, interval: Interval, who: Principal) -> tuple[Part, Patch]:
         """See Part."""
         now = evaluator.part(self._name, who, self._arguments)
         return now, [{"op": "add", "path": f"/{self._name}", "value": now.value(evaluator)}] if now.present else []

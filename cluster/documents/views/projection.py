@@ -1,6 +1,6 @@
 """`DocumentProjection`: the view of one class of viewers, kept up to date with patches.
 
-Public fields follow the writes of each command and cost what was written. Everything else is computed: `sources_of` says
+The patch of a public field costs what was written in it. Everything else is computed: `sources_of` says
 once for a class how each computed member of the view is made.
 
 Invariant: after `advance`, the patch leads from what was shown before to what `full` gives now.
@@ -20,7 +20,7 @@ from cluster.documents.views.evaluator import Evaluator, errors
 from cluster.documents.views.field_visibility import FieldSource
 from cluster.documents.views.parts import Patch, Source, members
 from cluster.documents.views.record_redaction import redactor_of
-from cluster.documents.views.tables import TablePart, TableSource, add_in_order
+from cluster.documents.views.tables import TableSource
 from cluster.ids import Principal
 from cluster.payloads import Redacted
 
@@ -64,20 +64,30 @@ class DocumentProjection:
     def advance(self, changes: list[Changes], who: Principal | None = None, arguments: bytes | None = None) -> Redacted:
         """See runtime.Projection."""
         evaluator, parts = self._evaluator, self._parts
-        patch = evaluator.public_patch(changes)
+        interval = evaluator.interval(changes)
+        patch = evaluator.public_patch(interval)
         if parts:
             before = errors(parts)
             who = self._who = who or self._who
             self._revision = evaluator.revision
-            written = frozenset().union(*(change.fields for change in changes))
             for name, part in parts.items():
-                parts[name], more = evaluator.advance(name, part, changes, written, who, self._arguments)
+                parts[name], more = evaluator.advance(name, part, interval, who, self._arguments)
                 patch += more
             if arguments is not None and arguments != self._arguments.canonical:
                 patch += self._change_arguments(evaluator.arguments(arguments), who)
             if before or any(part.failed for part in parts.values()):
                 patch += diff(before, errors(parts))
+            self._keep_order(patch)
         return Redacted(encode(patch))
+
+    def _keep_order(self, patch: Patch) -> None:
+        """If the patch adds members to the view that do not belong at its end, let the last addition list the order."""
+        additions = [at for at, operation in enumerate(patch) if operation["op"] == "add" and operation["path"].count("/") == 1]
+        if additions:
+            parts = self._parts
+            names = [*self._evaluator.public_names(), *(name for name in parts if parts[name].present), *errors(parts)]
+            if [f"/{name}" for name in names[-len(additions) :]] != [patch[at]["path"] for at in additions]:
+                patch[additions[-1]] = patch[additions[-1]] | {"order": names}  # other viewers may share the operation
 
     def _change_arguments(self, arguments: Arguments, who: Principal) -> Patch:
         """Go over to other arguments: make the members anew that they concern."""
@@ -88,10 +98,7 @@ class DocumentProjection:
             if before.of(name) != arguments.of(name):
                 old, parts[name] = parts[name], evaluator.part(name, who, arguments)
                 shown, now = old.value(evaluator), parts[name].value(evaluator)
-                more = diff(members(name, shown), members(name, now))
-                if isinstance(old, TablePart):
-                    add_in_order(more, name, shown, now)
-                patch += more
+                patch += diff(members(name, shown), members(name, now))
         return patch
 
     def fork(self) -> DocumentProjection:

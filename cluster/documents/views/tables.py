@@ -10,21 +10,22 @@ and with `older` if the viewer has asked for a place in the table: how many of t
 JSON tells no order of members, and JavaScript puts whole numbers first, by their size. Where that is another order than that of
 the table, `order` has the names of the rows in the table's.
 
-Invariant: `total`, the names and the rows tell nothing about rows that the policy hides. A row that was hidden at some
-position since the last patch is sent as it is now, never as the writes that led there.
+Invariant: `total`, the names and the rows tell nothing about rows that the policy hides. A patch is a function of what was
+shown and what is shown now: it does not tell which rows were written, or how.
 """
 
 from __future__ import annotations
 
 import math
 import re
-from collections.abc import Collection, Iterable, Iterator
-from itertools import islice
+from collections.abc import Iterable, Iterator
+from itertools import islice, takewhile
 from typing import TYPE_CHECKING, Any, Final
 
 from cluster.documents.state import Changes, Window
-from cluster.documents.state.journal import SPLICE, Write
-from cluster.documents.state.patch import diff_at, net, operation_at, pointer
+from cluster.documents.state.differences import ObjectChange, diff_at
+from cluster.documents.state.journal import Path
+from cluster.documents.state.patch import pointer
 from cluster.documents.state.table import TableType
 from cluster.documents.views.arguments import Arguments
 from cluster.documents.views.parts import ABSENT, Patch, Reads
@@ -35,6 +36,7 @@ from cluster.ids import Principal
 
 if TYPE_CHECKING:
     from cluster.documents.views.evaluator import Evaluator
+    from cluster.documents.views.interval import Interval
 
 
 _INDEX: Final = re.compile(r"(?:0|[1-9][0-9]{0,9})\Z", re.ASCII)
@@ -111,26 +113,13 @@ class TableSource:
         return self.kind.row.to_json(row) if self.redactor is None else evaluator.redact_value(self.redactor, row, who)
 
 
-def add_in_order(patch: Patch, name: str, before: Any, after: Any) -> None:
-    """Complete the patch from one window of a table to another with older rows. An addition comes behind all other members, so
-    the last one tells the `order` of all. Clients that do not know this ignore it, as JSON Patch wants it.
-    """
-    if not (isinstance(before, dict) and isinstance(after, dict) and "rows" in before and "rows" in after):
-        return
-    known, rows = before["rows"], after["rows"]
-    added = [row for row in rows if row not in known]
-    if added and [*(row for row in known if row in rows), *added] != list(rows):
-        last = pointer((name, "rows", added[-1]))
-        next(operation for operation in patch if operation["path"] == last)["order"] = list(rows)
-
-
 class TablePart:
     """A table as it is seen.
 
     present: whether the table is seen at all.
     asked: the fields that the policy of the rows read, beside the row itself.
     seen: which rows the viewer may see. None without a policy.
-    shown: the rows that are shown. The values are their JSON forms when the rows are redacted, else None.
+    shown: the rows that are shown, in order. The values are their JSON forms when the rows are redacted, else None.
     """
 
     __slots__ = ("_arguments", "_counts", "_order", "_source", "_wanted", "asked", "present", "seen", "shown")
@@ -191,7 +180,7 @@ class TablePart:
             return ABSENT
         rows, shown = evaluator.rows(self._source.name), self.shown
         if self._wanted is None:
-            return self._json(rows, {name: shown[name] for name in rows if name in shown})
+            return self._json(rows, shown)
         window = {"rows": self._json(rows, shown), **self._counts}
         return window | {"order": self._order.copy()} if self._order else window
 
@@ -214,64 +203,105 @@ class TablePart:
         other.shown = self.shown.copy()
         return other
 
-    def advance(self, evaluator: Evaluator, changes: list[Changes], written: Reads, who: Principal) -> tuple[TablePart, Patch]:
+    def advance(self, evaluator: Evaluator, interval: Interval, who: Principal) -> tuple[TablePart, Patch]:
         """See parts.Part."""
-        source = self._source
-        again = bool(self.asked & written) or evaluator.may_differ(source.guard, written)
-        if source.name not in written and not again:
+        source, name = self._source, self._source.name
+        again = bool(self.asked & interval.fields) or evaluator.may_differ(source.guard, interval.fields)
+        if name not in interval.fields and not again:
             return self, []
-        touched = TableWrites(source, changes)
+        touched = source.writes(interval.changes)
         if again or touched.everything or not self.present:
             now = source.make(evaluator, who, self._arguments)
-            return now, list(self._patch_to(now, touched, evaluator, who))
-        rows = evaluator.rows(source.name)
-        if self._wanted is None:
-            return self, list(self._patch_written_rows(touched, rows, evaluator, who))
-        return self, list(self._patch_window(self._wanted, touched, rows, evaluator, who))
-
-    # Patches
-
-    def _patch_written_rows(
-        self, touched: TableWrites, rows: Rows, evaluator: Evaluator, who: Principal
-    ) -> Iterator[dict[str, Any]]:
-        """Without a window: update the rows that were written."""
-        visible = self._visible(evaluator, who)
-        for name in touched.names:
-            if name in visible:
-                yield from self._shown(name, rows[name], touched, evaluator, who)
-            elif name in self.shown:
-                yield self._gone(name)
-
-    def _patch_window(
-        self, wanted: WantedRows, touched: TableWrites, rows: Rows, evaluator: Evaluator, who: Principal
-    ) -> Iterator[dict[str, Any]]:
-        """With a window: move it to the rows that it shows now."""
-        counts, names = self._counts, self._choose(wanted, evaluator, who)
-        order = self._order if names == list(self.shown) else self._source.order(names)
-        if self._appends(names):
-            left = set(names)
-            for name in [name for name in self.shown if name not in left]:
-                yield self._gone(name)
-            for name in names:
-                if name not in self.shown or name in touched.names:
-                    yield from self._shown(name, rows[name], touched, evaluator, who)
-            self.shown = {name: self.shown[name] for name in names}
+        elif self._wanted is None:
+            return self, self._follow_written_rows(touched, evaluator, interval, who)
         else:
-            redacts = self._source.redactor is not None
-            self.shown = {name: self._source.json(evaluator, rows[name], who) if redacts else None for name in names}
-            yield self._all_rows(rows)
-        yield from self._patch_order(order)
-        yield from self._patch_counts(counts)
+            now = self._moved_window(self._wanted, touched, evaluator, who)
+        if not now.present:
+            return now, [{"op": "remove", "path": f"/{name}"}] if self.present else []
+        if not self.present:
+            return now, [{"op": "add", "path": f"/{name}", "value": now.value(evaluator)}]
+        compared = now.shown if again or touched.everything else touched.names
+        change = now._change(self.shown, evaluator, interval)
+        change.before, change.after = list(self.shown), list(now.shown)
+        if now._wanted is None:
+            return now, change.patch((name,), compared)
+        return now, [*now._patch_window(change, compared), *now._patch_beside(self)]
 
-    def _patch_counts(self, before: dict[str, int]) -> Iterator[dict[str, Any]]:
+    def _change(self, before: Rows, evaluator: Evaluator, interval: Interval) -> ObjectChange:
+        """The change from some rows to those that are shown now. The caller says which of them have moved."""
+        source, shown, rows = self._source, self.shown, evaluator.rows(self._source.name)
+        edits = evaluator.was_admitted(interval, source.guard) if source.policy is None else len(interval.changes) <= 1
+
+        def value(name: Any) -> Any:
+            return source.kind.row.to_json(rows[name]) if source.redactor is None else shown[name]
+
+        def inner(name: Any, path: Path) -> Patch:
+            if source.redactor is not None:
+                return diff_at(path, before[name], shown[name])
+            return interval.trace(source.name).row_patch(path, source.kind, source.wire(name), rows[name], edits=edits)
+
+        return ObjectChange(shown, source.wire, value, inner)
+
+    def _follow_written_rows(self, touched: TableWrites, evaluator: Evaluator, interval: Interval, who: Principal) -> Patch:
+        """Without a window: update the rows that were written, and look at no others unless one appears among them."""
+        source, shown, rows = self._source, self.shown, evaluator.rows(self._source.name)
+        visible = self._visible(evaluator, who)
+        before = {name: shown[name] for name in touched.names if name in shown}
+        left = {name for name in before if name in touched.put or name not in visible}
+        placed = [name for name in touched.names if name in visible and (name in left or name not in shown)]
+        values = {
+            name: None if source.redactor is None else source.json(evaluator, rows[name], who)
+            for name in touched.names
+            if name in visible
+        }
+        order = evaluator.order(source.name) if placed else {}
+        first = min(map(order.__getitem__, placed), default=math.inf)
+        tail = list(takewhile(lambda name: name in left or order[name] > first, reversed(shown)))[::-1] if placed else []
+        after = sorted([*placed, *(name for name in tail if name not in left)], key=order.__getitem__)
+        kept = {name: shown[name] for name in tail if name not in left}
+        before |= kept
+        for name in left.union(tail):
+            del shown[name]
+        shown |= {name: kept.get(name) for name in after}
+        shown |= values
+        change = self._change(before, evaluator, interval)
+        change.before, change.after, change.left = tail, after, left
+        return change.patch((source.name,), touched.names)
+
+    def _moved_window(self, wanted: WantedRows, touched: TableWrites, evaluator: Evaluator, who: Principal) -> TablePart:
+        """With a window: the part with the rows that it shows now."""
+        source, shown, rows = self._source, self.shown, evaluator.rows(self._source.name)
+        now = self.copy()
+        names = now._choose(wanted, evaluator, who)
+        if source.redactor is None:
+            now.shown = dict.fromkeys(names)
+        else:
+            now.shown = {
+                name: shown[name] if name in shown and name not in touched.names else source.json(evaluator, rows[name], who)
+                for name in names
+            }
+        if names != list(shown):
+            now._order = source.order(names)
+        return now
+
+    def _patch_window(self, change: ObjectChange, compared: Iterable[Any]) -> Patch:
+        """The patch of the rows. If an older row has come into the window, it is sent as a whole: that keeps the order also in
+        clients that ignore the `order` of an addition.
+        """
+        path = (self._source.name, "rows")
+        kept = [name for name in change.before if name in self.shown]
+        return change.patch(path, compared) if kept == change.after[: len(kept)] else change.replacement(path)
+
+    def _patch_beside(self, before: TablePart) -> Iterator[dict[str, Any]]:
+        """The patch of what a window has beside its rows."""
+        yield from self._patch_order(before._order)
         for name, count in self._counts.items():
-            if count != before[name]:
+            if count != before._counts[name]:
                 yield {"op": "replace", "path": pointer((self._source.name, name)), "value": count}
 
-    def _patch_order(self, now: list[str]) -> Iterator[dict[str, Any]]:
+    def _patch_order(self, before: list[str]) -> Iterator[dict[str, Any]]:
         """Mostly the oldest names go, and new ones come behind all others."""
-        before, self._order = self._order, now
-        path = (self._source.name, "order")
+        now, path = self._order, (self._source.name, "order")
         if before == now:
             return
         if not now:
@@ -287,83 +317,21 @@ class TablePart:
         for name in now[len(kept) :]:
             yield {"op": "add", "path": pointer((*path, "-")), "value": name}
 
-    def _appends(self, names: Collection[Any]) -> bool:
-        """Whether rows that are new to the viewer come behind all others. A patch can add them nowhere else."""
-        wanted = set(names)
-        kept = [name for name in self.shown if name in wanted]
-        return kept == list(islice(names, len(kept)))
-
-    def _all_rows(self, rows: Rows) -> dict[str, Any]:
-        """The window as a whole: an older row came into it, because a newer one has gone."""
-        return {"op": "replace", "path": pointer((self._source.name, "rows")), "value": self._json(rows, self.shown)}
-
-    def _patch_to(self, now: TablePart, touched: TableWrites, evaluator: Evaluator, who: Principal) -> Iterator[dict[str, Any]]:
-        """The patch from this part to `now`, for which the policy was asked about every row."""
-        source, name = self._source, self._source.name
-        if not self.present or not now.present:
-            if self.present:
-                yield {"op": "remove", "path": f"/{name}"}
-            elif now.present:
-                yield {"op": "add", "path": f"/{name}", "value": now.value(evaluator)}
-            return
-        rows = evaluator.rows(name)
-        if now._wanted is not None and not self._appends(now.shown):
-            yield now._all_rows(rows)
-        else:
-            kept, now.shown = now.shown, self.shown
-            for each in [each for each in now.shown if each not in kept]:
-                yield now._gone(each)
-            for each in kept:
-                if each not in now.shown or each in touched.names or touched.everything or source.redactor is not None:
-                    yield from now._shown(each, rows[each], touched, evaluator, who)
-            now.shown = kept
-        now._order, order = self._order, now._order
-        yield from now._patch_order(order)
-        yield from now._patch_counts(self._counts)
-
-    # One row
-
-    def _path(self, name: Any) -> tuple[str, ...]:
-        source = self._source
-        return (source.name, source.wire(name)) if self._wanted is None else (source.name, "rows", source.wire(name))
-
-    def _gone(self, name: Any) -> dict[str, Any]:
-        del self.shown[name]
-        return {"op": "remove", "path": pointer(self._path(name))}
-
-    def _shown(
-        self, name: Any, row: Any, touched: TableWrites, evaluator: Evaluator, who: Principal
-    ) -> Iterable[dict[str, Any]]:
-        """The operations for a row that is shown from now on, or was shown already."""
-        source, path = self._source, self._path(name)
-        if name not in self.shown:
-            value = source.json(evaluator, row, who)
-            self.shown[name] = None if source.redactor is None else value
-            return [{"op": "add", "path": pointer(path), "value": value}]
-        if source.redactor is not None:
-            before, self.shown[name] = self.shown[name], source.json(evaluator, row, who)
-            return diff_at(path, before, self.shown[name])
-        writes = None if touched.everything else touched.plain(name)
-        if writes is None:
-            return [{"op": "replace", "path": pointer(path), "value": source.kind.row.to_json(row)}]
-        return [operation_at(write, (*path, *write[1][2:])) for write in writes]
-
 
 class TableWrites:
-    """What the changes wrote in one table.
+    """Where the changes wrote in one table.
 
     everything: whether the table itself was replaced.
-    names: the writes of each row.
+    names: the rows that were written, in the order of their first writes.
     put: the rows that were added or removed.
     """
 
-    __slots__ = ("_single", "_writes", "everything", "names", "put")
+    __slots__ = ("everything", "names", "put")
 
     def __init__(self, source: TableSource, changes: list[Changes]) -> None:
         self.everything = False
-        self.names: dict[Any, list[Write]] = {}
+        self.names: Rows = {}
         self.put: set[Any] = set()
-        self._single = len(changes) == 1
         for change in changes:
             for write in change.operations:
                 path = write[1]
@@ -373,25 +341,6 @@ class TableWrites:
                     self.everything = True
                     continue
                 name = source.kind.key_of(str(path[1]))
-                self.names.setdefault(name, []).append(write)
+                self.names[name] = None
                 if len(path) == 2:
                     self.put.add(name)
-
-    def plain(self, name: Any) -> list[Write] | None:
-        """The writes inside of a row, if they show nothing but what the row is now. None when the row must be sent as a
-        whole.
-        """
-        writes = self.names[name]
-        if name in self.put:
-            return None
-        if self._single:
-            return net(writes) if len(writes) > 1 else writes
-        for _, path, _, _ in writes:
-            if any(type(step) is int for step in path):
-                return None
-        if any(operation == SPLICE for operation, _, _, _ in writes):
-            return None
-        places = {path for _, path, _, _ in writes}
-        if any(path[:length] in places for path in places for length in range(3, len(path))):
-            return None  # the outer value may have what was changed or removed inside of it later
-        return net(writes)

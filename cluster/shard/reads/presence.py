@@ -159,6 +159,6 @@ def joined(patch: Payload, more: bytes) -> Payload:
 
 
 def with_member(view: Payload, name: str, value: bytes) -> Relayed:
-    """Add a member to a view."""
-    member = msgspec.json.encode(name) + b":" + value + b"}"
-    return Relayed(b"{" + member if view == b"{}" else view[:-1] + b"," + member)
+    """Put a member first in a view. There it stays when a patch adds other members, or puts them in order."""
+    member = b"{" + msgspec.json.encode(name) + b":" + value
+    return Relayed(member + (b"}" if view == b"{}" else b"," + view[1:]))

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import msgspec
 
-from cluster.documents.state.patch import diff
+from cluster.documents.state.differences import diff
 from cluster.errors import ClusterError, InvalidRequest, PermissionDenied
 from cluster.ids import DocumentId, Position, Principal
 from cluster.overview.calls import Place, ask_documents

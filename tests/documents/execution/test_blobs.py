@@ -80,7 +80,7 @@ def test_what_changes_tell_of_a_blob_holds_no_bytes(stage: Staged) -> None:
     outcome = made.run("change", what=["cover", "hang"], pictures=[sent(b"x" * 100_000), sent(b"y" * 100_000)])
     assert outcome.change_bytes < 2000
     assert b"x" * 100 not in outcome.writes
-    for _, _, kind, plain in outcome.changes.operations:
+    for _, _, kind, plain, _ in outcome.changes.operations:
         assert b"yyyy" not in msgspec.msgpack.encode(plain), kind
         for part in [plain, *(plain.values() if isinstance(plain, dict) else ())]:
             assert getattr(part, "blob", None) is None

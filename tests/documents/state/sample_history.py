@@ -18,9 +18,7 @@ from cluster.documents.state import (
     StateRoot,
     Table,
     Text,
-    encode,
     field_spec,
-    operations,
 )
 from cluster.ids import Principal
 
@@ -105,7 +103,6 @@ def main() -> None:
         else:
             changes = journal.commit()
             digest.update(changes.writes)
-            digest.update(encode(operations(changes, specs)))
         digest.update(root.dump())
         digest.update(str(root.size_bytes()).encode())
     print(digest.hexdigest())

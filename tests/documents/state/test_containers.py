@@ -290,7 +290,7 @@ def test_what_equals_a_key_finds_it_for_every_operation(make_desk: Any, kind: An
         desk.run(lambda root: (root.set("ages", {key: 1}), root.set("tags", [key]), root.get("table").put(row(key))))
         view = desk.view()
         changes = desk.run(lambda root: change(*map(root.get, desk.specs)))
-        assert same(apply_patch(view, operations(changes, desk.specs)), desk.view())
+        assert same(apply_patch(view, operations(desk.root, [changes], desk.specs)), desk.view())
         return [each for name in desk.specs for each in desk.root.get(name)._items]
 
     def grow(ages: Any, tags: Any, table: Any) -> None:

@@ -14,7 +14,7 @@ import pytest
 from cluster.documents.state import FieldOptions, Record, Table
 
 PROGRAM = Path(__file__).with_name("sample_history.py")
-DIGEST = "0e3ced8d1907fe6f4c2f663de25577a6"
+DIGEST = "652e58f583d6369ca79fa01b4e628679"
 """BLAKE2b of every dump and every canonical write of sample_history.py: a change here is a change of the stored format."""
 
 

@@ -17,7 +17,6 @@ from cluster.documents.state import (
     WriteInReadHandler,
     apply_patch,
     operations,
-    touched_rows,
 )
 
 
@@ -144,7 +143,7 @@ def test_elements_of_lists_are_found_after_the_list_has_shifted(desk: Any) -> No
     before = desk.view()
     changes = desk.run(handler)
     assert [(each["name"], each["size"]) for each in desk.view()["items"]] == [("c", 3), ("b", 0), ("a", 0)]
-    assert apply_patch(before, operations(changes, DECLARED)) == desk.view()
+    assert apply_patch(before, operations(desk.root, [changes], DECLARED)) == desk.view()
 
 
 WRITES: list[Callable[[Any], object]] = [
@@ -290,18 +289,17 @@ def test_augmented_assignment_of_a_container_writes_only_what_was_added(desk: An
         root.set("tags", tags)
 
     changes = desk.run(handler)
-    assert [operation["path"] for operation in operations(changes, DECLARED)] == [
+    assert [operation["path"] for operation in operations(desk.root, [changes], DECLARED)] == [
+        "/tags/3",
         "/table/a/parts/0",
         "/table/a/parts/1",
-        "/tags/3",
     ]
 
 
 def test_put_under_a_key_overwrites_in_place_field_by_field(desk: Any) -> None:
     changes = desk.run(lambda root: root.get("table").put(Item("b", 4)))
-    assert operations(changes, {"table"}) == [{"op": "replace", "path": "/table/b/size", "value": 4}]
+    assert operations(desk.root, [changes], {"table"}) == [{"op": "replace", "path": "/table/b/size", "value": 4}]
     assert list(desk.view()["table"]) == ["a", "b", "c"]
-    assert touched_rows(changes, "table") == {"b"}
 
 
 def test_overwriting_a_row_keeps_texts_that_are_the_same_and_tells_zeros_apart(make_desk: Any) -> None:
@@ -309,7 +307,7 @@ def test_overwriting_a_row_keeps_texts_that_are_the_same_and_tells_zeros_apart(m
     desk.run(lambda root: root.get("pages").put(Page("p", 0.0, Text("text"))))
     desk.run(lambda root: root.get("pages")["p"].text.append("!"))
     changes = desk.run(lambda root: root.get("pages").put(Page("p", -0.0, Text("text!"))))
-    assert [operation["path"] for operation in operations(changes, {"pages"})] == ["/pages/p/score"]
+    assert [operation["path"] for operation in operations(desk.root, [changes], {"pages"})] == ["/pages/p/score"]
     desk.run(lambda root: root.get("pages")["p"].text.splice(0, 0, ">", base=1))
     assert desk.view()["pages"]["p"]["text"] == ">text!"
 
@@ -359,7 +357,7 @@ def test_a_field_without_default_is_missing_until_it_is_set(desk: Any) -> None:
     with pytest.raises(AttributeError, match="not declared"):
         desk.root.get("nothing")
     changes = desk.run(lambda root: root.set("owner", "me"))
-    assert operations(changes, {"owner"}) == [{"op": "add", "path": "/owner", "value": "me"}]
+    assert operations(desk.root, [changes], {"owner"}) == [{"op": "add", "path": "/owner", "value": "me"}]
     assert desk.root.missing() == []
 
 

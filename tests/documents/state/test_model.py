@@ -231,13 +231,13 @@ def test_commands_commit_to_patches_and_roll_back_to_the_same_bytes(
             continue
         changes = desk.journal.commit()
         kept.append(changes)
-        assert same(apply_patch(view, operations(changes, desk.specs)), desk.view())
+        assert same(apply_patch(view, operations(desk.root, [changes], desk.specs)), desk.view())
         assert changes.writes or desk.root.dump() == before
         assert {name for name in view if not same(view[name], desk.view()[name])} <= changes.fields
         other = desk.reloaded()
         assert other.root.dump() == desk.root.dump()
         assert other.root.size_bytes() == desk.root.size_bytes()
-    assert same(apply_patch(first, operations(kept, desk.specs)), desk.view())
+    assert same(apply_patch(first, operations(desk.root, kept, desk.specs)), desk.view())
     assert same(apply_patch(first, diff(first, desk.view())), desk.view())
 
 

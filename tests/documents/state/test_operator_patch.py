@@ -93,7 +93,7 @@ def repair(root: StateRoot, *patch: dict[str, Any]) -> Patch:
     except ValueError:
         journal.rollback()
         raise
-    return operations(journal.commit(), FIELDS)
+    return operations(root, [journal.commit()], FIELDS)
 
 
 def add(path: str, value: Any) -> dict[str, Any]:

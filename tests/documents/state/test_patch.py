@@ -33,14 +33,14 @@ def test_pointers_escape_and_read_back(steps: list[str]) -> None:
 
 def test_hidden_fields_are_not_mentioned(desk: Any) -> None:
     changes = desk.run(lambda root: root.set("secret", 5))
-    assert operations(changes, {"count"}) == []
-    assert encode(operations(changes, {"count"})) == b"[]"
+    assert operations(desk.root, [changes], {"count"}) == []
+    assert encode(operations(desk.root, [changes], {"count"})) == b"[]"
     assert changes.fields == {"secret"}
 
 
 def test_a_counter_that_rose_often_is_one_operation(desk: Any) -> None:
     several = [desk.run(lambda root, value=value: root.set("count", value)) for value in range(1, 100)]
-    assert operations(several, DECLARED) == [{"op": "replace", "path": "/count", "value": 99}]
+    assert operations(desk.root, several, DECLARED) == [{"op": "replace", "path": "/count", "value": 99}]
 
 
 def test_what_came_and_went_is_not_mentioned(desk: Any) -> None:
@@ -52,7 +52,7 @@ def test_what_came_and_went_is_not_mentioned(desk: Any) -> None:
         del ages["old"]
         ages["old"] = 7
 
-    assert operations(desk.run(handler), DECLARED) == [{"op": "replace", "path": "/ages/old", "value": 7}]
+    assert operations(desk.root, [desk.run(handler)], DECLARED) == [{"op": "replace", "path": "/ages/old", "value": 7}]
 
 
 def test_writes_below_a_place_that_is_replaced_later_are_left_out(desk: Any) -> None:
@@ -64,19 +64,20 @@ def test_writes_below_a_place_that_is_replaced_later_are_left_out(desk: Any) -> 
         root.set("body", "new")
 
     before = desk.view()
-    patch = operations(desk.run(handler), DECLARED)
+    patch = operations(desk.root, [desk.run(handler)], DECLARED)
     assert patch == [
-        {"op": "replace", "path": "/nested/in", "value": {}},
-        {"op": "add", "path": "/nested/in/x", "value": 6},
-        {"op": "replace", "path": "/body", "value": "new"},
+        {"op": "replace", "path": "/nested/in/x", "value": 6},
+        {"op": "splice", "path": "/body", "at": 0, "delete": 4, "insert": "new"},
     ]
     assert apply_patch(before, patch) == desk.view()
 
 
 def test_texts_change_by_splices_in_code_points(desk: Any) -> None:
     changes = desk.run(lambda root: root.get("body").splice(1, 2, "😀"))
-    assert operations(changes, DECLARED) == [{"op": "splice", "path": "/body", "at": 1, "delete": 2, "insert": "😀"}]
-    assert apply_patch({"body": "text"}, operations(changes, {"body"})) == {"body": "t😀t"}
+    assert operations(desk.root, [changes], DECLARED) == [
+        {"op": "splice", "path": "/body", "at": 1, "delete": 2, "insert": "😀"}
+    ]
+    assert apply_patch({"body": "text"}, operations(desk.root, [changes], {"body"})) == {"body": "t😀t"}
 
 
 def test_sets_and_lists_are_addressed_by_index_at_the_time(desk: Any) -> None:
@@ -86,12 +87,12 @@ def test_sets_and_lists_are_addressed_by_index_at_the_time(desk: Any) -> None:
         root.get("numbers").pop(0)
         root.get("numbers").append(9)
 
-    patch = operations(desk.run(handler), DECLARED)
+    patch = operations(desk.root, [desk.run(handler)], DECLARED)
     assert [(each["op"], each["path"]) for each in patch] == [
-        ("remove", "/tags/0"),
-        ("add", "/tags/1"),
         ("remove", "/numbers/0"),
         ("add", "/numbers/2"),
+        ("remove", "/tags/0"),
+        ("add", "/tags/1"),
     ]
 
 

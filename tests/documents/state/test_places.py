@@ -190,7 +190,7 @@ def test_objects_of_the_state_do_what_objects_of_python_do(make_desk: Any, comma
             return
         settle(desk.journal)
         changes = desk.journal.commit()
-        assert same(apply_patch(view, operations(changes, desk.specs)), desk.view())
+        assert same(apply_patch(view, operations(desk.root, [changes], desk.specs)), desk.view())
         assert desk.reloaded().root.size_bytes() == desk.root.size_bytes()
 
 

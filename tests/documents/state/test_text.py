@@ -54,7 +54,7 @@ def test_a_deletion_spares_what_others_inserted_meanwhile(desk: Any) -> None:
     splice(desk, 3, 0, "XYZ")
     changes = splice(desk, 0, 11, "bye", base=0)
     assert body(desk) == "byeXYZ"
-    assert [(each["at"], each["delete"], each["insert"]) for each in operations(changes, {"body"})] == [
+    assert [(each["at"], each["delete"], each["insert"]) for each in operations(desk.root, [changes], {"body"})] == [
         (6, 8, ""),
         (0, 3, "bye"),
     ]

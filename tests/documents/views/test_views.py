@@ -181,7 +181,7 @@ def test_a_view_runs_again_only_when_what_it_read_was_written(stage: Callable[..
     assert ("total", b"") not in document.instance._evaluator._shared
     assert json.loads(follower.advance([dealt.changes])) == [
         {"op": "replace", "path": "/total", "value": 3},
-        {"op": "add", "path": "/broken", "value": 1},
+        {"op": "add", "path": "/broken", "value": 1, "order": ["open", "title", "cards", "total", "mine", "broken", "-errors"]},
         {"op": "remove", "path": "/-errors/broken"},
     ]
 

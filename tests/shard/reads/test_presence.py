@@ -103,4 +103,4 @@ def test_patches_and_views_are_joined_without_decoding_them() -> None:
     assert joined(b"[]", b'[{"b":1}]') == b'[{"b":1}]'
     assert joined(b'[{"a":1}]', b'[{"b":1}]') == b'[{"a":1},{"b":1}]'
     assert with_member(b"{}", "c", b"{}") == b'{"c":{}}'
-    assert with_member(b'{"a":1}', "c", b"{}") == b'{"a":1,"c":{}}'
+    assert with_member(b'{"a":1}', "c", b"{}") == b'{"c":{},"a":1}'

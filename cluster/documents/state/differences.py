@@ -1,0 +1,169 @@
+"""The patch between two JSON values.
+
+Every patch that a viewer gets is built here. `diff` compares two whole values. `trace.py` and the views of tables know where
+to look, and hand over only those places; they get the same operations as `diff` would give.
+
+Invariant: a patch is a function of the two values and their declared type. Applied to the old value it gives the new one, with
+the members of every object in the same order.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+from cluster.documents.state.alignment import Alignment, Hunk
+from cluster.documents.state.dicts import DictType
+from cluster.documents.state.journal import Path
+from cluster.documents.state.lists import ListType
+from cluster.documents.state.patch import Patch, encode, pointer
+from cluster.documents.state.record import RecordType
+from cluster.documents.state.sets import OrderedSetType
+from cluster.documents.state.table import TableType
+from cluster.documents.state.types import StateType
+
+SPLICE_TEXT_MIN: Final = 64
+"""From this length on, a string of no declared type changes by splices."""
+ELEMENTS_CHANGED_MAX: Final = 8
+"""An array is replaced if more elements than these come, go or are replaced, and they are more than half of it."""
+MEMBERS_PER_MOVE: Final = 8
+"""A member moves to the end by a removal and an addition. If more than one in so many must move, the patch lists the order."""
+
+
+def diff(old: Any, new: Any) -> Patch:
+    """The patch from one view to another."""
+    return diff_at((), old, new)
+
+
+def diff_at(path: Path, old: Any, new: Any, kind: StateType | None = None) -> Patch:
+    """The patch between two values at a place of a view. With their type, immutable values are replaced as a whole."""
+    if type(old) is not type(new):
+        return replacement(path, new)
+    if encode(old) == encode(new):  # true is not 1, 1 is not 1.0, and order counts
+        return []
+    if kind is not None and kind.leaf:
+        return replacement(path, new)
+    if isinstance(old, dict):
+
+        def inner(name: str, at: Path) -> Patch:
+            return diff_at(at, old[name], new[name], kind and part_type(kind, name))
+
+        return ObjectChange(new, str, new.__getitem__, inner, list(old), list(new)).patch(path, new)
+    if isinstance(old, list):
+        item = kind and part_type(kind, "")
+        hunks = Alignment(_sliced(list(map(encode, old))), len(old), _sliced(list(map(encode, new))), len(new)).hunks()
+        return array_patch(path, hunks, len(new), _sliced(new), lambda was, at: diff_at((*path, at), old[was], new[at], item))
+    if isinstance(old, str) and (kind is not None or len(old) >= SPLICE_TEXT_MIN):
+        patch = text_patch(path, Alignment(_sliced(old), len(old), _sliced(new), len(new), is_text=True))
+        if kind is not None or 2 * sum(operation["delete"] for operation in patch) <= len(old):
+            return patch
+    return replacement(path, new)
+
+
+def part_type(kind: StateType, name: str) -> StateType:
+    """The type of a member or an element of a mutable value."""
+    kind = kind.without_none
+    if isinstance(kind, RecordType):
+        return kind.fields[name]
+    if isinstance(kind, DictType):
+        return kind.value
+    if isinstance(kind, TableType):
+        return kind.row
+    assert isinstance(kind, ListType | OrderedSetType), kind
+    return kind.item
+
+
+def replacement(path: Path, value: Any) -> Patch:
+    """The patch that replaces a value."""
+    return [{"op": "replace", "path": pointer(path), "value": value}]
+
+
+def splice(path: Path, at: int, delete: int, insert: str) -> dict[str, Any]:
+    """The operation that splices a text."""
+    return {"op": "splice", "path": pointer(path), "at": at, "delete": delete, "insert": insert}
+
+
+def text_patch(path: Path, texts: Alignment) -> Patch:
+    """The splices from one text to another."""
+    return [splice(path, start, old_stop - old, texts.new(start, stop)) for old, old_stop, start, stop in texts.hunks()]
+
+
+def array_patch(
+    path: Path, hunks: list[Hunk], length: int, values: Callable[[int, int], list[Any]], inner: Callable[[int, int], Patch]
+) -> Patch:
+    """The patch of an array. length, values: of the new one. inner: the patch from an old element to a new one."""
+    patch: Patch = []
+    changed = 0
+    for old_start, old_stop, start, stop in hunks:
+        paired = min(old_stop - old_start, stop - start)
+        for offset in range(paired):
+            more = inner(old_start + offset, start + offset)
+            changed += bool(more) and more[0]["op"] == "replace" and more[0]["path"] == pointer((*path, start + offset))
+            patch += more
+        changed += abs(old_stop - old_start - (stop - start))
+        if changed > ELEMENTS_CHANGED_MAX and 2 * changed > length:
+            return replacement(path, values(0, length))
+        start += paired
+        patch += [{"op": "remove", "path": pointer((*path, start))} for _ in range(old_start + paired, old_stop)]
+        patch += [
+            {"op": "add", "path": pointer((*path, at)), "value": new} for at, new in enumerate(values(start, stop), start)
+        ]
+    return patch
+
+
+@dataclass(slots=True)
+class ObjectChange:
+    """How an object has changed. It need not name the members at its beginning that have stayed in their places.
+
+    keys: all members now, in order. name, value: of a member, in JSON. inner: the patch of a member that was there before.
+    before, after: the members behind the last one that is known to have stayed, in their order then and now.
+    left: other members that were there before, and are now gone or among `after`.
+    """
+
+    keys: Collection[Any]
+    name: Callable[[Any], str]
+    value: Callable[[Any], Any]
+    inner: Callable[[Any, Path], Patch]
+    before: Sequence[Any] = ()
+    after: Sequence[Any] = ()
+    left: Collection[Any] = ()
+
+    def patch(self, path: Path, written: Iterable[Any]) -> Patch:
+        """The patch of the object. written: includes every member whose value has changed."""
+        name, keys = self.name, self.keys
+        known = {*self.before, *self.left}
+        removed, added = known.difference(self.after), self._behind_kept()
+        moved = known.intersection(added)
+        lists_order = MEMBERS_PER_MOVE * len(moved) > len(keys)
+        if lists_order:
+            added = [key for key in added if key not in moved] or added[-1:]
+        else:
+            removed |= moved
+        if path and len(removed) > 1 and len(added) == len(keys):
+            return self.replacement(path)
+        patch: Patch = [{"op": "remove", "path": pointer((*path, step))} for step in sorted(map(name, removed))]
+        sent = set(added)
+        for step, key in sorted({name(key): key for key in written if key in keys and key not in sent}.items()):
+            patch += self.inner(key, (*path, step))
+        patch += [{"op": "add", "path": pointer((*path, name(key))), "value": self.value(key)} for key in added]
+        if lists_order:
+            patch[-1]["order"] = list(map(name, keys))
+        return patch
+
+    def replacement(self, path: Path) -> Patch:
+        """The patch that replaces the object."""
+        return replacement(path, {self.name(key): self.value(key) for key in self.keys})
+
+    def _behind_kept(self) -> Sequence[Any]:
+        """The members behind the longest beginning of the object that was there before, in that order."""
+        ranks, last = {key: rank for rank, key in enumerate(self.before)}, -1
+        for place, key in enumerate(self.after):
+            if ranks.get(key, -1) <= last:
+                return self.after[place:]
+            last = ranks[key]
+        return ()
+
+
+def _sliced(values: Any) -> Callable[[int, int], Any]:
+    return lambda start, stop: values[start:stop]

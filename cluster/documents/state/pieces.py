@@ -1,0 +1,90 @@
+"""`Pieces`: a piece table that follows which parts of a sequence survive its splices. It holds positions, never content."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from itertools import accumulate, chain
+from typing import Final
+
+NEW: Final = -1
+"""The origin of what was inserted."""
+BLOCK_MAX: Final = 128
+"""Pieces in one block. With blocks, many scattered splices do not take quadratic time."""
+_ENDLESS: Final = 1 << 62
+"""The length of the original sequence, which is not known."""
+
+Run = tuple[int, int, int]
+"""Elements that have survived: (position before, position now, length)."""
+
+
+class Pieces:
+    """A sequence as pieces, each with its length and its origin: its position before the first splice, or NEW."""
+
+    __slots__ = ("_lengths", "_origins", "_sums")
+
+    def __init__(self) -> None:
+        self._origins = [[0]]
+        self._lengths = [[_ENDLESS]]
+        self._sums = [_ENDLESS]
+
+    def origin(self, at: int) -> int:
+        """The origin of the element that is now at this position."""
+        block, place, offset = self._find(at)
+        origin = self._origins[block][place]
+        return NEW if origin == NEW else origin + offset
+
+    def delete(self, at: int, count: int) -> list[tuple[int, int]]:
+        """Delete elements. Returns their pieces in order, as (origin, length)."""
+        deleted = []
+        while count:
+            block, place, offset = self._find(at)
+            origin, length = self._origins[block][place], self._lengths[block][place]
+            taken = min(count, length - offset)
+            if origin == NEW:
+                deleted.append((NEW, taken))
+                self._replace(block, place, [(NEW, length - taken)])
+            else:
+                deleted.append((origin + offset, taken))
+                self._replace(block, place, [(origin, offset), (origin + offset + taken, length - offset - taken)])
+            count -= taken
+        return deleted
+
+    def insert(self, at: int, count: int) -> None:
+        """Insert new elements."""
+        block, place, offset = self._find(max(at - 1, 0))  # in the piece that ends here, so that appends make no more pieces
+        offset += at > 0
+        origin, length = self._origins[block][place], self._lengths[block][place]
+        if origin == NEW:
+            self._lengths[block][place] += count
+            self._sums[block] += count
+        else:
+            self._replace(block, place, [(origin, offset), (NEW, count), (origin + offset, length - offset)])
+
+    def runs(self, length: int) -> tuple[list[Run], int]:
+        """What has survived in a sequence that now has this length, in order; and the length that the sequence had."""
+        runs: list[Run] = []
+        at = 0
+        for origin, count in zip(chain(*self._origins), chain(*self._lengths), strict=True):
+            if origin != NEW:
+                runs.append((origin, at, min(count, length - at)))
+            at += count
+        return runs, runs[-1][0] + runs[-1][2]
+
+    def _find(self, at: int) -> tuple[int, int, int]:
+        """The block of an element, the place of its piece there, and its offset in the piece."""
+        starts = [0, *accumulate(self._sums)]
+        block = bisect_right(starts, at) - 1
+        starts = list(accumulate(self._lengths[block], initial=starts[block]))
+        place = bisect_right(starts, at) - 1
+        return block, place, at - starts[place]
+
+    def _replace(self, block: int, place: int, pieces: list[tuple[int, int]]) -> None:
+        origins, lengths = self._origins[block], self._lengths[block]
+        origins[place : place + 1] = [origin for origin, length in pieces if length]
+        lengths[place : place + 1] = [length for _, length in pieces if length]
+        self._sums[block] = sum(lengths)
+        if len(lengths) > BLOCK_MAX:
+            half = BLOCK_MAX // 2
+            self._origins[block : block + 1] = origins[:half], origins[half:]
+            self._lengths[block : block + 1] = lengths[:half], lengths[half:]
+            self._sums[block : block + 1] = sum(lengths[:half]), sum(lengths[half:])

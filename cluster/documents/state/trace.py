@@ -1,0 +1,309 @@
+"""`Trace`: computes the patch of a field from its committed states, at the cost of what was written.
+
+The writes of the journal say where to look, and what was there before the first of them. The values that they wrote are not
+used: new values come from the state. So a patch is what `differences.diff_at` gives for the field before and after, however
+the handlers got from one to the other.
+
+There is one exception, because an editor has to recognise its own edit, and to transform others as the document does. A text
+changes by its very splices if they all belong to edits with a `base`, no command deletes what it has inserted, and the viewer
+could see the text at every position in between. Such splices have only characters that the viewer was allowed to see.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Callable, Iterable
+from itertools import groupby, islice, takewhile
+from operator import itemgetter
+from typing import Any, Final
+
+from cluster.documents.state.alignment import Alignment
+from cluster.documents.state.dicts import DictType
+from cluster.documents.state.differences import ObjectChange, array_patch, diff_at, part_type, splice, text_patch
+from cluster.documents.state.journal import ADD, REMOVE, SPLICE, Changes, Path, Write
+from cluster.documents.state.node import snapshot
+from cluster.documents.state.patch import Patch, encode, pointer
+from cluster.documents.state.pieces import NEW, Pieces, Run
+from cluster.documents.state.record import RecordType
+from cluster.documents.state.root import StateRoot
+from cluster.documents.state.table import TableType
+from cluster.documents.state.tally import TALLY
+from cluster.documents.state.text import TextType
+from cluster.documents.state.types import KeyType, StateType
+
+_KEPT: Final = object()
+"""The place still has the value that it had, though parts of that may have changed."""
+_ABSENT: Final = object()
+"""The place did not exist."""
+
+Slice = Callable[[int, int], Any]
+
+
+def operations(root: StateRoot, changes: list[Changes], visible: Iterable[str]) -> Patch:
+    """The patch for a viewer who has seen the `visible` fields all the time. changes: those that led to the present state."""
+    patch: Patch = []
+    for name in filter(root.is_set, visible):
+        patch += trace_of(changes, name).patch((name,), root.type_of(name), root.raw(name), edits=True)
+    return patch
+
+
+def trace_of(changes: list[Changes], field: str) -> Trace:
+    """The trace of one field."""
+    trace = Trace()
+    for command, change in enumerate(changes):
+        for write in change.operations:
+            if write[1][0] == field:
+                trace.follow(write, command)
+    return trace
+
+
+class Trace:
+    """Where a value was written, and what was there at first.
+
+    old: a snapshot of the value when it was first replaced or removed, _KEPT or _ABSENT. Later writes are of no interest.
+    parts: the traces of members by name, or of elements by their position at first.
+    removed: the sequence numbers of the keys that were there at first and were removed, even if they are back.
+    pieces: of an array or a text whose elements have moved.
+    splices: of a text, each with the number of its command.
+    """
+
+    __slots__ = ("_restored", "old", "parts", "pieces", "removed", "splices")
+
+    def __init__(self) -> None:
+        self.old: Any = _KEPT
+        self.parts: dict[Any, Trace] = {}
+        self.removed: dict[str, int] = {}
+        self.pieces: Pieces | None = None
+        self.splices: list[tuple[int, Write]] = []
+        self._restored: Any = _ABSENT
+
+    def follow(self, write: Write, command: int) -> None:
+        """Note the next write of the field whose trace this is."""
+        operation, path, _, _, old = write
+        trace = self
+        for depth, step in enumerate(path[1:], 2):
+            if trace.old is not _KEPT:
+                return
+            moves = depth == len(path) and operation in (ADD, REMOVE)
+            place = trace._origin(step, operation if moves else None) if isinstance(step, int) else step
+            if place == NEW:
+                return
+            if place not in trace.parts:
+                trace.parts[place] = Trace()
+            if moves and operation == REMOVE and isinstance(step, str):
+                old, sequence = old
+                if trace.parts[step].old is not _ABSENT:
+                    trace.removed.setdefault(step, sequence)
+            trace = trace.parts[place]
+        if trace.old is not _KEPT:
+            return
+        if operation == SPLICE:
+            trace.splices.append((command, write))
+        else:
+            trace.old = _ABSENT if operation == ADD else old
+
+    def _origin(self, at: int, operation: int | None) -> int:
+        """The position at first of the element that a write reaches, or NEW. operation: if it adds or removes the element."""
+        if operation is None:
+            return at if self.pieces is None else self.pieces.origin(at)
+        self.pieces = self.pieces or Pieces()
+        if operation == REMOVE:
+            return self.pieces.delete(at, 1)[0][0]
+        self.pieces.insert(at, 1)
+        return NEW
+
+    # Patches
+
+    def patch(self, path: Path, kind: StateType, value: Any, *, edits: bool) -> Patch:
+        """The patch to the present value. edits: whether the viewer could see the value at every position in between."""
+        if self.old is _ABSENT:
+            return [{"op": "add", "path": pointer(path), "value": kind.to_json(value)}]
+        if self.old is not _KEPT:
+            return diff_at(path, self._before(kind, None), kind.to_json(value), kind)
+        kind = kind.without_none
+        if self.splices:
+            if edits and self._has_only_edits():
+                return [splice(path, *write[3]) for _, write in self.splices]
+            return text_patch(path, self._texts(value._moot_between, value._length))
+        if not self.parts and self.pieces is None:
+            return []
+        if isinstance(kind, RecordType):
+            parts, values = self.parts, value.__dict__
+            return [
+                operation
+                for name in sorted(parts)
+                for operation in parts[name].patch((*path, name), kind.fields[name], values[name], edits=edits)
+            ]
+        if isinstance(kind, DictType | TableType):
+            return self._patch_keyed(path, kind, value, edits)
+        return self._patch_array(path, part_type(kind, ""), value._items, edits)
+
+    def row_patch(self, path: Path, kind: TableType, name: str, row: Any, *, edits: bool) -> Patch:
+        """The patch of a row that this table had at first and has now."""
+        if self.old is not _KEPT:
+            return diff_at(path, self._before(kind, None)[name], kind.row.to_json(row), kind.row)
+        return self.parts[name].patch(path, kind.row, row, edits=edits) if name in self.parts else []
+
+    def _patch_keyed(self, path: Path, kind: DictType | TableType, value: Any, edits: bool) -> Patch:
+        items, item, name = value._items, part_type(kind, ""), _key_type(kind).step_of
+        key_of = kind.key_of if isinstance(kind, TableType) else kind.key.from_wire_key
+        parts = {key_of(step): part for step, part in self.parts.items()}
+        left = {key_of(step): sequence for step, sequence in self.removed.items()}
+        after = list(takewhile(lambda key: key in left or (key in parts and parts[key].old is _ABSENT), reversed(items)))[::-1]
+        stayed = [value._order[key] for key in islice(reversed(items), len(after), len(after) + 1)] if left else []
+        before = sorted([key for key in left if not stayed or left[key] > stayed[0]], key=left.__getitem__)
+
+        def inner(key: Any, at: Path) -> Patch:
+            return parts[key].patch(at, item, items[key], edits=edits)
+
+        return ObjectChange(items, name, lambda key: item.to_json(items[key]), inner, before, after, left).patch(path, parts)
+
+    def _patch_array(self, path: Path, item: StateType, items: Any, edits: bool) -> Patch:
+        parts = self.parts
+        if self.pieces is None and len(parts) == 1:  # there is nothing to align, and the element may be large
+            ((at, part),) = parts.items()
+            return part.patch((*path, at), item, items[at], edits=edits)
+        runs, old_length = (self.pieces or Pieces()).runs(len(items))
+
+        def values(start: int, stop: int) -> list[Any]:
+            return list(map(item.to_json, _elements(items, start, stop)))
+
+        def written(origin: int) -> Any:
+            part = parts[origin]
+            return part._before(item, snapshot(items[_position(runs, origin)]) if part.old is _KEPT else None)
+
+        untouched = _without(runs, sorted(parts))
+        old = _joined(untouched, values, dict.fromkeys(parts, 1), lambda origin, _, __: [written(origin)])
+
+        def olds(start: int, stop: int) -> list[Any]:
+            return [element for elements in old(start, stop) for element in elements]
+
+        def inner(origin: int, at: int) -> Patch:
+            if origin in parts and parts[origin].old is _KEPT and _position(runs, origin) == at:
+                return parts[origin].patch((*path, at), item, items[at], edits=edits)
+            return diff_at((*path, at), olds(origin, origin + 1)[0], values(at, at + 1)[0], item)
+
+        arrays = Alignment(_encoded(olds), old_length, _encoded(values), len(items), untouched)
+        return array_patch(path, arrays.hunks(), len(items), values, inner)
+
+    def _has_only_edits(self) -> bool:
+        """Whether all splices belong to edits with a base, and none deletes what its own command has inserted."""
+        for _, of_command in groupby(self.splices, itemgetter(0)):
+            pieces = Pieces()
+            for _, (_, _, _, (at, delete, insert), (_, has_base)) in of_command:
+                if not has_base or any(origin == NEW for origin, _ in pieces.delete(at, delete)):
+                    return False
+                pieces.insert(at, len(insert))
+        return True
+
+    # What was there at first
+
+    def _texts(self, now: Slice, length: int) -> Alignment:
+        """The text before the splices, and after them."""
+        pieces, lost = Pieces(), {}
+        for _, (_, _, _, (at, delete, insert), (deleted, _)) in self.splices:
+            offset = 0
+            for origin, count in pieces.delete(at, delete):
+                if origin != NEW:
+                    lost[origin] = deleted[offset : offset + count]
+                offset += count
+            pieces.insert(at, len(insert))
+        runs, old_length = pieces.runs(length)
+        lengths = {origin: len(text) for origin, text in lost.items()}
+        old = _joined(runs, now, lengths, lambda origin, start, stop: lost[origin][start:stop])
+        return Alignment(lambda start, stop: "".join(old(start, stop)), old_length, now, length, runs, is_text=True)
+
+    def _before(self, kind: StateType, later: Any) -> Any:
+        """The JSON form of the value at first. later: its snapshot after the writes, unless the trace has its own."""
+        if self._restored is _ABSENT:
+            self._restored = self._restore(kind, later if self.old is _KEPT else self.old)
+        return self._restored
+
+    def _restore(self, kind: StateType, later: Any) -> Any:
+        if kind.leaf or later is None:
+            return kind.to_json(later)
+        kind = kind.without_none
+        if kind is TALLY:
+            return kind.plain_to_json(later)
+        if isinstance(kind, TextType):
+            text = "".join(later)
+            texts = self._texts(lambda start, stop: text[start:stop], len(text))
+            return texts.old(0, texts.old_length)
+        if isinstance(kind, RecordType):
+            return {name: self._part_before(name, kind.fields[name], part) for name, part in later.items()}
+        item = part_type(kind, "")
+        if isinstance(kind, DictType | TableType):
+            (items, order), name = later, _key_type(kind).step_of
+            entries = {name(key): part for key, part in items.items()}
+            names = [step for step in entries if step not in self.parts or self.parts[step].old is not _ABSENT]
+            if self.removed:
+                sequences = {name(key): order[key] for key in items} | self.removed
+                names = sorted({*names, *self.removed}, key=sequences.__getitem__)
+            return {step: self._part_before(step, item, entries.get(step)) for step in names}
+        runs, old_length = (self.pieces or Pieces()).runs(len(later))
+        elements = [None] * old_length
+        for origin, at, length in runs:
+            elements[origin : origin + length] = later[at : at + length]
+        return [self._part_before(origin, item, part) for origin, part in enumerate(elements)]
+
+    def _part_before(self, place: Any, kind: StateType, later: Any) -> Any:
+        part = self.parts.get(place)
+        return _UNTOUCHED._restore(kind, later) if part is None else part._before(kind, later)
+
+
+_UNTOUCHED: Final = Trace()
+
+
+def _key_type(kind: DictType | TableType) -> KeyType:
+    return kind.name_type if isinstance(kind, TableType) else kind.key
+
+
+def _elements(items: Any, start: int, stop: int) -> list[Any]:
+    """A slice of a list or of the dict of a set. A dict is read from its nearer end."""
+    if isinstance(items, list):
+        return items[start:stop]
+    if start < len(items) - stop:
+        return list(islice(items, start, stop))
+    return list(islice(reversed(items), len(items) - stop, len(items) - start))[::-1]
+
+
+def _encoded(values: Slice) -> Slice:
+    return lambda start, stop: list(map(encode, values(start, stop)))
+
+
+def _position(runs: list[Run], origin: int) -> int:
+    """Where an element that has survived is now."""
+    first, at, _ = runs[bisect_right(runs, origin, key=itemgetter(0)) - 1]
+    return at + origin - first
+
+
+def _without(runs: list[Run], origins: list[int]) -> list[Run]:
+    """The runs, split around some elements. origins: sorted."""
+    found = []
+    for origin, at, length in runs:
+        start, stop = origin, origin + length
+        for written in [*origins[bisect_right(origins, start - 1) : bisect_right(origins, stop - 1)], stop]:
+            if written > start:
+                found.append((start, at + start - origin, written - start))
+            start = written + 1
+    return found
+
+
+def _joined(runs: list[Run], now: Slice, lost: dict[int, int], read: Callable[[int, int, int], Any]) -> Slice:
+    """Reads a sequence as it was, and returns the slices that make up a stretch of it.
+
+    lost: the lengths of the pieces between the runs, by their origin. read: gives a slice of such a piece.
+    """
+    pieces = sorted([*runs, *((origin, NEW, length) for origin, length in lost.items())])
+
+    def slices(start: int, stop: int) -> list[Any]:
+        found = []
+        place = bisect_right(pieces, start, key=itemgetter(0)) - 1
+        while start < stop:
+            origin, at, length = pieces[place]
+            begin, end = start - origin, min(stop - origin, length)
+            found.append(read(origin, begin, end) if at == NEW else now(at + begin, at + end))
+            start, place = origin + end, place + 1
+        return found
+
+    return slices

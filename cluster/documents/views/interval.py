@@ -1,0 +1,40 @@
+"""`Interval`: the commands between the position of a viewer and the present one."""
+
+from __future__ import annotations
+
+from cluster.documents.state import Changes, StateRoot
+from cluster.documents.state.patch import Patch
+from cluster.documents.state.trace import Trace, trace_of
+
+
+class Interval:
+    """What some commands wrote. It is valid until the next command, and computes each trace and patch once.
+
+    fields: the names of the fields that were written.
+    """
+
+    __slots__ = ("_patches", "_root", "_traces", "changes", "fields")
+
+    def __init__(self, root: StateRoot, changes: list[Changes]) -> None:
+        self._root = root
+        self.changes = changes
+        self.fields = frozenset([str(write[1][0]) for change in changes for write in change.operations])
+        self._traces: dict[str, Trace] = {}
+        self._patches: dict[tuple[str, bool], Patch] = {}
+
+    def is_of(self, changes: list[Changes]) -> bool:
+        """Whether these consecutive changes are those of this interval."""
+        return len(changes) == len(self.changes) and changes[-1:] == self.changes[-1:]
+
+    def trace(self, name: str) -> Trace:
+        """The trace of a field."""
+        if name not in self._traces:
+            self._traces[name] = trace_of(self.changes, name)
+        return self._traces[name]
+
+    def patch(self, name: str, *, edits: bool) -> Patch:
+        """The patch for a viewer who sees all of a field at both ends. It is shared. edits: see `Trace.patch`."""
+        if (name, edits) not in self._patches:
+            root = self._root
+            self._patches[name, edits] = self.trace(name).patch((name,), root.type_of(name), root.raw(name), edits=edits)
+        return self._patches[name, edits]
