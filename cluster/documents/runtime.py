@@ -161,17 +161,31 @@ class Invocation(Struct, gc=False):
     limits: Limits | None = None
 
 
+class Audience(Protocol):
+    """Who may get an event: those whom the gate and the event's policy admit right after its command."""
+
+    def ask(self, who: Principal) -> tuple[bool, int]:
+        """Whether both admit a viewer in the present state, and the steps that this took."""
+        ...
+
+    def is_current(self) -> bool:
+        """Whether both still say what they would have said right after the command, about everybody who was asked about."""
+        ...
+
+
 class Emission(Struct, frozen=True):
     """An event for those who watch now. It is not stored.
 
     body: canonical JSON.
     admits: tells whether a viewer gets the event; None when all do. It runs a policy of the instance that emitted the
     event, on the state at that time.
+    audience: None if there is neither a gate nor a policy.
     """
 
     name: str
     body: Redacted
     admits: Callable[[Principal], bool] | None
+    audience: Audience | None = None
 
 
 def refusal_of(body: dict[str, Any]) -> HandlerRefused:

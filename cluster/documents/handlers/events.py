@@ -6,8 +6,8 @@
     ctx.emit(Rolled(ctx.random.integer(1, 6)), to=self.may_hear)
 
 An event leaves with its command; a command that is rolled back emits nothing. Its JSON form is made at once, so later
-changes of the object have no effect. The policy `to` runs when the event is delivered, on the state at that time. It gets a
-copy of the event: JSON does not tell everything, such as the bytes of a Blob.
+changes of the object have no effect. The gate and the policy `to` must admit a viewer both right after the command and when the
+event is delivered. The policy gets a copy of the event: JSON does not tell everything, such as the bytes of a Blob.
 
 Invariant: emitting changes neither the state nor the answer nor the chain, so replicas without viewers need not know of it.
 The shard's feed delivers events to viewers.
@@ -19,7 +19,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from cluster.documents.declaration.document import Document, is_policy
+from cluster.documents.declaration.document import Document, anyone, is_policy
 from cluster.documents.meter import METER, charge, charge_items, uncounted
 from cluster.documents.runtime import Emission
 from cluster.documents.sandbox.costs import charge_traversal
@@ -82,15 +82,44 @@ def emit(event: Event, to: Callable[..., bool] | None) -> None:
 def take(evaluator: Evaluator) -> list[Emission]:
     """The events of a command that has just ended in OK, each with the check who gets it."""
     emitted, METER.emitted = METER.emitted, []
-    return [Emission(one.name, one.body, _question(one, evaluator)) for one in emitted]
+    emissions = []
+    for one in emitted:
+        policy = one.policy if one.policy is None or one.is_bound else evaluator.resolved(one.policy)
+        admits = _question(policy, one.shown, evaluator)
+        audience = None if admits is None and evaluator.gate is anyone else _Audience(evaluator, policy, admits)
+        emissions.append(Emission(one.name, one.body, admits, audience))
+    return emissions
 
 
-def _question(emitted: _Emitted, evaluator: Evaluator) -> Callable[[Principal], bool] | None:
-    policy, event = emitted.policy, emitted.shown
+class _Audience:
+    """See runtime.Audience."""
+
+    __slots__ = ("_admits", "_evaluator", "_policy", "_revision")
+
+    def __init__(
+        self, evaluator: Evaluator, policy: Callable[..., bool] | None, admits: Callable[[Principal], bool] | None
+    ) -> None:
+        self._evaluator = evaluator
+        self._policy = policy
+        self._admits = admits
+        self._revision = evaluator.mark()
+
+    def ask(self, who: Principal) -> tuple[bool, int]:
+        evaluator, steps = self._evaluator, self._evaluator.steps
+        admitted = evaluator.allows(evaluator.gate, who) and (self._admits is None or self._admits(who))
+        return admitted, evaluator.steps - steps
+
+    def is_current(self) -> bool:
+        evaluator = self._evaluator
+        written = evaluator.written_since(self._revision)
+        return not (evaluator.may_differ(evaluator.gate, written) or evaluator.may_differ(self._policy, written))
+
+
+def _question(
+    policy: Callable[..., bool] | None, event: Record | None, evaluator: Evaluator
+) -> Callable[[Principal], bool] | None:
     if policy is None:
         return None
-    if not emitted.is_bound:
-        policy = evaluator.resolved(policy)
     if event is None:
         return lambda who: evaluator.allows(policy, who)
     return lambda who: evaluator.admits_event(policy, event, who)

@@ -105,6 +105,7 @@ class Evaluator:
         "_shared",
         "_sources",
         "_viewers",
+        "_written_at",
         "aborts",
         "computed",
         "document",
@@ -155,6 +156,8 @@ class Evaluator:
         self.rights_revision = 0
         self._viewers: Viewers | None = None
         self._interval: Interval | None = None
+        self._written_at: dict[str, int] | None = None
+        """The revision of the last write to each field, from the first `mark` on."""
 
     @property
     def viewers(self) -> Viewers:
@@ -163,6 +166,22 @@ class Evaluator:
             self._viewers = Viewers()
         return self._viewers
 
+    @property
+    def gate(self) -> Policy:
+        """The gate of the document."""
+        return self._declaration.gate
+
+    def mark(self) -> int:
+        """The present revision, for `written_since`."""
+        if self._written_at is None:
+            self._written_at = {}
+        return self.revision
+
+    def written_since(self, revision: int) -> Reads:
+        """The fields that were written after `mark` returned this revision."""
+        assert self._written_at is not None
+        return frozenset([name for name, written in self._written_at.items() if written > revision])
+
     def invalidate(self, changes: Changes) -> None:
         """Forget the results that depend on what was written."""
         self.revision += 1
@@ -170,6 +189,8 @@ class Evaluator:
         if self._viewers is not None:
             self._viewers.add(changes)
         fields = changes.fields
+        if self._written_at is not None:
+            self._written_at.update(dict.fromkeys(fields, self.revision))
         if any(not reads.isdisjoint(fields) for reads in self._policy_reads.values()):
             self.rights_revision += 1
             results = self._policy_results
@@ -241,7 +262,7 @@ class Evaluator:
         interval = self._interval
         if interval is None or not interval.is_of(changes):
             interval = Interval(self._root, changes)
-            if self.computed or self._declaration.gate is not anyone:  # otherwise nobody calls `invalidate`
+            if self.computed or self.gate is not anyone:  # otherwise nobody calls `invalidate`
                 self._interval = interval
         return interval
 
@@ -249,7 +270,7 @@ class Evaluator:
         """Whether the gate and a policy have admitted, at every position in between, all whom they admit at both ends."""
         if len(interval.changes) <= 1:
             return True
-        return not (self.may_differ(self._declaration.gate, interval.fields) or self.may_differ(policy, interval.fields))
+        return not (self.may_differ(self.gate, interval.fields) or self.may_differ(policy, interval.fields))
 
     def public_names(self) -> list[str]:
         """The public fields that are set."""
@@ -351,10 +372,12 @@ class Evaluator:
         try:
             if self._budget is None or self._member != member:
                 self._member, self._budget = member, self.budget("events", who)
-            return self.evaluate_row_policy(policy, event, who, self._budget)[0]
+            admitted, reads = self.evaluate_row_policy(policy, event, who, self._budget)
         except ReadAborted as aborted:
             self.record_failure(_named("policy", policy), aborted)
             return False
+        self._policy_reads[policy] = self._policy_reads.get(policy, frozenset()) | reads
+        return admitted
 
     def _verdict(self, policy: Policy, action: Callable[[], bool], budget: FieldBudget) -> tuple[bool, Reads]:
         """Run a policy for one row or record. Raises ReadAborted."""

@@ -36,7 +36,7 @@ from cluster.shard.model.entries import CHAIN_MARK_BYTES, Command
 from cluster.storage.records import NOT_WAITING, Waiting
 
 if TYPE_CHECKING:
-    from cluster.shard.apply.events import EventBuffer
+    from cluster.shard.apply.events import EventBuffer, Watchers
 
 RECORD_FORMAT = 1
 STUB_FORMAT = 2
@@ -183,7 +183,7 @@ class LiveDocument:
     shown: what the document gave to aggregates when it was last written or looked at; None if it did not live.
     rested: whether its history may begin with what the stored record has (`cluster.shard.persistence.old_history`).
     code_revision: revision (see Compilations) at which the document was found to have the right code.
-    events: what its newest commands emitted, until viewers are served.
+    events: what its newest commands emitted, until viewers are served. watchers: those viewers, while there are some.
     ring: recent changes as (index after, changes, bytes), for viewers that are behind. ring_bytes: their size.
     """
 
@@ -218,6 +218,7 @@ class LiveDocument:
         "unsaved_bytes",
         "upgrade_failed",
         "upgraded_index",
+        "watchers",
         "weighed_bytes",
     )
 
@@ -246,6 +247,7 @@ class LiveDocument:
         self.stored_waiting = NOT_WAITING
         """The same as `waiting`, as the index on disk has it."""
         self.events: EventBuffer | None = None
+        self.watchers: Watchers | None = None
         self.ring: deque[tuple[int, Any, int]] = deque()
         self.ring_bytes = 0
         self.upgraded_index = 0

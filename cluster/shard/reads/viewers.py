@@ -42,6 +42,7 @@ class Viewer:
 
     sight, version: what the next view depends on, and the number of its arguments. held, held_version: the same for the view
     that the viewer has. presence: the revision that the viewer has of what connections show; -1 if it may not see that.
+    rights: the instance's `rights_revision` when the viewer was last sent something; -1 if another instance sent that.
     takes_crowds: whether its node does. crowd: the one that it is in. Then `epoch` and `index` are not kept up to date, and
     `credit_bytes` still includes what the crowd was sent.
     """
@@ -57,6 +58,7 @@ class Viewer:
     version: int = 0
     held_version: int = 0
     presence: int = -1
+    rights: int = -1
     takes_crowds: bool = False
     crowd: Crowd | None = None
 
@@ -91,7 +93,7 @@ class Crowds:
         self._last += 1
         stream = (first.stream[0], crowds_of(self._shard))
         at = (first.sight, first.held, first.epoch, first.index)
-        crowd = Crowd(stream, self._last, first.who, *at, self.limits.credit_bytes, document=document)
+        crowd = Crowd(stream, self._last, first.who, *at, self.limits.credit_bytes, rights=first.rights, document=document)
         self._by_number[self._last] = crowd
         return crowd
 

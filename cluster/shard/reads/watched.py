@@ -8,11 +8,12 @@ Invariants
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Hashable
+from collections.abc import Hashable, Iterator
+from itertools import chain
 
 from cluster.documents.runtime import Instance, Projection
 from cluster.errors import InvalidArguments
-from cluster.ids import NodeId
+from cluster.ids import NodeId, Principal
 from cluster.shard.messages.turn import StreamKey
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.reads.presence import PresenceValues
@@ -43,6 +44,7 @@ class WatchedDocument:
         "_holders",
         "_numbers",
         "_rights",
+        "_served_rights",
         "before",
         "crowds",
         "incomplete_at",
@@ -58,6 +60,8 @@ class WatchedDocument:
 
     def __init__(self, live: LiveDocument, numbers: Crowds) -> None:
         self.live = live
+        self._served_rights = -1 if live.instance is None else live.instance.rights_revision
+        """The instance's `rights_revision` when the last round of deltas began."""
         self._numbers = numbers
         self._rights = -1
         """The instance's `rights_revision` when the viewers' classes were computed."""
@@ -75,6 +79,24 @@ class WatchedDocument:
         self.shown = _shown_in(live.instance)
         self.told = live.instance is not None and live.instance.connections is not None
         self.unheard: tuple[NodeId, ...] = ()
+
+    def follow(self, live: LiveDocument) -> None:
+        """Take the document as it is in memory now, and let it know its viewers."""
+        self.live = live
+        live.watchers = self
+
+    def principals(self) -> Iterator[Principal]:
+        """See events.Watchers."""
+        return (viewer.who for viewer in chain(self.viewers.values(), self.members.values()))
+
+    def were_served_with(self, instance: Instance) -> bool:
+        """See events.Watchers."""
+        return instance is self.instance and instance.rights_revision == self._served_rights
+
+    def begin_round(self) -> None:
+        """Prepare to serve all viewers at the present position."""
+        self.classify()
+        self._served_rights = self._rights
 
     def classify(self) -> None:
         """Compute the class of every viewer again, if there is another instance, or if classes change with the state and the
@@ -95,12 +117,13 @@ class WatchedDocument:
             return
         before = self.before = self.instance
         self.instance = instance
+        self._served_rights = -1
         self.projections.clear()
         self._carry_over(instance)
         if instance is not None:
             for viewer in self.viewers.values():
                 seen = before.visibility_class(viewer.who) if before is not None else None
-                viewer.held = ((UNKNOWN, seen), viewer.held[1])
+                viewer.held, viewer.rights = ((UNKNOWN, seen), viewer.held[1]), -1
                 viewer.sight = (instance.visibility_class(viewer.who), _still_taken(instance, viewer.sight[1]))
             self._holders = Counter([viewer.held for viewer in self.viewers.values()])
 
@@ -174,7 +197,7 @@ class WatchedDocument:
         self.viewers[key] = self.members.pop(key)
         viewer.crowd = None
         viewer.credit_bytes -= crowd.sent_bytes
-        viewer.epoch, viewer.index = crowd.epoch, crowd.index
+        viewer.epoch, viewer.index, viewer.rights = crowd.epoch, crowd.index, crowd.rights
         crowd.size -= 1
         if not crowd.size:
             del self.crowds[(crowd.stream[0], crowd.sight)]
