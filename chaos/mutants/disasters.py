@@ -26,7 +26,9 @@ from cluster.pump.archiving.files import FileShipper
 from cluster.pump.archiving.identity import ArchiveIdentity
 from cluster.pump.archiving.logs import LogObject
 from cluster.pump.archiving.lost_code import LostCode
+from cluster.pump.archiving.lost_packs import LostPacks
 from cluster.pump.archiving.ownership import Ownership
+from cluster.pump.archiving.scrub import Scrubber
 from cluster.pump.deploy import decisions
 from cluster.pump.replicas import aborts, halts
 from cluster.pump.replicas.failures import ReplicaFailures
@@ -39,7 +41,7 @@ from cluster.restore.survivors import ArchiveSource
 from cluster.shard import applying
 from cluster.shard.apply import heals
 from cluster.shard.apply.applier import Applier
-from cluster.shard.archived import LogHold
+from cluster.shard.archived import Archived, LogHold
 from cluster.shard.messages.halts import Progress
 from cluster.shard.messages.turn import Turn
 from cluster.shard.model.parked import Parked
@@ -336,6 +338,7 @@ def emptied_archive_not_noticed(patch: Patch) -> None:
 def _audit_nothing(patch: Patch) -> None:
     patch.set(Auditor, "_ask", lambda *_: None)
     patch.set(Auditor, "_log_answered", lambda *_: None)
+    patch.set(Scrubber, "begin_round", lambda *_: None)
 
 
 @mutant("a leader takes an equal id as proof that the store has its objects", _in("archive-copied"), checker="archives")
@@ -346,6 +349,22 @@ def copied_archive_trusted(patch: Patch) -> None:
 @mutant("a running node never audits the store", _in("archive-emptied-slowly"), checker="archives")
 def slow_emptying_not_noticed(patch: Patch) -> None:
     patch.set(Auditor, "begin_round", lambda auditor: None)
+    patch.set(Scrubber, "begin_round", lambda *_: None)
+
+
+@mutant("a pack counts as soon as the store lists it", _in("packs-torn"), checker="archives")
+def listed_pack_trusted(patch: Patch) -> None:
+    patch.set(LostPacks, "_is_sound", lambda *_: True)
+
+
+@mutant("no node reads a base again after it has stored it", _in("idle-base-damaged"), checker="archives")
+def damaged_base_not_noticed(patch: Patch) -> None:
+    patch.set(Scrubber, "begin_round", lambda *_: None)
+
+
+@mutant("audits look only for the newest log objects", _in("oldest-logs-deleted"), checker="archives")
+def oldest_logs_not_audited(patch: Patch) -> None:
+    patch.set(Archived, "audited_logs", property(lambda archived: archived.logs))
 
 
 @mutant("a node forgets a log object when the next one arrives", _in("rollback-before-restart"), checker="archives")

@@ -34,6 +34,7 @@ class Archived(Struct, frozen=True, array_like=True, order=True):
     healed: the last archived entry with a heal; no earlier base counts. gap: the archive lacks entries, and has no base after
     them yet. logs_dropped: there were too many doubtful log objects for `logs`, so no audit can vouch for the base.
     foreign: the id of the last archive found to hold another history of the shard (`cluster.pump.archiving.ownership`).
+    days: the first log object with entries after the base, and the first of each later day. Audits look for them too.
     """
 
     line: int = 0
@@ -50,6 +51,12 @@ class Archived(Struct, frozen=True, array_like=True, order=True):
     gap: bool = False
     logs_dropped: bool = False
     foreign: bytes = b""
+    days: tuple[str, ...] = ()
+
+    @property
+    def audited_logs(self) -> tuple[str, ...]:
+        """The log objects that an audit looks for."""
+        return tuple(dict.fromkeys(self.days + self.logs))
 
     def continues(self, other: Archived) -> bool:
         """Whether no leader has started over between `other` and this."""

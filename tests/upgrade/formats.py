@@ -90,7 +90,7 @@ _SINCE_4 = {
         ("Archived.files_checked", "Archived.refills", "Archived.base_folder", "Archived.logs", "Archived.healed"),
         "0.4.0: likewise",
     ),
-    **dict.fromkeys(("Archived.gap", "Archived.logs_dropped", "Archived.foreign"), "0.4.0: likewise"),
+    **dict.fromkeys(("Archived.gap", "Archived.logs_dropped", "Archived.foreign", "Archived.days"), "0.4.0: likewise"),
     "Decisions.next_shard": "0.4.0: left out until the system shard is recovered; after that, older releases are refused",
     "Recover.next_shard": "0.4.0: sent only while all surviving nodes know it; after that, older releases are refused",
     "Recover.version": "0.4.0: likewise",

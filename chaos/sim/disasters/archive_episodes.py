@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from chaos.checkers.disasters.archives import NOTICE_MS
 from chaos.checkers.violation import Violation
 from chaos.sim import divergence, uploading
 from chaos.sim.disasters.plan import BACKLOG_COMMANDS
@@ -39,6 +40,8 @@ N1, N2, N3 = (NodeId(f"n{number}") for number in range(1, 4))
 FIRST = ShardId(1)
 KEY = "a"
 PICTURE = bytes(PART_BYTES + 1)
+SCRUB_MS = 10_000.0
+"""Enough for a node to read each object of its shards."""
 INSTANT_S = 0.0001
 """Shorter than any message takes."""
 
@@ -118,18 +121,76 @@ async def packs_deleted(stage: Stage) -> None:
     """The archive loses the packs of cold documents while the operator plans a restore. The operator brings them back."""
     world = stage.world
     objects = world.stores.bucket.objects
-    await stage.write()
-    await stage.complete_archive()
+    await _archive_packs(stage)
     archive = world.stores.archive_of(world.machines.cluster)
-    while (base := draft_restore(archive).pasts[FIRST].base) is None or not base.end.packs:
-        await stage.write([KEY])
-        await stage.housekeep()
     copy = dict(objects)
     _delete(stage, PACKS)
     with suppress(ArchiveDamaged):
         plan_restore(archive)
         raise Violation("archives", "the dry run of a restore passes, although the archive lacks its packs")
     objects |= copy
+
+
+async def packs_torn(stage: Stage) -> None:
+    """The nodes move to another archive, and the operator's copy of the packs is torn. She then repeats it."""
+    stores = stage.world.stores
+    await _archive_packs(stage)
+    packs = {path: body for path, body in stores.bucket.objects.items() if path.partition("/")[2].startswith(PACKS)}
+    stores.replace()
+    stores.bucket.objects |= packs
+    _tear(stage, PACKS)
+    stage.restart(N1, N2, N3)
+    stage.world.archives.exchanged(emptied=False)
+    until_ms = stage.world.now_ms + NOTICE_MS
+    await stage.let_operator_work(lambda: stage.world.now_ms >= until_ms)
+    stores.bucket.objects |= packs
+    await stage.complete_archive()
+
+
+async def _archive_packs(stage: Stage) -> None:
+    """Wait until the newest base names packs."""
+    await stage.write()
+    await stage.complete_archive()
+    archive = stage.world.stores.archive_of(stage.world.machines.cluster)
+    while (base := draft_restore(archive).pasts[FIRST].base) is None or not base.end.packs:
+        await stage.write([KEY])
+        await stage.housekeep()
+
+
+async def idle_base_damaged(stage: Stage) -> None:
+    """The base of an idle shard is damaged. The operator removes it once the shard has another one."""
+    world, store = stage.world, _store(stage)
+    await stage.write()
+    await stage.complete_archive()
+    _delete(stage, BASES)  # the first base has no records
+    world.archives.exchanged(emptied=True)
+    await stage.complete_archive()
+    archive = world.stores.archive_of(world.machines.cluster)
+    base = draft_restore(archive).pasts[FIRST].base
+    assert base is not None, "the archive is complete"
+    _tear(stage, base.name.records(0))
+    until_ms = world.now_ms + SCRUB_MS
+    await until(lambda: world.now_ms >= until_ms or len(store.folders(base.name.folder.rsplit("/", 2)[0] + "/")) > 1)
+    if world.now_ms >= until_ms:
+        raise Violation("archives", f"{base.name.records(0)} is damaged, and its shard gets no other base")
+    _delete(stage, base.name.folder)
+    world.archives.exchanged(emptied=False)
+    await stage.complete_archive()
+
+
+async def oldest_logs_deleted(stage: Stage) -> None:
+    """The store loses the oldest log objects after a base, when audits have already found them."""
+    world, store = stage.world, _store(stage)
+    await stage.complete_archive()
+    await stage.write()
+    await stage.ship()
+    oldest = store.names(LOGS)
+    await stage.write()
+    for _ in range(2):
+        await stage.housekeep()
+    _delete(stage, *oldest)
+    world.archives.exchanged(emptied=True)
+    await stage.complete_archive()
 
 
 async def archive_emptied_slowly(stage: Stage) -> None:

@@ -5,7 +5,7 @@ a node keeps more than it may, logs are cut all the same. Then the archive has a
 Commands never wait for the store.
 
 `Archived` names the archive that it is about. A leader that finds another one in the store starts over with its shard. So does
-one whose audit finds that the store has lost an object.
+one whose audit finds that the store has lost or damaged an object.
 
 Invariant: `Archived.base` is only ever the point of a base behind which all entries up to `Archived.through` have arrived.
 """
@@ -25,7 +25,7 @@ from cluster.archive.objects import Download, Upload, seal
 from cluster.errors import StorageDamaged
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ShardId
 from cluster.placement.recovery_sources import has_quorum
-from cluster.pump.archiving.audit import Auditor
+from cluster.pump.archiving.audit import Auditor, first_of_days
 from cluster.pump.archiving.bases import Base, BaseWriter
 from cluster.pump.archiving.code import CodeShipper
 from cluster.pump.archiving.config import ArchiveConfig
@@ -40,6 +40,7 @@ from cluster.pump.archiving.lost_files import LostFiles
 from cluster.pump.archiving.lost_packs import LostPacks
 from cluster.pump.archiving.ownership import Ownership
 from cluster.pump.archiving.packing import Packer
+from cluster.pump.archiving.scrub import Scrubber
 from cluster.pump.archiving.uploads import Uploads
 from cluster.pump.context import PumpContext
 from cluster.shard.archived import Archived, Backlog, LogHold, marked
@@ -82,10 +83,11 @@ class Archiver:
         )
         self._unseen: list[ShardId] = []
         """Shards that have not been looked at since the archive was identified."""
-        self._lost_packs = LostPacks(self.downloads)
+        self._lost_packs = LostPacks(cluster, self.downloads)
         self._decisions = NeededDecisions(context.directory)
         code = self._code = CodeShipper(cluster, bundle, context.directory.missing, self.uploads, self.downloads)
         self._auditor = Auditor(context, self.downloads, self._intact, self._lost)
+        self._scrubber = Scrubber(context, self.downloads, self._lost)
         self._logs = LogShipper(
             context.node,
             boot,
@@ -109,7 +111,7 @@ class Archiver:
         self._lost_files = LostFiles(context, self.downloads, config.file_bytes_per_second)
         self._archiving: set[NodeId] = set()
         """The other nodes that have said that they have an archive, since they connected."""
-        self._fetcher = Fetcher(context, self.downloads)
+        self._fetcher = Fetcher(context, self.downloads, self._pack_lost)
         self._packer = Packer(context, config, boot, self.uploads, self.downloads, self._archiving, self.tell)
 
     # -- the turn ----------------------------------------------------------------------------------------------------
@@ -165,6 +167,12 @@ class Archiver:
             self.look_at(replica, now_ms)
             self.tell([replica])
 
+    def _pack_lost(self, replica: ShardReplica, pack: str, now_ms: float) -> None:
+        """A document cannot come back from its pack. After starting over, the shard's next base reads all its packs."""
+        if self.identity.id and replica.serves and replica.id not in self._lost_packs.missing:
+            self._lost_packs.missing[replica.id] = pack
+            self._lost(replica, now_ms)
+
     def _intact(self, replica: ShardReplica, audited: Archived) -> None:
         """An audit has found a shard's objects. The next one begins with the newest of its logs."""
         assert replica.archive is not None, "archiving is on"
@@ -196,6 +204,8 @@ class Archiver:
         self._code.ship(self._logs.overdue)
         self._code.audit(self._context.directory.codes)
         self._auditor.begin_round()
+        if not is_new:  # `Archived` may still be about another archive
+            self._scrubber.begin_round(now_ms)
         self._bases.look_for_packs()
 
     def _oldest_ms(self, replica: ShardReplica, hold: LogHold, now_ms: float) -> float:
@@ -317,7 +327,7 @@ class Archiver:
 
     @property
     def without_packs(self) -> list[ShardId]:
-        """Shards led here with shelved documents whose packs the archive lacks."""
+        """Shards led here with shelved documents whose packs the archive lacks or has damaged."""
         return [shard for shard in self.without_base if shard in self._lost_packs.missing]
 
     @property
@@ -413,7 +423,7 @@ class Archiver:
         before = replica.archive.archived
         logs = tuple(filter(base.logs.__contains__, before.logs))  # retention may delete the others
         archived = replace(before, base=point, based_ms=base.began_ms, marks=marks, base_folder=base.name.folder, logs=logs)
-        self._note(replica, replica.archive, replace(archived, gap=False), now_ms)
+        self._note(replica, replica.archive, replace(archived, gap=False, days=first_of_days(base.logs)), now_ms)
         replica.archive.commands_based = base.commands
         if not archived.files_checked:
             self.files.look_again(replica.id)

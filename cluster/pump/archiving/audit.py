@@ -7,13 +7,16 @@ A rollback may be followed by further objects. So a log object is forgotten only
 arrived. Until then `Archived.logs` names it, which survives restarts and elections. If there are too many to name, the
 shard starts over once the store answers again.
 
+The newest objects do not show that older ones are gone, as after a lifecycle rule or the loss of a day's folder. So
+`Archived.days` names the first log object after the base, and the first of each later day.
+
 A leader audits a shard before it confirms it. After that, each round audits a bounded number of shards, in rotation.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -41,6 +44,8 @@ AUDITS_AT_ONCE_MAX: Final = 4
 FILES_PER_AUDIT: Final = 2
 LOGS_MAX: Final = 16
 """Names in `Archived.logs`. There are more than three only while the store takes objects and answers no other request."""
+DAYS_MAX: Final = 16
+"""Names in `Archived.days`. There are more than two only if a shard that changes gets no base for days."""
 
 
 @dataclass(slots=True)
@@ -125,7 +130,8 @@ class Auditor:
         logs, writer = archived.logs, newest.rstrip(digits)
         doubtful = [name for name in logs[1:] if name in self._logs or not name.startswith(writer)]
         dropped = archived.logs_dropped or len(doubtful) > LOGS_MAX - 2
-        return replace(archived, logs=(*logs[:1], *doubtful[: LOGS_MAX - 2], newest), logs_dropped=dropped)
+        days = first_of_days([*archived.days, newest])
+        return replace(archived, logs=(*logs[:1], *doubtful[: LOGS_MAX - 2], newest), logs_dropped=dropped, days=days)
 
     def start_over(self) -> None:
         """The store is another archive, which has none of this node's log objects."""
@@ -176,7 +182,7 @@ class Auditor:
     def _begin(self, audit: _Audit, now_ms: float) -> None:
         self._running += 1
         if audit.stands:
-            for name in audit.archived.logs:
+            for name in audit.archived.audited_logs:
                 self._ask(audit, Download.presence(name), bool)
             if audit.archived.base and (base := parse_base_name(audit.archived.base_folder)) is not None:
                 decode = partial(decode_end, cluster=self._context.directory.cluster_id.hex(), base=base)
@@ -248,6 +254,15 @@ class Auditor:
             progress.passed = False
             if shard not in self._queue and (replica := self._served(shard)) is not None:
                 self._plan(replica)
+
+
+def first_of_days(logs: Iterable[str]) -> tuple[str, ...]:
+    """The first of these log objects in each day's folder: of the first day, and of the last ones."""
+    firsts: dict[str, str] = {}
+    for name in logs:
+        firsts.setdefault(name.rpartition("/")[0], name)
+    names = list(firsts.values())
+    return (*names[:1], *names[1:][1 - DAYS_MAX :])
 
 
 def _archived(replica: ShardReplica) -> Archived:

@@ -18,14 +18,14 @@ from functools import partial
 
 from cluster.archive.bases import BaseEnd, LastRow, Records, encode_end, encode_records
 from cluster.archive.logs import LogPart
-from cluster.archive.names import BaseName
+from cluster.archive.names import BaseName, parse_base_name
 from cluster.archive.objects import Upload
 from cluster.errors import StorageDamaged
 from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId, Term
 from cluster.pump.archiving.base_queue import BaseQueue
 from cluster.pump.archiving.code import CodeShipper
 from cluster.pump.archiving.config import ArchiveConfig
-from cluster.pump.archiving.lost_packs import LostPacks
+from cluster.pump.archiving.lost_packs import LostPacks, PackCheck
 from cluster.pump.archiving.uploads import RETRY_MS, Uploads
 from cluster.pump.context import PumpContext
 from cluster.pump.snapshot.rate_limit import TokenBucket
@@ -75,6 +75,7 @@ class Base:
     contains a later entry. codes, packs: what they need. records, rows, size: read, not handed out yet. objects: how many were
     handed out; on_its_way: how many of them have not arrived. complete: all records are read. waiting_ms: since when it has
     waited for a bundle. ended: its last object has arrived. logs: the archived objects with entries after the point.
+    pack_check: None until the store has listed the packs.
     """
 
     replica: ShardReplica
@@ -100,7 +101,8 @@ class Base:
     complete: bool = False
     waiting_ms: float = math.inf
     ended: bool = False
-    logs: set[str] = field(default_factory=set)
+    logs: dict[str, None] = field(default_factory=dict)
+    pack_check: PackCheck | None = None
 
     @property
     def stands(self) -> bool:
@@ -189,7 +191,7 @@ class BaseWriter:
         """The archive has this part of an object with log entries. The present base may wait for it."""
         base = self._base
         if base is not None and base.name.shard == part.shard and part.last > base.name.point:
-            base.logs.add(name)
+            base.logs[name] = None
             if not base.ended:
                 self._go_on()
 
@@ -354,7 +356,7 @@ class BaseWriter:
             self._queue.postpone(base.replica, now_ms, CODE_PAUSE_MS)
 
     def _ended(self, base: Base, now_ms: float) -> None:
-        """The last object has arrived. The base counts when the store has listed its packs."""
+        """The last object has arrived. The base counts when its packs are known to be sound."""
         base.ended = True
         if base.packs:
             self._check_packs(base)
@@ -363,18 +365,26 @@ class BaseWriter:
 
     def _check_packs(self, base: Base) -> None:
         self._due_ms = math.inf
-        self._lost_packs.find(base.packs, partial(self._packs_checked, base))
+        assert base.replica.archive is not None, "archiving is on"
+        checked = partial(self._packs_checked, base)
+        if base.pack_check is None:
+            self._lost_packs.begin(base.name, base.packs, parse_base_name(base.replica.archive.archived.base_folder), checked)
+        else:
+            self._lost_packs.read_next(base.pack_check, checked)
 
-    def _packs_checked(self, base: Base, missing: set[str] | None, now_ms: float) -> None:
+    def _packs_checked(self, base: Base, check: PackCheck | Exception, now_ms: float) -> None:
         if self._base is not base:
             return
-        if missing is None:
+        if isinstance(check, Exception):
             self._due_ms = now_ms + RETRY_MS
-        elif missing:
+        elif check.unread:
+            base.pack_check = check
+            self._check_packs(base)
+        elif check.lost:
             self._base = None
-            self._lost_packs.missing[base.name.shard] = max(missing)  # a copy in the order of the names brings it last
+            self._lost_packs.missing[base.name.shard] = check.lost
             self._queue.postpone(base.replica, now_ms, self._every_ms)
-            if base.replica.archive is not None and base.replica.archive.archived.base:
+            if base.replica.archive is not None and base.replica.archive.archived.base_folder:
                 self._lost(base.replica, now_ms)
         else:
             self._complete(base, now_ms)

@@ -38,6 +38,9 @@ RARER = (
     "heal_without_a_base",
     "earlier_cluster_overlooked",
     "unread_base_replaces_others",
+    "listed_pack_trusted",
+    "damaged_base_not_noticed",
+    "oldest_logs_not_audited",
 )
 """Variants of the other planted bugs. A gating run has no time for them, nor for most episodes without a planted bug."""
 BUGS = {mutant.name: mutant for mutant in MUTANTS}

@@ -10,6 +10,7 @@ from cluster.errors import ArchiveDamaged
 from cluster.node.node import archive_rules
 from cluster.pump.archiving import audit
 from cluster.pump.archiving.config import ArchiveConfig
+from cluster.pump.archiving.scrub import Scrubber
 from cluster.pump.config import PumpConfig
 from cluster.restore.catalog import Archive
 from cluster.restore.restore import plan_restore
@@ -17,7 +18,7 @@ from cluster.restore.verify import verify
 from cluster.session.operations import Kind
 from tests.pump import planting
 from tests.pump.archiving.films import CLUSTER, archived, hung, names
-from tests.pump.archiving.store import Store, add, leader_of, shard_of, started
+from tests.pump.archiving.store import Store, add, ask, leader_of, shard_of, started
 from tests.pump.archiving.test_identity import CHECK_MS, findings, until_complete, used
 from tests.pump.archiving.test_shelving import COLD, with_cold
 from tests.pump.files.album import ALBUM
@@ -92,6 +93,30 @@ def test_an_idle_cluster_refills_a_deleted_folder(folder: str) -> None:
     store.refuses = lambda name: False
     until_complete(store)
     assert record(restored(store), "a") == record(world, "a")
+
+
+@pytest.mark.slow
+def test_the_loss_of_a_day_between_others_is_found() -> None:
+    world, store, _ = started(ArchiveConfig(every_ms=100, base_every_ms=10 * DAY_MS))
+    for _ in range(3):
+        until_complete(store)
+        add(world.client(), store, 5)
+        store.run(CHECK_MS + 100)
+        for node in world.nodes.values():
+            node.crash(lose_unsynced=False)
+        world.now_ms += DAY_MS
+        world.boot_all()
+        store.run(2_000)
+    delete(store, store.folders(LOGS)[1])
+    store.run(CHECK_MS + 100)
+    until_complete(store)
+    assert record(restored(store), "a") == record(world, "a")
+
+
+def test_a_shard_names_the_first_day_and_the_last_ones(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(audit, "DAYS_MAX", 3)
+    logs = [f"log/{day}/{number}" for day in "abcd" for number in (1, 2)]
+    assert audit.first_of_days(logs) == ("log/a/1", "log/c/1", "log/d/1")
 
 
 def test_retention_may_delete_the_logs_before_a_base() -> None:
@@ -185,11 +210,44 @@ def test_deleted_packs_are_reported(monkeypatch: pytest.MonkeyPatch, finder: str
         plan_restore(Archive(store, ""))
     if finder == "base":
         monkeypatch.setattr(audit, "SHARDS_PER_ROUND", 0)
+        monkeypatch.setattr(Scrubber, "begin_round", lambda *_: None)
         client.insist(Kind.CREATE, next(key for key in "bcdefgh" if world.leader(key).pump.router.shard_of("tally", key) == 1))
     store.run(CHECK_MS + 200)
     assert findings(world) == [
         f"shard {shard_of(world)}: the archive lacks the packs of cold documents, and cannot be restored"
     ]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("finder", ["scrub", "client", "move"])
+def test_a_damaged_pack_is_reported_until_it_is_replaced(monkeypatch: pytest.MonkeyPatch, finder: str) -> None:
+    monkeypatch.setattr("cluster.shard.model.directory.Decisions.upgraded", True)
+    if finder != "scrub":
+        monkeypatch.setattr(Scrubber, "begin_round", lambda *_: None)
+    world, store, client = with_cold()
+    store.run(500)
+    packs = {name: store.objects[name] for name in store.names(PACKS)}
+    if finder == "move":
+        store.objects.clear()
+    store.objects |= {name: body[:-1] for name, body in packs.items()}
+    if finder == "client":
+        assert ask(store, client, Kind.READ, "a").failure is not None
+    store.run((7 if finder == "scrub" else 2) * CHECK_MS)
+    assert "lacks the packs" in findings(world)[0]
+    store.objects |= packs
+    until_complete(store)
+
+
+@pytest.mark.slow
+def test_later_bases_do_not_read_a_pack_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.shard.model.directory.Decisions.upgraded", True)
+    world, store, client = with_cold()
+    store.run(500)
+    before, read = len(store.bases(shard_of(world))), []
+    store.unreadable = lambda name: name.endswith("#check") and read.append(name)
+    client.insist(Kind.CREATE, next(key for key in "bcdefgh" if world.leader(key).pump.router.shard_of("tally", key) == 1))
+    store.run(500)
+    assert (len(store.bases(shard_of(world))), read, findings(world)) == (before + 1, [], [])
 
 
 @pytest.mark.slow
