@@ -307,6 +307,8 @@ class _ClassReader:
         by = Parameter("by", ADDED, required=False)
         public = is_for_everyone(self.declaration.fields[name])
         answers = public or self.declaration.semantics < 4  # the sum is part of the replay of older code
+        if answers and not public:
+            self.declaration.exposures.append(f"other documents that add to {name} are told its sum")
         made = Channel if public else HiddenTally
         allow = self._for_commands(policy, self._owners[name], f"add= of {name}")
         self.declaration.channels[name] = made(name, Adding(name, answers=answers), (by,), _INT if answers else None, allow)

@@ -178,6 +178,12 @@ def test_an_override_that_cannot_decide_is_refused_and_widens_nothing_in_deploye
     assert Subject(BASE + MISFITS[reason], format=3).admitted("field")["field"] in ("", "bob")
 
 
+@pytest.mark.parametrize(("format", "exposures"), [(FORMAT, []), (3, ["other documents that add to likes are told its sum"])])
+def test_a_hidden_tally_of_deployed_code_is_reported(format: int, exposures: list[str]) -> None:
+    source = IMPORTS + "class Sub(Document):\n    gate = anyone\n    likes: Tally = field.private(add=anyone)\n"
+    assert Subject(source, format).program.declaration.exposures == exposures
+
+
 CLUB = (
     IMPORTS
     + "class Base(Document):\n"
