@@ -75,8 +75,8 @@ class Journals(Checker):
         self._aborted: set[str] = set()
         self._consents: list[Consent] = []
         self._excused_ms = -math.inf
-        self.preserved_ms = -math.inf
-        """A copy survives of the commands that were acknowledged until then, so no consent covers their loss."""
+        self.preserved_ms: dict[str, float] = {}
+        """By key: a copy survives of the commands that were acknowledged until then, so no consent covers their loss."""
         self._last_read: dict[str, list[str]] = {}
 
     # -- replicas ----------------------------------------------------------------------------------------------------
@@ -148,7 +148,7 @@ class Journals(Checker):
             what = f"{key} at {reply.epoch}.{reply.index} lacks '{command.line}', acknowledged in epoch {command.epoch}"
             if reply.epoch <= command.epoch:
                 raise Violation("losses", what)
-            if command.at_ms <= self.preserved_ms:
+            if command.at_ms <= self.preserved_ms.get(key, -math.inf):
                 raise Violation("losses", f"{what}, although a copy of it survived")
             if not any(self._covers(consent, key, command) for consent in self._consents):
                 raise Violation("losses", f"{what}; the operator was not told that entry {command.logged} would be lost")

@@ -53,8 +53,8 @@ async def archive_copied(stage: Stage) -> None:
     await stage.complete_archive()
     copy = dict(stores.bucket.objects)
     await stage.write()
-    await stage.ship()
     stage.expect_no_loss()
+    await stage.ship()
     stores.replace()
     stores.bucket.objects |= copy
     stage.restart(N1, N2, N3)
@@ -324,6 +324,7 @@ async def uninformed_survivor(stage: Stage) -> None:
     await until(lambda: any(each.next_epoch for each in leader.divergences.reports.all()))
     await stage.write()
     await stage.ship()
+    stage.partition(N3)  # a recovery keeps a survivor that has more than the archive, and only names the document
     await stage.housekeep()  # it begins the base that a heal calls for
     await stage.ship()
     stage.destroy(N1, N2)

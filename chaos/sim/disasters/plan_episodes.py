@@ -33,8 +33,8 @@ async def silent_newer_replica(stage: Stage) -> None:
     stage.partition(N1)
     await stage.move(FIRST, N1, N6)
     await stage.write()
-    await stage.housekeep()  # N6 has received every entry
     stage.expect_no_loss()
+    await stage.housekeep()  # N6 has received these entries
     stage.world.nodes[N6].kill(1.0)
     stage.destroy(N2, N3, N4, N5)
     await stage.try_recovery(N2, N3, N4, N5)

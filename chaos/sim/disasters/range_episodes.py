@@ -44,7 +44,6 @@ async def archive_lost_after_base(stage: Stage) -> None:
 async def named_parent(stage: Stage) -> None:
     """The operator recovers a parent by name, and only the archive knows its child. Then the archive is lost."""
     await _miss_split(stage, system=N3)
-    stage.expect_no_loss()
     stage.destroy(N2, N3)
     await stage.try_recovery(N2, N3, only=[SYSTEM_SHARD, PARENT])
     _lose_archive(stage)
@@ -53,7 +52,6 @@ async def named_parent(stage: Stage) -> None:
 async def orphaned_child(stage: Stage) -> None:
     """The archive has a child, but neither the survivor nor any archived log has its split."""
     await _miss_split(stage, system=N2)
-    stage.expect_no_loss()
     stage.destroy(N2, N3)
 
 
@@ -61,12 +59,14 @@ async def _miss_split(stage: Stage, system: NodeId) -> None:
     """N1 misses a split, and the uploads of N2, which leads the parent, hang. The archive gets all commands of the child."""
     await elect_and_archive(stage, system)
     stage.expect_no_loss()
+    await stage.ship()
     stage.partition(N1)
     stage.stall_uploads(N2)
     child = await stage.split(PARENT, MIDDLE)
     await stage.elect(child, N3)
     await base_of(stage, child)
     await stage.write([stage.key_in(child)])
+    stage.expect_no_loss(stage.keys_in(child))  # only N2 and N3 have the parent's commands since the partition
     await stage.ship()
 
 

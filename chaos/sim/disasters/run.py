@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import math
 from collections.abc import Callable
 
 from chaos.checkers.violation import Violation
@@ -52,7 +51,7 @@ class _Phases:
             elif place:
                 await self._repaired()
             await asyncio.sleep(disaster.after_ms / 1000)
-            world.journals.preserved_ms = -math.inf
+            world.journals.preserved_ms.clear()
             await (self._play(disaster.episode) if isinstance(disaster, Scripted) else strikes.cause(disaster))
             repairs = operator.repairs
         await self._repaired()

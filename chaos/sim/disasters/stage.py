@@ -48,8 +48,12 @@ class Stage:
 
     def key_in(self, shard: ShardId) -> str:
         """The key of a document of this shard."""
+        return self.keys_in(shard)[0]
+
+    def keys_in(self, shard: ShardId) -> list[str]:
+        """The keys of all documents of this shard."""
         start, end = self._replicas(shard)[0].cache.interval
-        return next(key for key in KEYS if start <= key_hash(SPACE, key) < end)
+        return [key for key in KEYS if start <= key_hash(SPACE, key) < end]
 
     async def write(self, keys: Iterable[str] = KEYS, times: int = 1) -> None:
         """Have commands acknowledged by each of these documents."""
@@ -66,9 +70,12 @@ class Stage:
         while (await self.traffic.erase_history(key)).failure is not None:  # noqa: ASYNC110
             await asyncio.sleep(LOOK_S)
 
-    def expect_no_loss(self) -> None:
-        """A copy will survive of every command that has been acknowledged, so even an announced loss of one is a violation."""
-        self.world.journals.preserved_ms = self.world.now_ms
+    def expect_no_loss(self, keys: Iterable[str] = KEYS) -> None:
+        """A copy will survive of every command that these documents have acknowledged: even an announced loss is a violation.
+
+        Call it before the step that makes the copy, such as `ship`: random clients go on writing during that step.
+        """
+        self.world.journals.preserved_ms |= dict.fromkeys(keys, self.world.now_ms)
 
     async def halt(self, shard: ShardId, nodes: Iterable[NodeId] | None = None) -> int:
         """Send a command that halts these replicas, or all. It is in the middle of an entry. Returns its number."""

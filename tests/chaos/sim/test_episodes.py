@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -54,6 +55,16 @@ PLAYED = [*WITH_BUG, *share([episode for episode in SCRIPTED if episode not in W
 def test_the_operator_repairs_an_episode(episode):
     outcome = run(SCRIPTED[episode].draw(first_seed()))
     assert not outcome.failed, "\n".join(failure_lines(outcome, suite=SCRIPTED[episode]))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("episode", "seed"), [("named-parent", 1), ("uninformed-survivor", 2)])
+def test_an_episode_expects_only_what_survives_while_random_clients_write(episode, seed):
+    """Random seeds play episodes under load, so the lost nodes have commands that neither a survivor nor the archive has."""
+    scenario = SCRIPTED[episode].draw(seed)
+    plan = replace(scenario.disasters, busy=True, repair_ms=DISASTERS.draw(seed).disasters.repair_ms)
+    outcome = run(replace(scenario, disasters=plan))
+    assert not outcome.failed, verdict(outcome)
 
 
 @pytest.mark.slow
