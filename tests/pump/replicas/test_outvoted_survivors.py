@@ -58,7 +58,7 @@ def test_without_such_a_base_the_plan_names_the_document(outvoted):
 def uninformed(monkeypatch):
     """The world, and a node that has refused a heal. It gets no report and no repair until it restarts."""
     monkeypatch.setattr("cluster.shard.model.directory.Decisions.upgraded", True)
-    world, odd, _ = with_one_that_differs(registry=True)
+    world, odd, _ = with_one_that_differs(pump=PumpConfig(archive=ArchiveConfig(every_ms=100)), registry=True)
     inbox = odd.pump._inbox
     inbox.rows = {**inbox.rows, VerdictItem: inbox.rows[VerdictItem]._replace(handle=lambda *_: None)}
     claim(world.client(leader_of(world).name), 1, MARKER)
@@ -72,6 +72,23 @@ def test_the_plan_names_a_document_whose_heal_the_survivor_has_refused_without_a
     lost = [name for name in world.nodes if name != odd.name]
     lose(world, *lost)
     assert planned(world, *lost).shards[1].caution.startswith("board/a may continue")
+
+
+@pytest.mark.parametrize(
+    ("archived", "origin", "caution"),
+    [(True, Origin.ARCHIVE, "the command history on"), (False, Origin.SURVIVOR, "board/a may continue")],
+)
+def test_a_base_replaces_an_outvoted_survivor_only_if_the_archive_has_its_last_entry(uninformed, archived, origin, caution):
+    world, odd = uninformed
+    store = Store(world)
+    until_complete(store)
+    store.away = not archived
+    claim(world.client(leader_of(world).name), 2, "bob")
+    store.run(500)
+    lost = [name for name in world.nodes if name != odd.name]
+    lose(world, *lost)
+    order = recover(world, *lost, store=store).shards[1]
+    assert (order.origin, order.caution[: len(caution)]) == (origin, caution)
 
 
 def test_a_repair_ends_the_note_of_a_refused_heal(uninformed):
