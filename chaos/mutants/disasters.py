@@ -35,7 +35,7 @@ from cluster.pump.replicas.failures import ReplicaFailures
 from cluster.pump.replicas.lost_logs import LostLogs
 from cluster.pump.replicas.survivors import Survivors
 from cluster.raft.lineage import Lineage
-from cluster.restore import consistency, past
+from cluster.restore import consistency, fallback, past, restore
 from cluster.restore.cut import Cut
 from cluster.restore.survivors import ArchiveSource
 from cluster.shard import applying
@@ -309,6 +309,21 @@ def abandoned_entries_restored(patch: Patch) -> None:
 @mutant("a restore believes a split that a recovery has overwritten in a gap", _in("overwritten-split"), checker="losses")
 def overwritten_split_restored(patch: Patch) -> None:
     patch.set(past, "_is_refuted", lambda *arguments: False)
+
+
+@mutant("a restore insists on the newest base although it is damaged", _in("damaged-newest-bases"), checker="archives")
+def damaged_base_kept(patch: Patch) -> None:
+    patch.set(restore, "fall_back", lambda *arguments: False)
+
+
+@mutant("a restore insists on a base whose pack is damaged", _in("damaged-pack-of-base"), checker="archives")
+def base_without_its_pack_kept(patch: Patch) -> None:
+    patch.set(fallback, "_worse_bases", lambda *arguments: [])
+
+
+@mutant("a restore silently ends before damaged log objects", _in("damaged-end-of-log"), checker="losses")
+def damaged_end_of_log_ignored(patch: Patch) -> None:
+    patch.set(restore, "hidden_from_restore", lambda *arguments: {})
 
 
 @mutant("a restore ends each shard at its newest archived entry", _in("payment-in-flight"), checker="states")

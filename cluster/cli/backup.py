@@ -103,6 +103,8 @@ def verify(store: Store, cluster: ClusterId = "", key_file: KeyFile = "", machin
         say(f"{cluster} is sound: {counted(row['shards'], 'shard')} up to {moment(row['newest_ms'], seconds=True)} UTC")
         if catalog.files:
             say(f"and {counted(catalog.files, 'file')} of more than 256 KiB, together {size(catalog.file_bytes)}")
+    elif plan is None:
+        say("a restore is refused: `moot backup restore --dry-run` says why, and which option helps")
     say_unarchived(catalog.files_unarchived)
     say_cut(row)
     return Exit.DONE if sound else Exit.NO
@@ -127,6 +129,10 @@ def restore(
     before_gaps: Annotated[
         bool,
         typer.Option("--before-gaps", help="End a shard whose log lacks entries before them, and lose its later commands."),
+    ] = False,
+    skip_unreadable: Annotated[
+        bool,
+        typer.Option("--skip-unreadable", help="Give up the commands and documents that only unreadable objects may have."),
     ] = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Print the plan, and write nothing.")] = False,
     node_id: Annotated[str, typer.Option("--node-id", help="The name of the node that will have it.")] = "n1",
@@ -164,7 +170,9 @@ def restore(
     with progress("reading", None) as advance:
         try:
             archive = place.archive(cluster, advance)
-            plan = plan_restore(archive, at_ms, latest=latest, before_gaps=before_gaps, read_files=dry_run)
+            plan = plan_restore(
+                archive, at_ms, latest=latest, before_gaps=before_gaps, skip_unreadable=skip_unreadable, read_files=dry_run
+            )
         except InvalidRequest as error:
             raise WrongUsage(error.message, next_step="name a later moment with --at") from None
     row = _row(cluster, plan.catalog, plan) | {"directory": str(directory), "plan": shard_rows(plan), "dry_run": dry_run}
@@ -227,10 +235,11 @@ def release(
 
 def _planned(archive: Archive) -> tuple[Catalog, Plan | None]:
     """The catalog of the newest moment, and its plan if there is one. Otherwise the catalog says why not."""
-    from cluster.restore.restore import draft_restore
+    from cluster.restore.restore import draft_restore, refuse_losses
 
     try:
         plan = draft_restore(archive)
+        refuse_losses(plan)
     except ArchiveDamaged as error:
         catalog = read_catalog(archive)
         catalog.problems.setdefault(error.details["object"], error.message)

@@ -35,11 +35,12 @@ def shard_rows(plan: Plan) -> list[dict[str, Any]]:
 
 
 def cut_fields(plan: Plan | None) -> dict[str, Any]:
-    """left_out, unverified, healed: see `Plan`. erased: how many documents are omitted because of a later erasure.
-    erased_histories: how many of those still existed. before_gaps: see `Catalog`.
+    """left_out, unverified, healed, hidden, lost: see `Plan`. erased: how many documents are omitted because of a later
+    erasure. erased_histories: how many of those still existed. before_gaps: see `Catalog`.
     """
     if plan is None:
-        return {"before_gaps": [], "left_out": [], "unverified": [], "erased": 0, "erased_histories": 0, "healed": []}
+        lists = ("before_gaps", "left_out", "unverified", "healed", "hidden", "lost")
+        return {"erased": 0, "erased_histories": 0} | {name: [] for name in lists}
     return {
         "before_gaps": [{"shard": shard, "until_ms": ms} for shard, ms in sorted(plan.catalog.before_gaps.items())],
         "left_out": [row._asdict() for row in plan.left_out],
@@ -47,6 +48,8 @@ def cut_fields(plan: Plan | None) -> dict[str, Any]:
         "erased": len(plan.erased),
         "erased_histories": plan.erased.histories,
         "healed": [str(document) for document in plan.healed],
+        "hidden": [{"shard": shard, "object": name} for shard, name in sorted(plan.hidden.items())],
+        "lost": sorted(map(str, plan.lost)),
     }
 
 
@@ -73,6 +76,10 @@ def say_cut(row: dict[str, Any], prefix: str = "") -> None:
     for each in row["before_gaps"]:
         lost = f"its commands after {moment(each['until_ms'], seconds=True)} UTC" if each["until_ms"] else "all its commands"
         say(f"{prefix}shard {each['shard']} ends before a gap, and loses {lost}", "yellow")
+    for each in row["hidden"]:
+        say(f"{prefix}shard {each['shard']} loses any later commands that {each['object']} has", "yellow")
+    for document in row["lost"]:
+        say(f"{prefix}{document} is lost with its pack", "yellow")
     for in_latest, heading in _LEFT_OUT.items():
         if shards := [each for each in row["left_out"] if each["in_latest"] == in_latest]:
             say(f"{prefix}{heading}:")

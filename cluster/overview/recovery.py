@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from cluster.archive.erased import ErasedName
 from cluster.errors import ClusterError, StaleConfiguration
-from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
+from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
 from cluster.overview.calls import Place, ask_all, ask_one
 from cluster.overview.gateways import gateways
 from cluster.overview.recovery_messages import continuation_fields, fields_of, loading_calls, record_fields, survey_of
@@ -23,7 +23,7 @@ from cluster.placement.recovery import plan_recovery
 from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
 from cluster.placement.surveys import Survey
 from cluster.restore.catalog import Archive
-from cluster.restore.dependencies import find_lacks, listed_files
+from cluster.restore.dependencies import Lacks, Load, find_lacks, listed_files
 from cluster.restore.past import Past
 from cluster.restore.recovery_checks import cautioned, check_code, endangered_documents, loads_of, refuse_unreadable
 from cluster.restore.survivors import ArchiveSource
@@ -73,6 +73,10 @@ class Recovery:
         self._begun: frozenset[ShardId] = frozenset()
         """The shards of this run's earlier plans. It is done only when they all serve, also if `only` does not name them."""
         self._source: ArchiveSource | None = None
+        self._checked: dict[ShardId, object] = {}
+        """By shard, the load whose objects were read last (`_identities`)."""
+        self._given_up: frozenset[DocumentId] = frozenset()
+        """The documents whose unreadable packs the first plan has named."""
         self._on_step: Callable[[str], None] = lambda step: None
         self.archives = False
         self.lost_erasures: list[ErasedName] = []
@@ -94,26 +98,46 @@ class Recovery:
         if self._open_archive is not None:
             starts = {each.shard: each.start for survey in surveys for each in survey.starts}
             self._source = ArchiveSource(self._open_archive(status.cluster_id), starts)
-        plan = await self._settled_plan(surveys)
-        if self._source is None:
+        plan, source = await self._settled_plan(surveys), self._source
+        if source is None:
             return plan
-        return await self._checked(self._source, plan, skip_unreadable=skip_unreadable, read_files=read_files)
-
-    async def _checked(
-        self, source: ArchiveSource, plan: RecoveryPlan, *, skip_unreadable: bool, read_files: bool
-    ) -> RecoveryPlan:
-        """The plan with cautions for what the archive lacks. Raises ArchiveDamaged if the plan would make that worse."""
-        loads = loads_of(source, plan)
-        lacks = find_lacks(source.archive, loads, shelves=True, files=None if read_files else listed_files(source.archive))
+        files = None if read_files else listed_files(source.archive)
+        while True:
+            loads = loads_of(source, plan)
+            lacks = find_lacks(source.archive, loads, shelves=True, files=files)
+            if not source.fall_back(loads, lacks):
+                break
+            plan = await self._settled_plan(surveys)
         self.problems = {**source.problems, **lacks.problems}
         self.files_unarchived = lacks.files_unarchived
+        await self._check_code(lacks)
+        if not skip_unreadable:
+            refuse_unreadable([source.hidden_entries(plan), endangered_documents(plan, lacks)], len(self.problems))
+        self._checked, self._given_up = _identities(plan, loads), frozenset(stub.document for stub in lacks.stubs)
+        self.lost_erasures = source.lost_erasures(plan)
+        return cautioned(source.name_unplaced(plan), loads, lacks)
+
+    async def _check_new_loads(self, source: ArchiveSource, plan: RecoveryPlan) -> bool:
+        """Read what a later plan loads and no earlier one did. Returns False if that calls for another plan.
+
+        Raises ArchiveDamaged if it would lose more than the operator was told.
+        """
+        loads = loads_of(source, plan)
+        identities = _identities(plan, loads)
+        if loads := [each for each in loads if identities[each.shard] != self._checked.get(each.shard)]:
+            lacks = find_lacks(source.archive, loads, shelves=True, files=())
+            if source.fall_back(loads, lacks):
+                return False
+            await self._check_code(lacks)
+            untold = replace(lacks, stubs=[stub for stub in lacks.stubs if stub.document not in self._given_up])
+            refuse_unreadable([endangered_documents(plan, untold)], len({stub.pack for stub in untold.stubs}))
+            self._checked |= identities
+        return True
+
+    async def _check_code(self, lacks: Lacks) -> None:
         if lacks.code:
             answers = await ask_all(self._survivors, "SurveyReplicas", lost=sorted(self._lost), codes=sorted(lacks.code))
             check_code(lacks, {code for each in answers.values() if not isinstance(each, ClusterError) for code in each.codes})
-        if not skip_unreadable:
-            refuse_unreadable([source.hidden_entries(plan), endangered_documents(plan, lacks)], len(self.problems))
-        self.lost_erasures = source.lost_erasures(plan)
-        return cautioned(source.name_unplaced(plan), loads, lacks)
 
     async def _survey(self) -> list[Survey]:
         places = await gateways(self._addresses)
@@ -194,6 +218,8 @@ class Recovery:
 
     async def _run_round(self, plan: RecoveryPlan, reason: str) -> Sequence[ShardRecovery]:
         """Returns the shards that have a quorum now."""
+        if self._source is not None and not await self._check_new_loads(self._source, plan):
+            return ()
         shards = plan.next_shards
         if loaded := [each for each in shards if each.needs_loading and each.origin is not Origin.PARENT]:
             # A base that replaces a survivor deletes the ranges of its children, which have higher hashes.
@@ -233,6 +259,12 @@ class Recovery:
     async def _step(self, address: Place, method: str, what: str, **fields: Any) -> None:
         await ask_one(address, method, timeout_s=STEP_TIMEOUT_S, **fields)
         self._on_step(what)
+
+
+def _identities(plan: RecoveryPlan, loads: Sequence[Load]) -> dict[ShardId, object]:
+    """By shard, all that decides which objects its load needs, and what their loss means."""
+    orders = {each.shard: (each.start, each.end, each.has_replica) for each in plan.shards}
+    return {each.shard: (orders[each.shard], each.source) for each in loads}
 
 
 def _state_of(plan: RecoveryPlan) -> object:

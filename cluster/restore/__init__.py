@@ -12,10 +12,11 @@ decisions        the system document: replayed, and changed for a cluster of one
 abandoned        which objects an unsafe isolation has outdated
 erased           what no restore may bring back
 dependencies     reads every object on which a plan depends: bases, logs, code, packs and large files
+fallback         excludes the bases that a plan cannot use, so that older ones take their place
 replayed         the heals and uploaded files in the entries that are replayed
 restore          writes records, logs, code and decisions
 survivors        what an archive has, and the survivors of a shard lack
-unreadable       which unreadable objects may have entries that a recovery lacks
+unreadable       which unreadable objects may have entries that a plan lacks
 recovery_checks  refuses a recovery that an unreadable object would make worse, and reports the rest
 history          old commands of a document, for nodes that have deleted them
 verify           reads everything, and says what is wrong

@@ -290,6 +290,10 @@ class Catalog:
         """
         return len(lineage.lines) == len(lineage.forks) and (lineage.line + 1) * 1000 <= self.at_ms
 
+    def exclude(self, base: Base) -> None:
+        """Let no later plan begin with this base (`cluster.restore.fallback`)."""
+        self.lines[base.name.shard, base.name.line].excluded.add(base.name)
+
     def note_wrong(self, name: str, error: ArchiveDamaged) -> None:
         """An object cannot be used. If it is gone since it was listed, it was outdated."""
         if not isinstance(error, ObjectGone):
@@ -324,8 +328,14 @@ def read_catalog(archive: Archive, *, whole: bool = False, at_ms: float = math.i
                 _note_log(catalog, name, pieces)
         catalog.since = day
     _compare_doubles(archive, catalog)
-    _cut(catalog, lambda later: _last_until(archive.entries(later), at_ms))
+    reset_cuts(archive, catalog)
     return catalog
+
+
+def reset_cuts(archive: Archive, catalog: Catalog) -> None:
+    """End each line at the catalog's moment, and forget what an earlier plan has decided. Raises ArchiveDamaged."""
+    catalog.cuts, catalog.mapped, catalog.before_gaps = {}, [], {}
+    _cut(catalog, lambda later: _last_until(archive.entries(later), catalog.at_ms))
 
 
 def _is_log(name: str, catalog: Catalog) -> bool:

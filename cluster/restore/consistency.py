@@ -24,7 +24,7 @@ from cluster.restore.cut import Cut, Log, newest_cut
 from cluster.restore.erased import last_history_erasure
 from cluster.restore.layout import Layout
 from cluster.restore.orphans import Forks, orphans_of, recorded_forks
-from cluster.restore.past import Past, Stretch, Trail, trail_of
+from cluster.restore.past import Past, Stretch, Trail, entries_after, trail_of
 from cluster.session.operations import Cause
 from cluster.shard.model.causes import UNKNOWN, causes_in
 from cluster.shard.model.directory import Decisions
@@ -135,17 +135,13 @@ def _cut_after_erasures(archive: Archive, logs: list[Log]) -> Cut:
     floors: dict[ShardId, LogIndex] = {}
     for log in logs:
         end = cut.ends[log.shard]
-        if end < log.last and (index := last_history_erasure(archive, _after(log.entries, end))) is not None:
+        if end < log.last and (index := last_history_erasure(archive, entries_after(log.entries, end))) is not None:
             for stretch in log.entries:
                 floors[stretch.shard] = max(floors.get(stretch.shard, end), min(stretch.last, index))
     if not floors:
         return cut
     raised = [log._replace(floor=min(log.last, max(log.floor, floors.get(log.shard, log.floor)))) for log in logs]
     return newest_cut(raised, partial(_causes_of, archive))
-
-
-def _after(entries: Iterable[Stretch], end: int) -> list[Stretch]:
-    return [each._replace(first=max(each.first, LogIndex(end + 1))) for each in entries if each.last > end]
 
 
 def _trails(catalog: Catalog, layout: Layout) -> dict[ShardId, Trail]:
@@ -185,7 +181,7 @@ def _left_out(archive: Archive, shard: ShardId, latest: Past, trail: Trail, last
         end = max(inherited, last)
     else:
         end = inherited or (trail.entries[0].first - 1 if trail.entries else latest.point - 1)
-    commands, since_ms = _count_commands(archive, _after(trail.entries, end))
+    commands, since_ms = _count_commands(archive, entries_after(trail.entries, end))
     if not since_ms and latest.base is not None and latest.base.end.through > end:
         since_ms = latest.base.end.now_ms
     return LeftOut(shard, max(latest.last - end, 0), commands, since_ms)
@@ -204,7 +200,7 @@ def _unusable(archive: Archive, catalog: Catalog, latest: Layout, decisions: Dec
         is_split_off = shard in splits or shard not in catalog.divisions
         if is_split_off and (shard in mapped or line.newest_ms > recovered_ms):
             cut = catalog.cuts.get((shard, number), LogIndex(INDEX_MAX))
-            own = _after([each for chain in line.chains() for each in chain], line.lineage.fork)
+            own = entries_after([each for chain in line.chains() for each in chain], line.lineage.fork)
             entries = [each._replace(last=min(each.last, cut)) for each in own if each.first <= min(each.last, cut)]
             commands, since_ms = _count_commands(archive, entries)
             if commands:

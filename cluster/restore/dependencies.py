@@ -1,6 +1,6 @@
 """Reads every archived object on which the plan of a restore or a recovery depends, before that plan changes anything.
 
-    bases, logs     are the plan's sources. If one cannot be read, there is no plan.
+    bases, logs     are the plan's sources. If one cannot be read, the plan is void.
     code            is named by records and commands. A shard would wait for it for ever.
     packs           have the documents that a base or a SHELVE leaves as stubs.
     large files     are named by bases and commands. Nodes fetch them later, so a plan can do without them.
@@ -31,6 +31,9 @@ from cluster.shard.model.document import STUB_FORMAT, decode_head, decode_record
 from cluster.shard.model.entries import SPLIT_MARK, CommandKind, decode_entry
 from cluster.shard.system.program import SYSTEM_CODE
 from cluster.storage.keys import document_of
+
+DOCUMENTS_NAMED = 10
+"""A message names at most so many documents, and counts the others."""
 
 
 class Load(NamedTuple):
@@ -67,9 +70,10 @@ class Stub(NamedTuple):
 class Lacks:
     """What the archive cannot supply.
 
-    problems: what is wrong with an object, by its name; also with bundles that nothing needs. bundles: the hashes of the
-    readable ones. code: the needed bundles that are not among them, by hash. stubs: those whose pack cannot be read.
-    files_unarchived: how many files the commands bring that the archive lacks. A document may have refused them.
+    problems: what is wrong with an object, by its name; also with bundles and packs that nothing needs. bundles: the
+    hashes of the readable ones. code: the needed bundles that are not among them, by hash. stubs: those whose pack cannot be
+    read. files_unarchived: how many files the commands bring that the archive lacks. A document may have refused them.
+    bases: those that cannot be read. If there is one, the other fields are incomplete. shelves: see `find_lacks`.
     """
 
     problems: dict[str, str]
@@ -77,14 +81,16 @@ class Lacks:
     code: dict[bytes, LackingCode]
     stubs: list[Stub]
     files_unarchived: int
+    bases: list[Base]
+    shelves: bool
 
 
 def find_lacks(archive: Archive, loads: Sequence[Load], *, shelves: bool, files: Container[str] | None = None) -> Lacks:
     """Read everything that these loads depend on.
 
-    shelves: whether the loads go to the archive's own cluster, which replays SHELVE and needs no pack after an UNSHELVE.
+    shelves: whether the loads go to the archive's own cluster, which replays SHELVE.
     files: the large files that count as complete; None to read those that the loads name.
-    Raises ArchiveDamaged if a base or a log object cannot be read, and Unavailable.
+    Raises ArchiveDamaged if a log object or the end of a base cannot be read, and Unavailable.
     """
     problems: dict[str, str] = {}
     bundles = frozenset(_readable_bundles(archive, problems))
@@ -97,19 +103,24 @@ def find_lacks(archive: Archive, loads: Sequence[Load], *, shelves: bool, files:
             bases.setdefault(load.source.base, []).append(load)
     packs = {stub.pack for stub in needs.stubs}.union(*[base.end.packs for base in bases])
     unreadable = {name: pack.message for name, pack in archive.packs(sorted(packs)) if isinstance(pack, ArchiveDamaged)}
+    damaged = []
     for base, owners in bases.items():
-        for _, records in sound(archive.records(base)):
+        for name, records in archive.records(base):
+            if isinstance(records, ArchiveDamaged):
+                problems[name] = records.message
+                damaged.append(base)
+                break
             for stored, body in records:
                 needs.note_record(owners, document_of(stored), body, unreadable)
     stubs = [stub for stub in needs.stubs if stub.pack in unreadable]
-    problems |= {stub.pack: unreadable[stub.pack] for stub in stubs}
-    named = {hash for base in bases for hash in archive.named_files(base)}
+    problems |= unreadable
+    named = {hash for base in bases if base not in damaged for hash in archive.named_files(base)}
     if files is None:
         wanted = named | needs.files
         pieces = [name for name in archive.names(FILES) if (file := parse_file_name(name)) and file.hash in wanted]
         files = complete_files(archive, pieces, lambda name, error: problems.update({name: error.message}))
     note_missing_files([hash for hash in named if hash not in files], problems)
-    return Lacks(problems, bundles, needs.code, stubs, sum(hash not in files for hash in needs.files))
+    return Lacks(problems, bundles, needs.code, stubs, sum(hash not in files for hash in needs.files), damaged, shelves)
 
 
 def complete_files(archive: Archive, names: Iterable[str], wrong: Callable[[str, ArchiveDamaged], None]) -> dict[str, int]:
@@ -134,6 +145,13 @@ def note_missing_files(hashes: Sequence[str], problems: dict[str, str]) -> None:
     """Add one problem for all files that documents name and the archive lacks."""
     if hashes:
         problems[FILES] = f"{len(hashes)} files of more than 256 KiB are missing, or still on their way; documents name them"
+
+
+def documents_of(stubs: Iterable[Stub]) -> str:
+    """Names the documents of these stubs, for a message."""
+    names = sorted({str(stub.document) for stub in stubs})
+    others = f" and {len(names) - DOCUMENTS_NAMED:,} more" if len(names) > DOCUMENTS_NAMED else ""
+    return f"the documents {', '.join(names[:DOCUMENTS_NAMED])}{others}"
 
 
 def _readable_bundles(archive: Archive, problems: dict[str, str]) -> Iterator[bytes]:
@@ -169,7 +187,7 @@ class _Needs:
         self._bundles = bundles
         self._problems = problems
         self._shelved: list[tuple[Stub, int]] = []
-        """Each with the entry that shelves it; 0 for a stub in a base."""
+        """Each with the entry that shelves it; for a stub in a base, the last entry that it contains."""
         self._returned: dict[tuple[DocumentId, bytes], int] = {}
         """By document and chain, the last entry that brings the record back."""
         self.code: dict[bytes, LackingCode] = {}
@@ -196,7 +214,7 @@ class _Needs:
                     order, document = shelve_order(command), DocumentId(command.space, command.key)
                     if order.cluster.hex() == self._cluster and load.keeps(document):
                         self._shelved.append((Stub(load.shard, document, order.chain, order.pack), index))
-                elif command.kind == CommandKind.UNSHELVE and self._cluster is not None:
+                elif command.kind == CommandKind.UNSHELVE:
                     state = DocumentId(command.space, command.key), decode_record(brought_back(command)[0]).chain
                     self._returned[state] = max(index, self._returned.get(state, 0))
 
@@ -206,7 +224,8 @@ class _Needs:
         if head.alive and head.code_hash not in self._bundles:
             self.code[head.code_hash] = LackingCode(self._problem(head.code_hash), document)
         if head.format == STUB_FORMAT and (stub := decode_record(body)).pack in unreadable:
-            self._shelved += [(Stub(load.shard, document, stub.chain, stub.pack), 0) for load in loads if load.keeps(document)]
+            shards = [load.shard for load in loads if load.keeps(document)]
+            self._shelved += [(Stub(shard, document, stub.chain, stub.pack), stub.applied_through) for shard in shards]
 
     def _problem(self, code_hash: bytes) -> str:
         name = code_name(code_hash)

@@ -55,20 +55,22 @@ class Erased:
         """An upper bound, because a note does not show which shard owns its document now."""
         return len(self._lines)
 
-    def without(self, run: Run) -> Run:
-        """These entries without the commands of the documents."""
-        return replace(run, payloads=[self._without(payload) for payload in run.payloads]) if self._lines else run
 
-    def _without(self, payload: bytes) -> bytes:
-        if not payload or payload[0] == SPLIT_MARK:
-            return payload
-        entry = decode_entry(payload)
-        kept = [_NOTHING if DocumentId(each.space, each.key) in self else each for each in entry.commands]
-        if _NOTHING not in kept:
-            return payload
-        if entry.commands[0].kind in SHELVES:  # these entries have nothing else, and no random numbers
-            kept = [each for each in kept if each is not _NOTHING]
-        return encode_entry(replace(entry, commands=kept))
+def without(run: Run, omitted: Callable[[DocumentId], bool]) -> Run:
+    """These entries without the commands of some documents."""
+    return replace(run, payloads=[_without(payload, omitted) for payload in run.payloads])
+
+
+def _without(payload: bytes, omitted: Callable[[DocumentId], bool]) -> bytes:
+    if not payload or payload[0] == SPLIT_MARK:
+        return payload
+    entry = decode_entry(payload)
+    kept = [_NOTHING if omitted(DocumentId(each.space, each.key)) else each for each in entry.commands]
+    if _NOTHING not in kept:
+        return payload
+    if entry.commands[0].kind in SHELVES:  # these entries have nothing else, and no random numbers
+        kept = [each for each in kept if each is not _NOTHING]
+    return encode_entry(replace(entry, commands=kept))
 
 
 def erased_later(archive: Archive, lines: Lines, restored: Sequence[tuple[Shard, Past]]) -> Erased:

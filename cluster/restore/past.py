@@ -14,7 +14,7 @@ An earlier moment is restored in the same way, from another end of the log. `Cut
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from types import MappingProxyType
@@ -103,7 +103,7 @@ Divisions = Mapping[ShardId, Sequence[Division]]
 class Line:
     """What an archive has of one line of a shard (`cluster.raft.lineage`). newest_ms: the time of the newest entry or base.
 
-    terms: the first and the last archived entry of each term.
+    terms: the first and the last archived entry of each term. excluded: the bases with which no past may begin.
     """
 
     lineage: Lineage
@@ -111,6 +111,12 @@ class Line:
     stretches: list[Stretch] = field(default_factory=list)
     newest_ms: int = 0
     terms: dict[Term, tuple[LogIndex, LogIndex]] = field(default_factory=dict)
+    excluded: set[BaseName] = field(default_factory=set)
+
+    @property
+    def sources(self) -> list[Base]:
+        """The bases that are not excluded."""
+        return [each for each in self.bases if each.name not in self.excluded]
 
     def chains(self) -> list[list[Stretch]]:
         """The entries without doubles. Between two chains, some are missing."""
@@ -155,7 +161,7 @@ class Line:
         """
         return [
             each
-            for each in self.bases
+            for each in self.sources
             if (begins is None or each.name.point >= begins - 1)
             and (until is None or each.end.through <= until)
             and each.end.now_ms <= at_ms
@@ -245,12 +251,32 @@ def earlier_pasts(lines: Lines, divisions: Divisions, shard: ShardId) -> Iterato
     for line in lines.of(shard).values():
         chains = line.chains()
         ends += [(line.lineage, chain[-1].last) for chain in chains]
-        for base in line.bases:
+        for base in line.sources:
             if not any(chain[0].first <= base.name.point + 1 and base.end.through <= chain[-1].last for chain in chains):
                 yield Past(base, [], line.lineage, max(base.end.through, line.lineage.fork))
     for lineage, until in ends:
         with suppress(ArchiveDamaged):
             yield _past(lines, divisions, shard, lineage, until, math.inf, None)
+
+
+def older_pasts(lines: Lines, divisions: Divisions, past: Past) -> Iterator[Past]:
+    """The pasts with the same end and documents that begin with an older base or the first entry, the shortest first."""
+    if past.base is None:
+        return
+    name, end = past.base
+    entries = past.entries
+    with suppress(ArchiveDamaged):
+        for chain, bases in _walk_back(lines, divisions, name.shard, end.lineage, name.point, math.inf, (end.start, end.end)):
+            entries = chain + entries
+            for base in sorted(bases, reverse=True):
+                if base != past.base:
+                    yield past._replace(base=base, entries=entries_after(entries, base.name.point))
+        yield past._replace(base=None, entries=entries_after(entries, 0))
+
+
+def entries_after(entries: Iterable[Stretch], index: int) -> list[Stretch]:
+    """The part of these entries that follows an index."""
+    return [each._replace(first=max(each.first, LogIndex(index + 1))) for each in entries if each.last > index]
 
 
 def _past(
@@ -270,7 +296,7 @@ def _past(
         if base is not None:
             break
     point = LogIndex(0) if base is None else base.name.point
-    behind = [each._replace(first=max(each.first, LogIndex(point + 1))) for each in entries if each.last > point]
+    behind = entries_after(entries, point)
     newest = [each.last for each in behind[-1:]] + [point if base is None else base.end.through, history.fork]
     return Past(base, behind, history, max(newest))
 

@@ -15,13 +15,12 @@ from cluster.archive.names import code_name
 from cluster.errors import ArchiveDamaged
 from cluster.ids import DocumentId
 from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
-from cluster.restore.dependencies import Lacks, Load, Stub
+from cluster.restore.dependencies import Lacks, Load, Stub, documents_of
 from cluster.restore.past import Past
-from cluster.restore.survivors import ArchiveSource, Unreadable
+from cluster.restore.survivors import ArchiveSource
+from cluster.restore.unreadable import Unreadable
 from cluster.shardmap.hashing import key_hash
 
-DOCUMENTS_NAMED = 10
-"""A message names at most so many documents, and counts the others."""
 _WITHOUT_ARCHIVE = "recover without --archive, and keep only what the survivors have"
 
 
@@ -56,8 +55,8 @@ def endangered_documents(plan: RecoveryPlan, lacks: Lacks) -> Iterator[Unreadabl
         if stubs and order.has_replica:
             yield Unreadable(
                 stubs[0].pack,
-                f"the archive would replace {_named(stubs)} in shard {order.shard} by stubs, and a survivor may have the last "
-                f"copy: {lacks.problems[stubs[0].pack]}",
+                f"the archive would replace {documents_of(stubs)} in shard {order.shard} by stubs, and a survivor may have "
+                f"the last copy: {lacks.problems[stubs[0].pack]}",
             )
 
 
@@ -86,7 +85,7 @@ def cautioned(plan: RecoveryPlan, loads: Iterable[Load], lacks: Lacks) -> Recove
                 "its base was read while commands ran, and the archived log lacks some of them: its documents may disagree"
             )
         if stubs := _stubs_of(order, lacks):
-            cautions.append(f"{_named(stubs)} cannot be used until their packs are back in the archive")
+            cautions.append(f"{documents_of(stubs)} cannot be used until their packs are back in the archive")
         shards.append(order.warned("; ".join(cautions)))
     return replace(plan, shards=tuple(shards))
 
@@ -98,9 +97,3 @@ def _owns(order: ShardRecovery, document: DocumentId) -> bool:
 
 def _stubs_of(order: ShardRecovery, lacks: Lacks) -> list[Stub]:
     return [stub for stub in lacks.stubs if stub.shard == order.shard]
-
-
-def _named(stubs: Iterable[Stub]) -> str:
-    names = sorted({str(stub.document) for stub in stubs})
-    others = f" and {len(names) - DOCUMENTS_NAMED:,} more" if len(names) > DOCUMENTS_NAMED else ""
-    return f"the documents {', '.join(names[:DOCUMENTS_NAMED])}{others}"

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import dataclasses
 import math
-from collections.abc import Callable, Container, Iterator
+from collections.abc import Callable, Container, Iterator, Sequence, Set
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from functools import partial
@@ -25,7 +25,7 @@ import msgspec
 from msgspec.structs import asdict, replace
 
 from cluster.archive.bases import LastRow
-from cluster.archive.names import FILES, code_name
+from cluster.archive.names import FILES, code_name, parse_base_name
 from cluster.errors import ArchiveDamaged, InvalidRequest, Overloaded, StorageDamaged
 from cluster.ids import SYSTEM_SHARD, DocumentId, LogIndex, NodeId, ShardId, Term
 from cluster.pump import node_metadata
@@ -33,14 +33,16 @@ from cluster.raft.configuration import encode
 from cluster.raft.lineage import restored_line
 from cluster.raft.messages import Configuration, HardState, Run, SnapshotMeta
 from cluster.restore.abandoned import carrying
-from cluster.restore.catalog import Archive, Catalog, read_catalog, sound
+from cluster.restore.catalog import Archive, Catalog, read_catalog, reset_cuts, sound
 from cluster.restore.consistency import LeftOut, end_at_cut, end_at_latest, newest_restored_ms
 from cluster.restore.decisions import REPLICA, SystemDocument, replay_decisions, restored_decisions
-from cluster.restore.dependencies import Lacks, Load, find_lacks, listed_files
-from cluster.restore.erased import Erased, erased_later
+from cluster.restore.dependencies import Lacks, Load, Stub, documents_of, find_lacks, listed_files
+from cluster.restore.erased import Erased, erased_later, without
+from cluster.restore.fallback import exclude_damaged, fall_back
 from cluster.restore.gaps import end_ranges_before_gaps, end_system_before_gap
 from cluster.restore.layout import arrange
-from cluster.restore.past import Past, Stretch, past_of
+from cluster.restore.past import Past, Stretch, older_pasts, past_of
+from cluster.restore.unreadable import Unreadable, hidden_from_restore
 from cluster.shard.apply.shelving import whole_record
 from cluster.shard.isolations import IsolationNote, LoggedIsolation, logged_in, store_note
 from cluster.shard.model.directory import Decisions
@@ -71,6 +73,10 @@ class Plan:
 
     newest_ms: the time of the newest restored command. left_out: the archived commands that are omitted. unverified: the
     reasons why the cut may be inconsistent; empty if it is not.
+
+    hidden: by shard, an unreadable object that may have later entries of it. lost: the documents that are left out because
+    their packs cannot be read. `plan_restore` accepts both only with `skip_unreadable`. unreadable: the packs and other
+    objects that the plan refers to, and does without.
     """
 
     catalog: Catalog
@@ -83,6 +89,9 @@ class Plan:
     newest_ms: int
     left_out: list[LeftOut]
     unverified: list[str]
+    hidden: dict[ShardId, str]
+    lost: frozenset[DocumentId] = frozenset()
+    unreadable: frozenset[str] = frozenset()
 
     @property
     def objects(self) -> list[str]:
@@ -109,26 +118,36 @@ class Plan:
         return [shard for shard in self.shard_map.shards if shard.shard != SYSTEM_SHARD]
 
     def restores(self, shard: Shard, document: DocumentId) -> bool:
-        """Whether a document of the shard's base is in this shard, and was not erased."""
-        return shard.start <= key_hash(document.space, document.key) < shard.end and document not in self.erased
+        """Whether a document of the shard's base is in this shard, and is not left out."""
+        return shard.start <= key_hash(document.space, document.key) < shard.end and not self.omits(document)
+
+    def omits(self, document: DocumentId) -> bool:
+        """Whether the record and the commands of a document are left out."""
+        return document in self.erased or document in self.lost
 
 
 def plan_restore(
-    archive: Archive, at_ms: float = math.inf, *, latest: bool = False, before_gaps: bool = False, read_files: bool = True
+    archive: Archive,
+    at_ms: float = math.inf,
+    *,
+    latest: bool = False,
+    before_gaps: bool = False,
+    skip_unreadable: bool = False,
+    read_files: bool = True,
 ) -> Plan:
     """The checked plan to restore the newest moment, or the one at `at_ms`, Unix milliseconds. latest: each shard ends with
-    all that it has until then, not at a consistent cut. before_gaps: see `cluster.restore.gaps`. read_files: whether large
-    files are read, or only listed.
+    all that it has until then, not at a consistent cut. before_gaps: see `cluster.restore.gaps`. skip_unreadable: give up the
+    entries and documents that only unreadable objects may have. read_files: whether large files are read, or only listed.
 
     Raises InvalidRequest if the archive does not reach back so far, and ArchiveDamaged if something else is missing.
     """
     plan = draft_restore(archive, at_ms, latest=latest, before_gaps=before_gaps)
-    check_plan(archive, plan, None if read_files else listed_files(archive))
-    return plan
+    files = None if read_files else listed_files(archive)
+    return checked(archive, plan, files, latest=latest, before_gaps=before_gaps, skip_unreadable=skip_unreadable)
 
 
 def draft_restore(archive: Archive, at_ms: float = math.inf, *, latest: bool = False, before_gaps: bool = False) -> Plan:
-    """The same without `check_plan`, which reads every base and large file."""
+    """The same without `checked`, which reads every base and large file."""
     catalog = read_catalog(archive, at_ms=at_ms)
     if not catalog.whole:
         with suppress(ArchiveDamaged):
@@ -136,15 +155,24 @@ def draft_restore(archive: Archive, at_ms: float = math.inf, *, latest: bool = F
             if latest or not plan.unverified:  # otherwise older days may lead back to an older base
                 return plan
         catalog = read_catalog(archive, whole=True, at_ms=at_ms)  # a shard may have been idle since older days
+    return _planned_or_advice(archive, catalog, latest=latest, before_gaps=before_gaps)
+
+
+def _planned_or_advice(archive: Archive, catalog: Catalog, *, latest: bool, before_gaps: bool) -> Plan:
+    """Like `planned`, but the error names a damaged base that the shard lacks, and the option that helps."""
     unplanned = dataclasses.replace(catalog, cuts=dict(catalog.cuts), before_gaps={})
     try:
         return planned(archive, catalog, latest=latest, before_gaps=before_gaps)
     except ArchiveDamaged as error:
+        name = error.details.get("object", "")
+        damaged = [
+            what for each, what in catalog.problems.items() if (base := parse_base_name(each)) and name == f"shard {base.shard}"
+        ]
+        what = ", and ".join([error.message, *damaged[-1:]])
         if not before_gaps and _has_past_before_gaps(archive, unplanned):
-            what = f"{error.message}; a restore with --before-gaps ends before that"
-            raise ArchiveDamaged(what, object=error.details.get("object", "")) from error
-        if at_ms >= catalog.begins_ms:
-            raise
+            raise ArchiveDamaged(f"{what}; a restore with --before-gaps ends before that", object=name) from error
+        if catalog.at_ms >= catalog.begins_ms:
+            raise ArchiveDamaged(what, object=name) from error
         begins = datetime.fromtimestamp(catalog.begins_ms / 1000, UTC) + timedelta(minutes=1)
         raise InvalidRequest(f"the archive reaches back to {begins:%Y-%m-%d %H:%M} UTC: {error.message}") from error
 
@@ -159,6 +187,7 @@ def _has_past_before_gaps(archive: Archive, catalog: Catalog) -> bool:
 
 def planned(archive: Archive, catalog: Catalog, *, latest: bool = False, before_gaps: bool = False) -> Plan:
     """The plan that follows from a catalog, which learns which shards there are and where they end. Raises ArchiveDamaged."""
+    exclude_damaged(archive, catalog, [base for line in catalog.lines.of(SYSTEM_SHARD).values() for base in line.sources])
     newest = _newest_decisions(archive, catalog)
     for recovery in () if newest is None else newest.recoveries:
         for row in recovery.shards if recovery.at_ms > catalog.at_ms else ():
@@ -174,6 +203,7 @@ def planned(archive: Archive, catalog: Catalog, *, latest: bool = False, before_
     arranged = partial(arrange, catalog, system)
     ending = (end_at_latest if latest else end_at_cut)(archive, catalog, arranged, system.decisions)
     shard_map, pasts = ending.layout.shard_map, ending.layout.pasts
+    _find_code(archive, catalog, system, pasts[SYSTEM_SHARD], _deployed(system) - archive.codes)
     for code_hash in _deployed(system) - archive.codes:
         raise ArchiveDamaged(f"{code_name(code_hash)} is missing", object=code_name(code_hash))
     decisions = replace(system.decisions, isolated=(newest or system.decisions).isolated)
@@ -183,23 +213,77 @@ def planned(archive: Archive, catalog: Catalog, *, latest: bool = False, before_
     newest_ms = catalog.newest_ms
     if ending.left_out or catalog.before_gaps:
         newest_ms = max([newest_restored_ms(archive, pasts[shard]) for shard in catalog.mapped])
-    return Plan(catalog, system, decisions, shard_map, pasts, erased, files, newest_ms, ending.left_out, ending.unverified)
+    hidden = hidden_from_restore(catalog, pasts)
+    return Plan(
+        catalog, system, decisions, shard_map, pasts, erased, files, newest_ms, ending.left_out, ending.unverified, hidden
+    )
 
 
-def check_plan(archive: Archive, plan: Plan, files: Container[str] | None = None) -> None:
-    """Read every object on which a plan depends. files: see `find_lacks`.
+def checked(
+    archive: Archive,
+    plan: Plan,
+    files: Container[str] | None,
+    *,
+    latest: bool = False,
+    before_gaps: bool = False,
+    skip_unreadable: bool = False,
+) -> Plan:
+    """Read every object on which a plan depends. Returns that plan, or one that does without what is damaged.
 
-    Raises ArchiveDamaged if a base, a log object, a pack or needed code is missing or damaged. The catalog notes what the
-    restore can do without: large files, and code that nothing needs.
+    files: see `find_lacks`. The other options are those of `plan_restore`.
+    Raises ArchiveDamaged if no plan has all documents, entries and needed code. The catalog notes what the restore
+    can do without.
     """
-    loads = [Load(shard.shard, plan.pasts[shard.shard], partial(plan.restores, shard)) for shard in plan.others]
-    lacks = find_lacks(archive, loads, shelves=False, files=files)
-    plan.catalog.problems |= {name: what for name, what in lacks.problems.items() if name not in plan.catalog.problems}
-    plan.catalog.files_unarchived = lacks.files_unarchived
+    while True:
+        catalog = plan.catalog
+        loads = [Load(shard.shard, plan.pasts[shard.shard], partial(plan.restores, shard)) for shard in plan.others]
+        lacks = find_lacks(archive, loads, shelves=False, files=files)
+        code = lacks.code.keys() | (_deployed(plan.system) - lacks.bundles)
+        if not catalog.whole and (lacks.bases or lacks.stubs or code - plan.system.bundles.keys()):
+            catalog = read_catalog(archive, whole=True, at_ms=catalog.at_ms)  # older bases need older days
+        elif fall_back(archive, catalog, loads, lacks):
+            reset_cuts(archive, catalog)
+        else:
+            break
+        plan = _planned_or_advice(archive, catalog, latest=latest, before_gaps=before_gaps)
+    catalog.problems |= {name: what for name, what in lacks.problems.items() if name not in catalog.problems}
+    catalog.files_unarchived = lacks.files_unarchived
+    _find_code(archive, catalog, plan.system, plan.pasts[SYSTEM_SHARD], code)
     _check_code(plan, lacks)
-    if lacks.stubs:
-        stub = lacks.stubs[0]
-        raise ArchiveDamaged(f"{lacks.problems[stub.pack]}, and {stub.document} is shelved there; {_REPAIR}", object=stub.pack)
+    if not skip_unreadable:
+        refuse_losses(plan, lacks.stubs)
+    return dataclasses.replace(
+        plan, lost=frozenset(stub.document for stub in lacks.stubs), unreadable=frozenset(lacks.problems)
+    )
+
+
+def refuse_losses(plan: Plan, stubs: Sequence[Stub] = ()) -> None:
+    """Raise ArchiveDamaged if unreadable objects may have later entries than the plan, or have the documents of these stubs.
+
+    The message has a loss of each kind, because one flag accepts them all.
+    """
+    found = []
+    if plan.hidden:
+        shard = min(plan.hidden)
+        found.append(Unreadable(plan.hidden[shard], f"it may have later entries of shard {shard}"))
+    if stubs:
+        found.append(Unreadable(stubs[0].pack, f"only unreadable packs have {documents_of(stubs)}"))
+    if found:
+        what = ". Also, ".join(f"{plan.catalog.problems[each.name]}, and {each.reason}" for each in found)
+        raise ArchiveDamaged(
+            f"{what}; {_REPAIR}, or add --skip-unreadable to give up what cannot be read", object=found[0].name
+        )
+
+
+def _find_code(archive: Archive, catalog: Catalog, system: SystemDocument, past: Past, wanted: Set[bytes]) -> None:
+    """Add to `system.bundles` the wanted code that deployments before the base of the system shard carry."""
+    for older in older_pasts(catalog.lines, catalog.divisions, past):
+        if wanted <= system.bundles.keys():
+            return
+        with suppress(ArchiveDamaged):
+            system.bundles |= {
+                code: bundle for code, bundle in replay_decisions(archive, older).bundles.items() if code in wanted
+            }
 
 
 def _check_code(plan: Plan, lacks: Lacks) -> None:
@@ -290,7 +374,7 @@ class Restore:
                 self._pause(error.retry_after_ms)
 
     def _write_code(self) -> None:
-        """All code that was ever deployed: a document that nobody used since then still has it. `check_plan` has made sure that
+        """All code that was ever deployed: a document that nobody used since then still has it. `checked` has made sure that
         nothing needs a bundle with a problem.
         """
         bundles = BundleStore(self._engine)
@@ -337,6 +421,8 @@ class Restore:
         if decode_head(body).format != STUB_FORMAT:
             return body, None
         stub = decode_record(body)
+        if stub.pack in self._plan.unreadable:
+            return body, None  # `checked` has found the UNSHELVE that brings the record back
         if stub.pack not in self._packs:
             while len(self._packs) >= PACKS_KEPT:
                 del self._packs[next(iter(self._packs))]
@@ -360,7 +446,8 @@ class Restore:
             batch = Batch()
             for log, stretch in wanted[name]:
                 for run in stretch.cut(pieces):
-                    log.add(self._plan.erased.without(carrying(run, inherited[log.shard])), batch)
+                    whole = carrying(run, inherited[log.shard])
+                    log.add(without(whole, self._plan.omits) if self._plan.erased or self._plan.lost else whole, batch)
             self._write(batch)
             yield name
 

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import math
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import chain, pairwise
-from typing import NamedTuple
 
 from cluster.archive.bases import Records
 from cluster.archive.erased import ErasedName, parse_erased_name
@@ -18,10 +17,12 @@ from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
 from cluster.placement.surveys import ArchivedHistory
 from cluster.raft.messages import Run
 from cluster.restore.catalog import Archive, Catalog, read_catalog, sound
+from cluster.restore.dependencies import Lacks, Load
 from cluster.restore.erased import lost_erasures
+from cluster.restore.fallback import fall_back
 from cluster.restore.past import Base, Past, Stretch
 from cluster.restore.sources import ArchivedRanges
-from cluster.restore.unreadable import hiding_objects
+from cluster.restore.unreadable import Unreadable, hiding_objects
 from cluster.shard.model.entries import SPLIT_MARK, CommandKind, Isolation, decode_entry
 from cluster.shardmap.hashing import HASH_SPACE, Interval, key_hash
 from cluster.storage.keys import document_of
@@ -30,13 +31,6 @@ PORTION_BYTES = 1024 * 1024
 """Entries or records that are sent to a node at a time, unless a single one is larger."""
 _UNKNOWN_TERM = Term(1 << 62)
 _CREATIONS = (CommandKind.CREATE, CommandKind.FORK)
-
-
-class Unreadable(NamedTuple):
-    """An object that a recovery gives up only if the operator says so. reason: what that costs."""
-
-    name: str
-    reason: str
 
 
 class ArchiveSource:
@@ -52,9 +46,20 @@ class ArchiveSource:
         self.problems = catalog.problems
         self._known = frozenset(starts)
         ends = dict(pairwise([*sorted(set(starts.values())), HASH_SPACE]))
-        newest, _ = catalog.pasts()
         known = {shard: (start, ends[start]) for shard, start in starts.items()}
-        ranges = ArchivedRanges(catalog, _widened(archive, catalog, known))
+        self._ranges = ArchivedRanges(catalog, _widened(archive, catalog, known))
+        self._find_histories()
+
+    def fall_back(self, loads: Sequence[Load], lacks: Lacks) -> bool:
+        """Withdraw the histories whose bases these loads cannot use. Returns whether the recovery needs a new plan."""
+        excluded = fall_back(self.archive, self._catalog, loads, lacks)
+        if excluded:
+            self._find_histories()
+        return excluded
+
+    def _find_histories(self) -> None:
+        archive, catalog, ranges = self.archive, self._catalog, self._ranges
+        newest, _ = catalog.pasts()
         self.histories: list[ArchivedHistory] = []
         for (shard, number), line in catalog.lines.items():
             there = line.chain(None)
@@ -77,7 +82,7 @@ class ArchiveSource:
         known = self._known.union(each.shard for each in self.histories)
         ends = {each.shard: (each.line, each.last_index) for each in sorted(self.histories, key=lambda each: each.recency)}
         for order in plan.shards if self.problems else ():
-            hiding = list(hiding_objects(self._catalog, order, known))
+            hiding = list(hiding_objects(self._catalog, order.shard, order.kept, known))
             has = order.extent.line, order.extent.index
             if order.origin is not Origin.PARENT and has < ends.get(order.shard, has):
                 later = f"has entries of shard {order.shard} up to {ends[order.shard][1]}"

@@ -1,38 +1,63 @@
-"""Decides whether an object that cannot be read may have entries that a recovery would otherwise keep.
+"""Decides whether an object that cannot be read may have entries that a restore or a recovery would otherwise keep.
 
 Only its name is known. That of a base has the shard and the entry; that of a log object has only the writer and the day.
 """
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator
+from collections.abc import Container, Iterator, Mapping
 from datetime import date
+from typing import NamedTuple
 
 from cluster.archive.names import BaseName, LogName, parse_base_name, parse_log_name
-from cluster.ids import ShardId
-from cluster.placement.recovery_plan import ShardRecovery
+from cluster.ids import LogIndex, ShardId
 from cluster.restore.catalog import Catalog
+from cluster.restore.past import Past
 
 
-def hiding_objects(catalog: Catalog, order: ShardRecovery, known: Container[ShardId]) -> Iterator[str]:
+class Unreadable(NamedTuple):
+    """An object that a plan gives up only if the operator says so. reason: what that costs."""
+
+    name: str
+    reason: str
+
+
+def hiding_objects(catalog: Catalog, shard: ShardId, kept: tuple[int, LogIndex], known: Container[ShardId]) -> Iterator[str]:
     """The unreadable objects that may have later entries of a shard than the plan keeps.
 
-    known: the shards that the survivors know. Any other may have been split off this one.
+    kept: the line and the index of its last entry. known: the shards that the plan knows. Any other may have been split
+    off this one.
     """
     if not catalog.problems:
         return
-    lines = [line for number, line in catalog.lines.of(order.shard).items() if number >= order.kept[0]]
+    lines = [line for number, line in catalog.lines.of(shard).items() if number >= kept[0]]
     readable = [log for line in lines for each in line.stretches if (log := parse_log_name(each.name))]
     for name in sorted(catalog.problems):
         base, log = parse_base_name(name), parse_log_name(name)
-        if (base and _is_later(base, order, known)) or (log and not any(_supersedes(each, log) for each in readable)):
+        if (base and _is_later(base, shard, kept, known)) or (log and not any(_supersedes(each, log) for each in readable)):
             yield name
 
 
-def _is_later(base: BaseName, order: ShardRecovery, known: Container[ShardId]) -> bool:
-    if base.shard == order.shard:
-        return (base.line, base.point) > order.kept
-    return base.shard not in known and base.line >= order.kept[0]
+def hidden_from_restore(catalog: Catalog, pasts: Mapping[ShardId, Past]) -> dict[ShardId, str]:
+    """By restored shard, an unreadable object that may have later entries of it, up to the moment that is restored.
+
+    A shard that ends before a gap has given those up already. What a consistent cut omits is reported with the cut.
+    """
+    hidden, known = {}, {*catalog.mapped, *catalog.divisions}
+    for shard in [each for each in catalog.mapped if each not in catalog.before_gaps] if catalog.problems else ():
+        past = pasts[shard]
+        lines = {number: line for number, line in catalog.lines.of(shard).items() if number >= past.lineage.line}
+        if not any(line.later_than(catalog.at_ms) for line in lines.values()):
+            logged = [(number, each.last) for number, line in lines.items() for each in line.stretches]
+            if name := next(hiding_objects(catalog, shard, max([(past.lineage.line, past.last), *logged]), known), None):
+                hidden[shard] = name
+    return hidden
+
+
+def _is_later(base: BaseName, shard: ShardId, kept: tuple[int, LogIndex], known: Container[ShardId]) -> bool:
+    if base.shard == shard:
+        return (base.line, base.point) > kept
+    return base.shard not in known and base.line >= kept[0]
 
 
 def _supersedes(readable: LogName, unreadable: LogName) -> bool:

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 
-from cluster.archive.bases import Records
 from cluster.archive.erased import decode_erased
 from cluster.archive.hints import parse_hint
 from cluster.archive.history import decode_history, parse_history_name
@@ -12,8 +11,8 @@ from cluster.archive.names import BASES, CODE, ERASED, FILES, HISTORY, KEY, LOGS
 from cluster.errors import ArchiveDamaged
 from cluster.restore.catalog import Archive, Catalog, read_catalog
 from cluster.restore.dependencies import complete_files, note_missing_files
-from cluster.restore.restore import Plan, check_plan, planned
-from cluster.shard.model.document import packs_of
+from cluster.restore.fallback import exclude_damaged
+from cluster.restore.restore import Plan, checked, planned
 
 
 def verify(archive: Archive) -> Catalog:
@@ -22,13 +21,11 @@ def verify(archive: Archive) -> Catalog:
 
 
 def verify_with_plan(archive: Archive) -> tuple[Catalog, Plan | None]:
-    """The same with the plan for the newest moment, if there is one."""
+    """The same with the plan for the newest moment; None if a restore without options is refused."""
     catalog = read_catalog(archive, whole=True)
-    used: set[str] = set()
-    for line in catalog.lines.values():
-        for base in line.bases[:]:
-            if _note_wrong(catalog, _noting_packs(archive.records(base), used)):
-                line.bases.remove(base)
+    bases = [base for line in catalog.lines.values() for base in line.bases]
+    exclude_damaged(archive, catalog, bases)
+    used = {pack for base in bases for pack in base.end.packs}
     packs = archive.names(PACKS)
     _note_wrong(catalog, archive.packs(packs))
     for name in used.difference(packs):
@@ -40,8 +37,7 @@ def verify_with_plan(archive: Archive) -> tuple[Catalog, Plan | None]:
     files = _verify_files(archive, catalog)
     plan = None
     try:
-        plan = planned(archive, catalog)
-        check_plan(archive, plan, files)
+        plan = checked(archive, planned(archive, catalog), files)
     except ArchiveDamaged as error:
         catalog.problems.setdefault(error.details["object"], error.message)
     for name in archive.names(""):
@@ -55,25 +51,14 @@ def _verify_files(archive: Archive, catalog: Catalog) -> set[str]:
     """Read all large files, and find out whether those are complete that the newest bases name. Returns the complete ones."""
     sizes = complete_files(archive, archive.names(FILES), catalog.note_wrong)
     catalog.files, catalog.file_bytes = len(sizes), sum(sizes.values())
-    newest = {base.name.shard: base for _, line in sorted(catalog.lines.items()) for base in sorted(line.bases)}
+    newest = {base.name.shard: base for _, line in sorted(catalog.lines.items()) for base in sorted(line.sources)}
     named = {hash for base in newest.values() for hash in archive.named_files(base)}
     note_missing_files(list(named - sizes.keys()), catalog.problems)
     return set(sizes)
 
 
-def _noting_packs(
-    objects: Iterable[tuple[str, Records | ArchiveDamaged]], used: set[str]
-) -> Iterator[tuple[str, Records | ArchiveDamaged]]:
-    """Pass on the objects of a base, and note which packs its documents need."""
-    for name, records in objects:
-        if not isinstance(records, ArchiveDamaged):
-            used |= packs_of([body for _, body in records])
-        yield name, records
-
-
-def _note_wrong(catalog: Catalog, contents: Iterable[tuple[str, object]]) -> bool:
-    """Note which of these objects cannot be used. Returns whether there is any."""
-    wrong = [(name, content) for name, content in contents if isinstance(content, ArchiveDamaged)]
-    for name, error in wrong:
-        catalog.note_wrong(name, error)
-    return bool(wrong)
+def _note_wrong(catalog: Catalog, contents: Iterable[tuple[str, object]]) -> None:
+    """Note which of these objects cannot be used."""
+    for name, content in contents:
+        if isinstance(content, ArchiveDamaged):
+            catalog.note_wrong(name, content)

@@ -128,7 +128,10 @@ def test_a_restore_ends_before_a_gap_only_if_it_is_told_to(tmp_path: Path) -> No
     folder = saved(bank.store, tmp_path / "archive")
     refused = moot("restore", folder, tmp_path / "n1")
     assert (refused.exit_code, "--before-gaps" in refused.output) == (6, True)
-    done = moot("restore", folder, tmp_path / "n1", "--before-gaps")
+    refused = moot("restore", folder, tmp_path / "n1", "--before-gaps")  # the object may have entries of other shards too
+    assert (refused.exit_code, "--skip-unreadable" in refused.output, (tmp_path / "n1").exists()) == (6, True, False)
+    done = moot("restore", folder, tmp_path / "n1", "--before-gaps", "--skip-unreadable")
+    assert "loses any later commands" in done.output
     assert (done.exit_code, f"shard {shard} ends before a gap, and loses its commands after" in done.output) == (0, True)
 
 

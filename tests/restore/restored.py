@@ -19,11 +19,18 @@ NODE = NodeId("n1")
 
 
 def restored(
-    store: Store, number: int = 1, at_ms: float = math.inf, *, latest: bool = False, before_gaps: bool = False, **more: object
+    store: Store,
+    number: int = 1,
+    at_ms: float = math.inf,
+    *,
+    latest: bool = False,
+    before_gaps: bool = False,
+    skip_unreadable: bool = False,
+    **more: object,
 ) -> World:
     """A world of one node, which starts from what was restored. number: how often that was done."""
     archive = Archive(store, store.world.cluster_id.hex())
-    plan = plan_restore(archive, at_ms, latest=latest, before_gaps=before_gaps)
+    plan = plan_restore(archive, at_ms, latest=latest, before_gaps=before_gaps, skip_unreadable=skip_unreadable)
     engine = MemoryEngine()
     owner = RegisteredNode(NODE, Standing.ACTIVE, b"", "0.0.0.0", 7401, 7402, 7400)
     told = list(Restore(archive, plan, number, engine, owner).run(store.world.wall_ms))

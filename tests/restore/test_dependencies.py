@@ -8,8 +8,11 @@ from chaos.sim.bare_admin import run_command
 from cluster.archive.bases import encode_code
 from cluster.archive.names import CODE, DAY_MS, FILES, PACKS, code_name
 from cluster.errors import ArchiveDamaged
-from cluster.overview.recovery import Recovery
+from cluster.ids import NodeId
+from cluster.overview.recovery import Recovery, RecoveryInterrupted
+from cluster.placement.recovery import plan_recovery
 from cluster.placement.recovery_plan import Origin, RecoveryPlan
+from cluster.pump.archiving.config import ArchiveConfig
 from cluster.restore.catalog import Archive
 from cluster.restore.restore import plan_restore
 from cluster.session.operations import Kind
@@ -17,10 +20,11 @@ from cluster.shard.model.document import STUB_FORMAT, decode_head
 from cluster.storage.bundles import bundle_hash
 from cluster.storage.engine import Batch, Family
 from tests.pump.archiving import films
-from tests.pump.archiving.store import Store, add, ask, started
+from tests.pump.archiving.store import Store, add, ask, shard_of, started
 from tests.pump.archiving.test_shelving import COLD
 from tests.pump.recoveries import command, recover
 from tests.restore.restored import record, restored
+from tests.restore.test_restore import forget_deployments
 
 pytestmark = pytest.mark.slow
 
@@ -38,6 +42,12 @@ def lose_majority(store: Store) -> None:
     for name in LOST:
         store.world.nodes[name].crash()
     store.world.run(500)
+
+
+def drop_replica(store: Store) -> None:
+    """n1 has no replica of tally/a."""
+    pump, shard = store.world.nodes["n1"].pump, shard_of(store.world)
+    pump._lifecycle._remove(shard, pump.replicas[shard].raft.term, NodeId("n2"))
 
 
 def planned(store: Store, **options: bool) -> tuple[Recovery, RecoveryPlan]:
@@ -78,6 +88,38 @@ def test_a_recovery_does_not_trade_the_last_copy_of_a_document_for_an_unreadable
     assert b"5" in shelved.world.client("n1").insist(Kind.READ, "a").payload
 
 
+def test_a_later_round_of_a_recovery_checks_what_the_agreed_plan_did_not_load(shelved: Store) -> None:
+    """The first plan is made without the archive's histories, so only a later one loads the SHELVE."""
+    lose_majority(shelved)
+    damage(shelved, PACKS)
+    work = command(shelved.world, *LOST, store=shelved)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Recovery, "_planned", lambda work, surveys, line: plan_recovery(surveys, work._lost))
+        agreed = run_command(work.plan(), shelved.world.run)
+    with pytest.raises(RecoveryInterrupted, match="tally/a"):
+        run_command(work.carry_out(agreed, "a test", lambda step: None), shelved.world.run)
+    assert decode_head(shelved.world.records("a")[0]).format != STUB_FORMAT
+
+
+def test_a_recovery_falls_back_from_a_damaged_base() -> None:
+    world, store, _ = started(ArchiveConfig(every_ms=100, base_commands=5))
+    store.run(500)
+    world.cut_off("n1")
+    store.run(2_500)
+    client = world.client("n2")
+    add(client, store, 7)
+    store.run(1_500)
+    before, shard = record(world, "a"), shard_of(world)
+    name = store.bases(shard)[-1][0].records(0)
+    damage(store, name)
+    lose_majority(store)
+    drop_replica(store)
+    work, plan = planned(store)
+    assert (list(work.problems), [each.origin for each in plan.shards if each.shard == shard]) == ([name], [Origin.ARCHIVE])
+    run_command(work.carry_out(plan, "a test", lambda step: None), world.run)
+    assert record(world, "a") == before
+
+
 def test_a_recovery_needs_no_pack_of_a_document_that_came_back(shelved: Store) -> None:
     assert ask(shelved, shelved.world.client("n2"), Kind.SEND, "a", "add", {"amount": 1}).failure is None
     shelved.run(300)
@@ -92,8 +134,7 @@ def test_a_lost_pack_is_only_reported_if_no_replica_survives(shelved: Store) -> 
     shelved.run(1_000)
     lose_majority(shelved)
     (pack,) = damage(shelved, PACKS)
-    pump = shelved.world.nodes["n1"].pump
-    del pump.replicas[pump.router.shard_of("tally", "a")]
+    drop_replica(shelved)
     work, plan = planned(shelved)
     assert [each.origin for each in plan.shards if "tally/a" in each.caution] == [Origin.ARCHIVE]
     assert list(work.problems) == [pack]
@@ -126,6 +167,8 @@ def test_the_plan_of_a_restore_refuses_damaged_code_only_if_it_is_needed() -> No
     assert record(restored(store), "a") == record(world, "a")
     del store.objects[unused]
     (name,) = damage(store, CODE)
+    assert record(restored(store), "a") == record(world, "a")  # the log has the deployment
+    forget_deployments(store)
     with pytest.raises(ArchiveDamaged, match=f"{name}.*from a copy"):
         plan_restore(Archive(store, ""))
 

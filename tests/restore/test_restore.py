@@ -94,8 +94,8 @@ def test_documents_that_had_left_the_disks_come_back_too(monkeypatch: pytest.Mon
     pack = store.names(PACKS)[0]
     del store.objects[pack]
     assert "no disk has" in verify(Archive(store, "")).problems[pack]
-    with pytest.raises(ArchiveDamaged, match=pack):
-        restored(store, cluster_id=b"another")
+    again = restored(store, cluster_id=b"another")  # from older bases
+    assert {key: record(again, key) for key in KEYS} == before
 
 
 def last_command(world: World, key: str) -> StoredCommands | None:
@@ -226,11 +226,22 @@ def test_missed_alarms_ring_at_the_rate_that_was_set_and_later_ones_at_their_tim
     assert rung() == 120
 
 
+def forget_deployments(store: Store) -> None:
+    """Remove the entries of the system shard that its newest base contains."""
+    point = store.bases(SYSTEM_SHARD)[-1][0].point
+    for name in store.names(LOGS):
+        pieces = decode_log(name, store.objects[name], "")
+        kept = [each for each in pieces if each[0].shard != SYSTEM_SHARD or each[0].last > point]
+        store.objects[name] = encode_log("", 1, kept)
+
+
 def test_nothing_is_restored_without_the_code_that_it_needs() -> None:
     _, store, _ = started()
     store.run(500)
     (code,) = store.names(CODE)
     del store.objects[code]
+    assert restored(store)  # the log has the deployment
+    forget_deployments(store)
     with pytest.raises(ArchiveDamaged, match=f"{code} is missing"):
         restored(store)
 

@@ -1,16 +1,19 @@
-"""Episodes in which a plan lacks a fact: of a silent node, a pack, or a lost split. `episodes.py` registers them."""
+"""Episodes in which a plan lacks a fact: of a silent node, a damaged object, or a lost split. `episodes.py` registers them."""
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters.strikes import links_of, until
 from chaos.sim.disasters.traffic import KEYS, PATIENCE_MS
-from cluster.archive.names import PACKS
+from cluster.archive.names import LOGS, PACKS, parse_base_name
+from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.raft.events import Propose
+from cluster.restore.catalog import read_catalog
 from cluster.restore.restore import plan_restore
 from cluster.shard.model.document import packs_of
 from cluster.shardmap.hashing import HASH_SPACE
@@ -82,6 +85,56 @@ async def damaged_pack(stage: Stage) -> None:
     if damaged := needed.intersection(path.partition("/")[2] for path in intact):
         raise Violation("losses", f"{N1} has replaced the last copy of a document by a stub, and {min(damaged)} is damaged")
     objects |= intact
+
+
+async def damaged_newest_bases(stage: Stage) -> None:
+    """Everything is lost, and the newest base of each shard is damaged. The log has all that they had."""
+    objects = stage.world.stores.bucket.objects
+    await stage.complete_archive()
+    await stage.write(times=BURST_ENTRIES)
+    await stage.housekeep()
+    await _lose_everything(stage)
+    bases = sorted((base, path) for path in objects if (base := parse_base_name(path.partition("/")[2])))
+    newest = {base.shard: path for base, path in bases if path.endswith(base.records(0))}
+    objects |= {path: objects[path][:-5] for path in newest.values()}
+
+
+async def damaged_pack_of_base(stage: Stage) -> None:
+    """Everything is lost, and the packs that the newest bases need are damaged. Older objects have their documents."""
+    world, objects = stage.world, stage.world.stores.bucket.objects
+    await stage.complete_archive()
+    await stage.write()
+    await _shelve(stage)
+    for _ in range(SHELVING_ROUNDS):
+        await stage.write(KEYS[:1])
+        await stage.housekeep()
+        newest = max(read_catalog(world.stores.archive_of(world.machines.cluster)).lines[FIRST, 0].bases)
+        if newest.end.packs:
+            break
+    await _lose_everything(stage, ())
+    objects |= {path: body[:-5] for path, body in objects.items() if f"/{PACKS}" in path}
+
+
+async def damaged_end_of_log(stage: Stage) -> None:
+    """Everything is lost, and the newest log objects are damaged. If the restore is refused, the operator repairs them."""
+    world, objects = stage.world, stage.world.stores.bucket.objects
+    await stage.complete_archive()
+    older = set(objects)
+    await _lose_everything(stage)
+    intact = {path: body for path, body in objects.items() if f"/{LOGS}" in path and path not in older}
+    objects |= {path: body[:-5] for path, body in intact.items()}
+    try:
+        plan_restore(world.stores.archive_of(world.archives.complete_cluster))
+    except ArchiveDamaged:
+        objects |= intact
+
+
+async def _lose_everything(stage: Stage, keys: Iterable[str] = KEYS) -> None:
+    """Write to these documents, and destroy the cluster when the archive has those commands."""
+    await stage.write(keys)
+    stage.expect_no_loss()
+    await stage.ship()
+    stage.destroy_all()
 
 
 async def overwritten_split(stage: Stage) -> None:
