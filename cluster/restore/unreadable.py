@@ -42,16 +42,32 @@ def hidden_from_restore(catalog: Catalog, pasts: Mapping[ShardId, Past]) -> dict
     """By restored shard, an unreadable object that may have later entries of it, up to the moment that is restored.
 
     A shard that ends before a gap has given those up already. What a consistent cut omits is reported with the cut.
+
+    A gap in the numbers of a node's objects counts only for the shards whose newest entries that node has shipped. Such a gap
+    stays after the cluster has repaired a rollback of the store, and that archive is complete.
     """
+    if not catalog.problems:
+        return {}
     hidden, known = {}, {*catalog.mapped, *catalog.divisions}
-    for shard in [each for each in catalog.mapped if each not in catalog.before_gaps] if catalog.problems else ():
+    after_gaps = {each.name for line in catalog.lines.values() for each in line.stretches} & catalog.problems.keys()
+    for shard in catalog.mapped:
         past = pasts[shard]
-        lines = {number: line for number, line in catalog.lines.of(shard).items() if number >= past.lineage.line}
-        if not any(line.later_than(catalog.at_ms) for line in lines.values()):
-            logged = [(number, each.last) for number, line in lines.items() for each in line.stretches]
-            if name := next(hiding_objects(catalog, shard, max([(past.lineage.line, past.last), *logged]), known), None):
-                hidden[shard] = name
+        lines = [line for number, line in catalog.lines.of(shard).items() if number >= past.lineage.line]
+        if shard in catalog.before_gaps or any(line.later_than(catalog.at_ms) for line in lines):
+            continue
+        logged = [((each.line, each.last), each.name) for line in lines for each in line.stretches]
+        end = max([place for place, _ in logged], default=(past.lineage.line, past.last))
+        writers = {_writer(name) for place, name in logged if place == end}
+        for name in hiding_objects(catalog, shard, max(end, (past.lineage.line, past.last)), known):
+            if name not in after_gaps or not writers or _writer(name) in writers:
+                hidden.setdefault(shard, name)
     return hidden
+
+
+def _writer(name: str) -> str:
+    log = parse_log_name(name)
+    assert log is not None, "the catalog has entries of no other objects"
+    return log.node
 
 
 def _is_later(base: BaseName, shard: ShardId, kept: tuple[int, LogIndex], known: Container[ShardId]) -> bool:

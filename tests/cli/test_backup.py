@@ -128,11 +128,19 @@ def test_a_restore_ends_before_a_gap_only_if_it_is_told_to(tmp_path: Path) -> No
     folder = saved(bank.store, tmp_path / "archive")
     refused = moot("restore", folder, tmp_path / "n1")
     assert (refused.exit_code, "--before-gaps" in refused.output) == (6, True)
-    refused = moot("restore", folder, tmp_path / "n1", "--before-gaps")  # the object may have entries of other shards too
-    assert (refused.exit_code, "--skip-unreadable" in refused.output, (tmp_path / "n1").exists()) == (6, True, False)
-    done = moot("restore", folder, tmp_path / "n1", "--before-gaps", "--skip-unreadable")
-    assert "loses any later commands" in done.output
+    done = moot("restore", folder, tmp_path / "n1", "--before-gaps")
     assert (done.exit_code, f"shard {shard} ends before a gap, and loses its commands after" in done.output) == (0, True)
+
+
+def test_a_restore_gives_up_a_damaged_end_of_the_log_only_if_it_is_told_to(archive: Path, tmp_path: Path) -> None:
+    for path in (archive / CLUSTER / "log").glob("*/*"):
+        if path == max(path.parent.glob(path.name.partition("-")[0] + "-*")):
+            path.write_bytes(path.read_bytes()[:-5])
+    assert (moot("list", archive).exit_code, "a restore is refused" in moot("verify", archive).output) == (1, True)
+    refused = moot("restore", archive, tmp_path / "n1")
+    assert (refused.exit_code, "--skip-unreadable" in refused.output, (tmp_path / "n1").exists()) == (6, True, False)
+    planned = moot("restore", archive, tmp_path / "n1", "--skip-unreadable", "--dry-run")
+    assert (planned.exit_code, "loses any later commands" in planned.output) == (0, True)
 
 
 def test_all_commands_report_what_the_consistent_cut_leaves_out(tmp_path: Path) -> None:

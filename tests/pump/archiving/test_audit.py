@@ -6,7 +6,6 @@ from cluster.archive.files import parse_file_name
 from cluster.archive.identity import located
 from cluster.archive.names import BASES, CODE, FILES, LOGS, PACKS, day_of
 from cluster.config import NodeConfig
-from cluster.errors import ArchiveDamaged
 from cluster.node.node import archive_rules
 from cluster.pump.archiving import audit
 from cluster.pump.archiving.config import ArchiveConfig
@@ -206,8 +205,7 @@ def test_deleted_packs_are_reported(monkeypatch: pytest.MonkeyPatch, finder: str
     world, store, client = with_cold()
     store.run(500)
     delete(store, PACKS)
-    with pytest.raises(ArchiveDamaged, match=PACKS):
-        plan_restore(Archive(store, ""))
+    assert any(name.startswith(PACKS) for name in plan_restore(Archive(store, "")).catalog.problems)  # it uses an older base
     if finder == "base":
         monkeypatch.setattr(audit, "SHARDS_PER_ROUND", 0)
         monkeypatch.setattr(Scrubber, "begin_round", lambda *_: None)

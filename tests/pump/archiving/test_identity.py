@@ -4,7 +4,6 @@ import pytest
 
 from cluster.archive.names import BASES, CODE, FILES, IDENTITY, NODES, PACKS
 from cluster.archive.objects import Upload
-from cluster.errors import ArchiveDamaged
 from cluster.node.admin.status import _archive_progress
 from cluster.overview.findings import _archive
 from cluster.overview.status import _archive_row
@@ -188,8 +187,8 @@ def test_an_archive_is_incomplete_until_the_operator_brings_the_packs(monkeypatc
     assert findings(world) == [
         f"shard {shard_of(world)}: the archive lacks the packs of cold documents, and cannot be restored"
     ]
-    with pytest.raises(ArchiveDamaged, match=PACKS):
-        restored(store)
+    assert packs.keys() & verify(Archive(store, "")).problems.keys()
+    assert record(restored(store, cluster_id=b"another"), "a").state  # this log is so short that it was shipped again in full
     store.objects |= packs
     until_complete(store)
     assert record(restored(store), "a").alive
