@@ -276,7 +276,12 @@ def refuse_losses(plan: Plan, stubs: Sequence[Stub] = ()) -> None:
 
 
 def _find_code(archive: Archive, catalog: Catalog, system: SystemDocument, past: Past, wanted: Set[bytes]) -> None:
-    """Add to `system.bundles` the wanted code that deployments before the base of the system shard carry."""
+    """Add to `system.bundles` the wanted code that deployments before the base of the system shard carry.
+
+    wanted: hashes of bundles that cannot be read. The catalog notes those that the plan did not have already.
+    """
+    for name in map(code_name, wanted - system.bundles.keys()):
+        catalog.problems.setdefault(name, f"{name} is missing")
     for older in older_pasts(catalog.lines, catalog.divisions, past):
         if wanted <= system.bundles.keys():
             return

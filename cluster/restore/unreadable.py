@@ -48,7 +48,8 @@ def hidden_from_restore(catalog: Catalog, pasts: Mapping[ShardId, Past]) -> dict
     """
     if not catalog.problems:
         return {}
-    hidden, known = {}, {*catalog.mapped, *catalog.divisions}
+    hidden: dict[ShardId, str] = {}
+    known = {*catalog.mapped, *catalog.divisions}
     after_gaps = {each.name for line in catalog.lines.values() for each in line.stretches} & catalog.problems.keys()
     for shard in catalog.mapped:
         past = pasts[shard]

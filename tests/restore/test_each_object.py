@@ -16,7 +16,7 @@ from cluster.ids import SYSTEM_SHARD
 from cluster.pump.config import PumpConfig
 from cluster.restore.catalog import Archive
 from cluster.restore.restore import plan_restore
-from cluster.restore.verify import verify_with_plan
+from cluster.restore.verify import verify, verify_with_plan
 from cluster.session.operations import Kind
 from tests.pump.archiving.store import Store, ask
 from tests.pump.archiving.test_shelving import COLD, is_shelved
@@ -138,6 +138,8 @@ def test_a_restore_gives_all_that_the_other_objects_contain(written: Store, is_p
         others = {each: body for each, body in intact.objects.items() if each != name}
         store = with_objects(intact, others if is_deleted else others | {name: intact.objects[name][:-5]})
         accepted = is_accepted(store)
+        if (not is_deleted and name.startswith((BASES, LOGS, PACKS, CODE))) or name.startswith(CODE):
+            assert name in verify(Archive(store, "")).problems
         if name not in needed:
             # The name of a log object does not show which shards it has, so a restore may have to ask.
             assert accepted or name.startswith(LOGS)

@@ -6,8 +6,10 @@ import math
 from typing import TYPE_CHECKING, Any
 
 from chaos.checkers.violation import Violation
+from cluster.archive.names import CODE, PACKS
 from cluster.errors import ArchiveDamaged
 from cluster.ids import NodeId
+from cluster.restore.catalog import Catalog
 from cluster.restore.restore import Restore, plan_restore
 from cluster.shardmap.nodes import RegisteredNode, Standing
 from cluster.storage.memory import MemoryEngine
@@ -63,8 +65,18 @@ class Archives:
             self._checked_ms, self.complete_cluster = world.now_ms, cluster
             archive = world.stores.archive_of(cluster)
             try:
-                for _ in Restore(archive, plan_restore(archive), 1, MemoryEngine(), _OWNER).run(world.true_wall_ms):
+                plan = plan_restore(archive)
+                _check_no_fallback(plan.catalog)
+                for _ in Restore(archive, plan, 1, MemoryEngine(), _OWNER).run(world.true_wall_ms):
                     pass
             except ArchiveDamaged as error:
                 raise Violation("archives", f"`moot status` calls the archive complete, but: {error.message}") from error
             world.marks["archives_verified"] += 1
+
+
+def _check_no_fallback(catalog: Catalog) -> None:
+    """Raise ArchiveDamaged if a restore needs older objects in the place of a base, a pack or code. Retention deletes those."""
+    has_excluded = any(line.excluded for line in catalog.lines.values())
+    for name, what in catalog.problems.items():
+        if has_excluded or name.startswith((CODE, PACKS)):
+            raise ArchiveDamaged(what, object=name)

@@ -18,6 +18,7 @@ from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import CLIENT
 from chaos.sim.world import SPACES
 from cluster.archive.files import parse_file_name
+from cluster.archive.logs import encode_log
 from cluster.archive.names import BASES, CODE, DAY_MS, FILES, LOGS, NODES, PACKS, day_of, node_name
 from cluster.errors import ArchiveDamaged
 from cluster.ids import NodeId, ShardId
@@ -126,8 +127,8 @@ async def packs_deleted(stage: Stage) -> None:
     copy = dict(objects)
     _delete(stage, PACKS)
     with suppress(ArchiveDamaged):
-        plan_restore(archive)
-        raise Violation("archives", "the dry run of a restore passes, although the archive lacks its packs")
+        if (chosen := plan_restore(archive).pasts[FIRST].base) is not None and chosen.end.packs:
+            raise Violation("archives", "the dry run of a restore accepts a base whose packs the archive lacks")
     objects |= copy
 
 
@@ -363,12 +364,19 @@ def _store(stage: Stage) -> ObjectStore:
 
 
 def _run_retention_days_later(stage: Stage) -> None:
-    """Delete what is outdated three days after `archive_days`. No run lasts so long, so the period ends in the future."""
+    """Delete what is outdated three days after `archive_days`. No run lasts so long, so the period ends in the future.
+
+    Log objects are emptied instead. Real retention deletes none so recent, so a restore takes a gap in their numbers
+    for a loss.
+    """
     world, store = stage.world, _store(stage)
     pumps = [node.pump for node in world.machines.existing if node.up]
     known = max([KnownHistory.of(pump.router.map.state, pump.directory.decisions) for pump in pumps])
     for name, is_outdated in judged(store, world.machines.cluster.hex(), -3, world.true_wall_ms, known):
-        if is_outdated:
+        if is_outdated and name.startswith(LOGS):
+            cluster = world.machines.cluster.hex()
+            world.stores.bucket.objects[f"{cluster}/{name}"] = encode_log(cluster, 1, [])
+        elif is_outdated:
             store.delete(name)
 
 
