@@ -309,13 +309,7 @@ async def outvoted_survivor(stage: Stage) -> None:
     leader = stage.world.nodes[N1].pump
     while not leader.divergences.reports.all():  # noqa: ASYNC110
         await asyncio.sleep(INSTANT_S)
-    stage.partition(N3)
-    await stage.write()
-    await stage.ship()
-    await stage.housekeep()  # it begins the base that a heal calls for
-    await stage.ship()
-    stage.destroy(N1, N2)
-    await _check_healed(stage)
+    await _leave_outvoted(stage)
 
 
 async def uninformed_survivor(stage: Stage) -> None:
@@ -325,9 +319,24 @@ async def uninformed_survivor(stage: Stage) -> None:
     await until(lambda: any(each.next_epoch for each in leader.divergences.reports.all()))
     await stage.write()
     await stage.ship()
-    stage.partition(N3)  # a recovery keeps a survivor that has more than the archive, and only names the document
-    await stage.housekeep()  # it begins the base that a heal calls for
+    await _leave_outvoted(stage)
+
+
+async def _leave_outvoted(stage: Stage) -> None:
+    """Destroy the majority when the archive has all entries of N3, and a base from after the heal.
+
+    With less, a recovery keeps the outvoted state, and only names the document.
+    """
+    archive = stage.world.stores.archive_of(stage.world.machines.cluster)
+
+    def has_base_after_heal() -> bool:
+        plan = plan_restore(archive)
+        return any(plan.catalog.heals.values()) and not plan.healed
+
+    stage.partition(N3)
+    await stage.write()
     await stage.ship()
+    await until(has_base_after_heal)
     stage.destroy(N1, N2)
     await _check_healed(stage)
 
