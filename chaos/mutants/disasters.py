@@ -421,6 +421,11 @@ def second_history_archived(patch: Patch) -> None:
     patch.set(Ownership, "_is_open", lambda *_: False)
 
 
+@mutant("a node ignores archived shards that its map lacks", _in("directories-before-split"), checker="archives")
+def unknown_shard_ignored(patch: Patch) -> None:
+    patch.set(Ownership, "_keep_unknown", lambda *_: None)
+
+
 @mutant("a node checks only its own introduction in the archive", _in("second-cluster"), checker="archives")
 def earlier_cluster_overlooked(patch: Patch) -> None:
     patch.set(Ownership, "_is_of_earlier_cluster", lambda *_: False)

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from chaos.checkers.violation import Violation
 from chaos.sim import divergence
 from chaos.sim.disasters.traffic import CLIENT
 from cluster.archive.names import BASES, LOGS, node_name
 from cluster.archive.objects import seal
-from cluster.ids import NodeId, ShardId
+from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.overview.status import overview_data
 from cluster.session.operations import Kind, Operation
+from cluster.shardmap.hashing import key_hash
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage
@@ -24,13 +25,38 @@ REMEDY = "set another `archive`"
 async def old_directories(stage: Stage) -> None:
     """All data directories are put back from snapshots of the running nodes. The cluster then outruns its first history."""
     world = stage.world
-    nodes = world.machines.existing
     await stage.traffic.deploy_space(divergence.SPACE, divergence.BUNDLE)
     await stage.complete_archive()
-    snapshots = [(node.disk.copied(), node.generation) for node in nodes]
+    snapshots = [(node.disk.copied(), node.generation) for node in world.machines.existing]
     for key in "abc":  # not journals: their checker would report the loss that the operator has chosen
         await stage.traffic.insist(Operation(0, Kind.CREATE, divergence.SPACE, key, CLIENT, "", b"{}"))
     await stage.ship()
+    before = await _go_back(stage, snapshots)
+    await stage.write(["a"], times=6)
+    stage.restart(N1, N2, N3)
+    await _check_and_follow_remedy(stage, before)
+
+
+async def directories_before_split(stage: Stage) -> None:
+    """All data directories are put back from before a split. The archive's newest objects have only the child's commands."""
+    world = stage.world
+    await stage.traffic.deploy_space(divergence.SPACE, divergence.BUNDLE)
+    for shard in (SYSTEM_SHARD, FIRST):
+        await stage.elect(shard, N1)
+    await stage.complete_archive()
+    await stage.ship()
+    snapshots = [(node.disk.copied(), node.generation) for node in world.machines.existing]
+    child = await stage.split(FIRST, key_hash(divergence.SPACE, "a"))
+    await stage.elect(child, N1)
+    await stage.ship()
+    await stage.traffic.insist(Operation(0, Kind.CREATE, divergence.SPACE, "a", CLIENT, "", b"{}"))
+    await stage.ship()
+    await _check_and_follow_remedy(stage, await _go_back(stage, snapshots))
+
+
+async def _go_back(stage: Stage, snapshots: list[tuple[Any, int]]) -> set[str]:
+    """Restart all nodes from these disks and generations. Returns the history that the archive had before."""
+    nodes = stage.world.machines.existing
     for node in nodes:
         node.kill(1.0)
     await stage.ship()
@@ -38,9 +64,7 @@ async def old_directories(stage: Stage) -> None:
     for node, snapshot in zip(nodes, snapshots, strict=True):
         node.disk, node.generation = snapshot
     stage.restart(N1, N2, N3)
-    await stage.write(["a"], times=6)
-    stage.restart(N1, N2, N3)
-    await _check_and_follow_remedy(stage, before)
+    return before
 
 
 async def second_cluster(stage: Stage) -> None:

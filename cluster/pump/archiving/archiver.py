@@ -231,6 +231,7 @@ class Archiver:
             self.files.forget()
             return
         self.uploads.tick(now_ms)
+        self._ownership.tick(now_ms)
         self.identity.tick(now_ms)
         if not self.identity.id:
             return
@@ -252,7 +253,7 @@ class Archiver:
         fetching_ms = min(self._fetcher.deadline_ms, self._lost_files.deadline_ms)
         if self.uploads.ended:
             return fetching_ms
-        waiting_ms = min(fetching_ms, self.uploads.deadline_ms, self.identity.deadline_ms)
+        waiting_ms = min(fetching_ms, self.uploads.deadline_ms, self.identity.deadline_ms, self._ownership.deadline_ms)
         if not self.identity.id:
             return waiting_ms
         shipping_ms = min(self._logs.deadline_ms, self._bases.deadline_ms, self.files.deadline_ms, self._packer.deadline_ms)

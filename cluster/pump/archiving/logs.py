@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from cluster.archive.hints import Abandoned, upload_of
 from cluster.archive.logs import LogPart, Piece, encode_log, part_of
-from cluster.archive.names import log_name
+from cluster.archive.names import DAY_MS, log_name
 from cluster.archive.objects import Upload
 from cluster.errors import StorageDamaged
 from cluster.ids import LogIndex, NodeId, ShardId
@@ -31,7 +31,7 @@ from cluster.shard.replica import ShardReplica
 
 ROLL_CALL_MS = 6 * 3600 * 1000.0
 """How often an object also says of the idle shards how far they are. Then the other replicas are told again, too: one may have
-missed it, and keeps its log until it hears."""
+missed it, and keeps its log until it hears. Each day's first object says it as well, so that a survey knows where to look."""
 READ_BYTES = 256 * 1024
 """Entries read at a time, between two looks at the clock."""
 LOOK_FOR_CODE_MS = 20.0
@@ -109,6 +109,7 @@ class LogShipper:
         self._number = 0
         self._called_ms = -math.inf
         """When an object last said how far the idle shards are."""
+        self._called_day = 0
         self._to_call: list[ShardId] = []
         """Shards of which the present object is still to say that."""
         self._began_ms = 0.0
@@ -147,8 +148,8 @@ class LogShipper:
             self._began_ms = now_ms
             self.busy = True
             self._due, self.behind = self.behind, {}
-            if now_ms >= self._called_ms + ROLL_CALL_MS:
-                self._called_ms = now_ms
+            if now_ms >= self._called_ms + ROLL_CALL_MS or wall_ms // DAY_MS != self._called_day:
+                self._called_ms, self._called_day = now_ms, wall_ms // DAY_MS
                 self._to_call = [shard for shard in self._replicas if shard not in self._due]
         while self.busy:
             if self._due and self._bytes < self._object_bytes:

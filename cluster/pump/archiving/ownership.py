@@ -4,11 +4,14 @@ Two histories can have one cluster id: a new cluster has the settings of a lost 
 older copies. So each process surveys the archive, and compares the result with the registry of nodes and with its own logs.
 Only committed entries are archived, so every replica of the same history has the samples or gets them.
 
+A sampled shard that the node's decisions do not explain keeps it waiting too. That is no verdict: its map may only be behind.
+
 A verdict is noted in `Archived.foreign`, because the log that proves it is cut sooner or later.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -17,8 +20,9 @@ from typing import Final
 from cluster.archive.names import LOGS, day_of
 from cluster.archive.objects import Download
 from cluster.errors import StorageDamaged
-from cluster.ids import LogIndex, ShardId
+from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId
 from cluster.pump.archiving.downloads import Downloads
+from cluster.pump.archiving.known import KnownHistory
 from cluster.pump.archiving.survey import Sample, Survey, fingerprint_of, take_survey
 from cluster.pump.archiving.uploads import EARLIER_CLUSTER, RETRY_MS, Uploads
 from cluster.pump.context import PumpContext
@@ -58,15 +62,31 @@ class Ownership:
         """Samples that no replica here has confirmed. Those of other nodes' shards stay: a replica may move here."""
         self._log_ends: dict[ShardId, LogIndex] = {}
         """Where the logs of these shards ended when they were first looked at after the survey."""
+        self._unknown: dict[ShardId, str] = {}
+        """The sampled shards that this node's decisions do not explain, each with its day."""
+        self._versions = (0, 0)
+        """Of the map and the decisions that did not explain them."""
+
+    @property
+    def deadline_ms(self) -> float:
+        """When `tick` has something to do."""
+        return -math.inf if self._unknown and self._versions != self._present_versions() else math.inf
+
+    def tick(self, now_ms: float) -> None:
+        """Check whether newer decisions explain the unknown shards."""
+        if now_ms >= self.deadline_ms:
+            self._keep_unknown(self._unknown)
+            if not self._unknown:
+                self._ask_again(now_ms)
 
     def admits(self, archive: bytes, now_ms: float) -> bool:
         """Whether the node may write to the archive with this id. The first call begins the survey."""
         if archive != self._archive:
-            self._archive, self._surveyed, self._open, self._log_ends = archive, False, {}, {}
+            self._archive, self._surveyed, self._open, self._log_ends, self._unknown = archive, False, {}, {}, {}
             today = day_of(self._context.clocks.wall_ms(now_ms))
             survey = partial(take_survey, self._context.directory.cluster_id.hex(), today)
             self._downloads.add(Download.query(f"{LOGS}{archive.hex()}", survey), partial(self._answered, archive))
-        self._admitted = self._surveyed and not self._uploads.ended and not self._awaited()
+        self._admitted = self._surveyed and not self._uploads.ended and not self._unknown and not self._awaited()
         return self._admitted
 
     @property
@@ -75,7 +95,8 @@ class Ownership:
 
         A leader that lacks a sample may only have been deposed. Its next commit tells, but an idle shard has none.
         """
-        return OTHER_HISTORY if any(replica.serves for replica in self._awaited()) else ""
+        lacks_sample = any(replica.serves for replica in self._awaited())
+        return OTHER_HISTORY if lacks_sample or (self._unknown and self._has_newest_map()) else ""
 
     def look_at(self, replica: ShardReplica, now_ms: float) -> None:
         """A replica was opened or changed."""
@@ -96,12 +117,28 @@ class Ownership:
         if self._is_of_earlier_cluster(survey):
             self._uploads.end(EARLIER_CLUSTER)
             return
+        self._keep_unknown(survey.days)
         for sample in survey.samples:
             self._open.setdefault(sample.shard, []).append(sample)
         for replica in list(self._context.replicas.values()):
             if replica.archive is not None:
                 self.look_at(replica, now_ms)
         self._ask_again(now_ms)
+
+    def _present_versions(self) -> tuple[int, int]:
+        return self._context.router.map.version, self._context.directory.decisions.version
+
+    def _keep_unknown(self, days: dict[ShardId, str]) -> None:
+        known = KnownHistory.of(self._context.router.map.state, self._context.directory.decisions)
+        self._unknown = {shard: day for shard, day in days.items() if not known.has_shard(shard, day)}
+        self._versions = self._present_versions()
+
+    def _has_newest_map(self) -> bool:
+        """Whether this node leads the system shard, has applied its log, and has recorded that shard's last recovery."""
+        system = self._context.replicas.get(SYSTEM_SHARD)
+        if system is None or not system.serves or system.intake.led_term != system.raft.term:
+            return False
+        return system.raft.configuration.lineage.fork <= self._context.router.map.shard(SYSTEM_SHARD).configured
 
     def _is_of_earlier_cluster(self, survey: Survey) -> bool:
         """Whether the archive knows a node by another data directory than the registry does, and has no writer of this cluster.
@@ -141,7 +178,7 @@ class Ownership:
         if sample.entry > raft.last_index:
             return True
         with suppress(StorageDamaged):
-            if sample.entry > raft.snapshot.index:
+            if sample.fingerprint is not None and sample.entry > raft.snapshot.index:
                 run = raft.entries(sample.entry, sample.entry, 1)[0]
                 return fingerprint_of(run.term, run.payloads[0]) != sample.fingerprint
         return False  # the entry is cut or unreadable, so nothing can be compared

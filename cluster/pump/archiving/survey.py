@@ -31,20 +31,23 @@ class Fingerprint(NamedTuple):
 
 
 class Sample(NamedTuple):
-    """An archived entry."""
+    """An archived entry. fingerprint: None if a roll call only says that the archive has it."""
 
     shard: ShardId
     lineage: Lineage
     entry: LogIndex
-    fingerprint: Fingerprint
+    fingerprint: Fingerprint | None
 
 
 class Survey(NamedTuple):
-    """directories: the id of each introduced node's data directory. writers: the nodes that shipped the samples."""
+    """directories: the id of each introduced node's data directory. writers: the nodes that shipped the samples.
+    days: the newest day on which each shard was sampled.
+    """
 
     directories: dict[NodeId, bytes]
     writers: set[NodeId]
     samples: list[Sample]
+    days: dict[ShardId, str]
 
 
 def fingerprint_of(term: Term, payload: bytes) -> Fingerprint:
@@ -53,11 +56,12 @@ def fingerprint_of(term: Term, payload: bytes) -> Fingerprint:
 
 
 def take_survey(cluster: str, today: str, store: Store) -> Survey:
-    """Read the introductions, and each node's last log objects of the newest day with commands. Raises Unavailable.
+    """Read the introductions, and each node's first and last log objects of the newest day with commands.
 
-    A damaged object proves nothing, and is skipped. today: a later day comes from a wrong clock, and may hide newer objects.
+    Raises Unavailable. A damaged object proves nothing, and is skipped. today: a later day comes from a wrong clock, and
+    may hide newer objects.
     """
-    survey = Survey({}, set(), [])
+    survey = Survey({}, set(), [], {})
     for name in store.names(NODES):
         if name != IDENTITY:
             with suppress(ArchiveDamaged):
@@ -66,8 +70,10 @@ def take_survey(cluster: str, today: str, store: Store) -> Survey:
         samples: list[Sample] = []
         for writer, names in _by_writer(store, day).items():
             survey.writers.add(writer)
-            samples += _last_samples(cluster, store, names)
+            samples += _samples_of_writer(cluster, store, names)
         survey.samples.extend(samples)
+        for sample in samples:
+            survey.days.setdefault(sample.shard, day.removeprefix(LOGS).rstrip("/"))
         if day <= f"{LOGS}{today}/" and _has_command(samples):
             break
     return survey
@@ -82,20 +88,28 @@ def _by_writer(store: Store, day: str) -> dict[NodeId, list[str]]:
     return names
 
 
-def _last_samples(cluster: str, store: Store, names: list[str]) -> list[Sample]:
-    """Samples of the last of these objects, back to one with a command."""
+def _samples_of_writer(cluster: str, store: Store, names: list[str]) -> list[Sample]:
+    """Samples of a node's last objects of a day, back to one with a command, and of its first, which has a roll call."""
     samples: list[Sample] = []
-    for name in reversed(names[-OBJECTS_PER_WRITER_MAX:]):
-        with suppress(ArchiveDamaged, StorageDamaged):
-            samples += [sample for piece in decode_log(name, store.read(name), cluster) for sample in _samples(piece)]
+    for name in reversed(names[1:][-OBJECTS_PER_WRITER_MAX:]):
+        samples += _read_samples(cluster, store, name)
         if _has_command(samples):
             break
-    return samples
+    return samples + _read_samples(cluster, store, names[0])
+
+
+def _read_samples(cluster: str, store: Store, name: str) -> list[Sample]:
+    try:
+        return [sample for piece in decode_log(name, store.read(name), cluster) for sample in _samples(piece)]
+    except (ArchiveDamaged, StorageDamaged):
+        return []
 
 
 def _samples(piece: Piece) -> Iterator[Sample]:
-    """The last entries of a part, back to one with a time."""
+    """The last entries of a part, back to one with a time. A part without entries gives the one that it names."""
     part, runs = piece
+    if not runs:
+        yield Sample(part.shard, part.lineage, part.last, None)
     for run in reversed(runs):
         for index, payload in reversed(list(enumerate(run.payloads, run.first_index))):
             fingerprint = fingerprint_of(run.term, payload)
@@ -105,4 +119,4 @@ def _samples(piece: Piece) -> Iterator[Sample]:
 
 
 def _has_command(samples: list[Sample]) -> bool:
-    return any(sample.fingerprint.at_ms for sample in samples)
+    return any(sample.fingerprint and sample.fingerprint.at_ms for sample in samples)

@@ -44,6 +44,7 @@ RARER = (
     "damaged_end_of_log_ignored",
     "earlier_cluster_overlooked",
     "unread_base_replaces_others",
+    "unknown_shard_ignored",
     "listed_pack_trusted",
     "damaged_base_not_noticed",
     "oldest_logs_not_audited",

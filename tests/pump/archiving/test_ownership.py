@@ -5,14 +5,17 @@ import copy
 import pytest
 
 from cluster.archive.names import BASES, DAY_MS, LOGS, NODES, log_name
-from cluster.ids import NodeId
+from cluster.ids import SYSTEM_SHARD, NodeId
+from cluster.pump.archiving.config import ArchiveConfig
 from cluster.pump.archiving.ownership import OTHER_HISTORY
 from cluster.pump.archiving.survey import take_survey
 from cluster.pump.archiving.uploads import EARLIER_CLUSTER, RETRY_MS
+from cluster.pump.config import PumpConfig
+from cluster.shardmap.hashing import key_hash
 from cluster.storage.memory import MemoryEngine
 from tests.pump.archiving.store import Store, add, leader_of, shard_of, started
 from tests.pump.archiving.test_identity import findings, until_complete
-from tests.pump.world import SimulatedNode, World
+from tests.pump.world import SimulatedNode, World, tallies
 from tests.restore.restored import record, restored
 
 
@@ -126,6 +129,42 @@ def test_a_follower_waits_for_the_archived_entries_that_it_lacks() -> None:
     world.mend()
     store.run(2_000)
     assert owners(world) == list(world.nodes)
+
+
+@pytest.mark.slow
+def test_a_node_whose_map_is_behind_waits_without_a_verdict() -> None:
+    world, store, _ = started()
+    until_complete(store)
+    leaders = {leader_of(world, shard).name for shard in (SYSTEM_SHARD, shard_of(world))}
+    behind = next(node for node in world.nodes.values() if node.name not in leaders)
+    behind.crash(lose_unsynced=False)
+    world.tell_system("split", {"shard": shard_of(world), "at": key_hash("tally", "a") - 1})
+    store.run(2_000)
+    add(world.client(min(leaders)), store, 1)
+    store.run(300)
+    world.cut_off(behind.name)
+    behind.boot()
+    store.run(300)
+    archiver = behind.pump.archiver
+    assert (list(archiver._ownership._unknown), archiver.owns_archive, archiver.ended) == ([3], False, "")
+    world.reconnect()
+    store.run(2_000)
+    assert owners(world) == list(world.nodes)
+
+
+def test_a_survey_samples_shards_that_were_idle_on_the_newest_day() -> None:
+    world, client = tallies("a", nodes=1, shards=2, pump=PumpConfig(archive=ArchiveConfig(every_ms=100)))
+    store = Store(world)
+    until_complete(store)
+    store.run(300)
+    for node in world.nodes.values():
+        node.clock_ahead_ms += DAY_MS
+    store.run(2_000)
+    add(client, store, 30)
+    store.run(300)
+    applied = {(shard, replica.applied) for shard, replica in world.leader("a").pump.replicas.items()}
+    survey = take_survey("", "9999", store)
+    assert applied <= {(each.shard, each.entry) for each in survey.samples}
 
 
 @pytest.mark.parametrize("folder", [NODES, LOGS])
