@@ -42,5 +42,5 @@ tell({ patch: [add("a", 1), add("b", 2, ["a", "b", "c"])] });
 const like = { rows: { b: 1, 2: 2 }, order: [2, "gone", "b", "b"] };
 tell({ view: { ...view(), like, list: { rows: ["x", "y"], order: ["1"] }, text: { rows: "xy", order: ["1", "0"] }, plain: { order: 1 } } });
 const { list, text } = queue.view;
-console.log(JSON.stringify({ seen, isShared, like: queue.view.like.rows, list: list.rows.map((each) => each), text: text.rows }));
+console.log(JSON.stringify({ seen, isShared, like: structuredClone(queue.view.like).rows, list: list.rows.map((each) => each), text: text.rows }));
 process.exit();

@@ -21,10 +21,12 @@ export function spliced(text, at, remove, insert) {
 /** Shows the rows of each window in the order that it tells. An object would put names that are whole numbers first, by their size. */
 export function inOrder(view) {
   for (const window of Object.values(view)) {
-    const { rows, order } = window ?? {};
-    if (Object(rows) !== rows || !order?.map) continue;
-    const names = [...new Set([...order.map(String), ...Reflect.ownKeys(rows)])];
-    if (`${names}` !== `${Reflect.ownKeys(rows)}`) window.rows = new Proxy(rows, { ownKeys: () => names });
+    // An author's data may have `rows` and `order` too. A window also has a `total`, and its order names exactly its rows.
+    const { rows, total, order } = window ?? {};
+    if (typeof total !== "number" || Object(rows) !== rows || Array.isArray(rows) || !Array.isArray(order)) continue;
+    const names = Object.keys(rows);
+    if (JSON.stringify(names) === JSON.stringify(order)) continue;
+    if (names.length === order.length && names.every((name) => order.includes(name))) window.rows = new Proxy(rows, { ownKeys: () => order });
   }
   return view;
 }
