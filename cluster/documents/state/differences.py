@@ -94,15 +94,17 @@ def array_patch(
 ) -> Patch:
     """The patch of an array. length, values: of the new one. inner: the patch from an old element to a new one."""
     patch: Patch = []
-    changed = 0
+    changed, changed_max = 0, max(ELEMENTS_CHANGED_MAX, length // 2)
     for old_start, old_stop, start, stop in hunks:
         paired = min(old_stop - old_start, stop - start)
+        changed += abs(old_stop - old_start - (stop - start))
         for offset in range(paired):
+            if changed > changed_max:
+                break
             more = inner(old_start + offset, start + offset)
             changed += bool(more) and more[0]["op"] == "replace" and more[0]["path"] == pointer((*path, start + offset))
             patch += more
-        changed += abs(old_stop - old_start - (stop - start))
-        if changed > ELEMENTS_CHANGED_MAX and 2 * changed > length:
+        if changed > changed_max:
             return replacement(path, values(0, length))
         start += paired
         patch += [{"op": "remove", "path": pointer((*path, start))} for _ in range(old_start + paired, old_stop)]

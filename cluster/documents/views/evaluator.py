@@ -169,7 +169,7 @@ class Evaluator:
     @property
     def gate(self) -> Policy:
         """The gate of the document."""
-        return self._declaration.gate
+        return self._declaration.gate or anyone
 
     def mark(self) -> int:
         """The present revision, for `written_since`."""
