@@ -56,7 +56,8 @@ Write = tuple[int, Path, "StateType | None", Any, Any]
 delete, insert) as its value.
 
 The old value is a snapshot (`node.snapshot`), and None for ADD. The removal of a key has (snapshot, sequence number of the
-key). SPLICE has (deleted text, whether it is part of an edit with a base).
+key). SPLICE has (deleted text, edit). The splices of one call with a `base` share their `edit`, which is the length of the log
+before that call; all others have None.
 """
 
 

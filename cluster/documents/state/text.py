@@ -133,8 +133,9 @@ class Text(Node):
         edit = edit_of((at, delete, len(insert)))
         for earlier in later:
             edit.over(earlier)
+        first = len(journal.log)
         for start, count, inserts in edit.splices():
-            self._write(start, count, insert if inserts else "", journal, has_base=True)
+            self._write(start, count, insert if inserts else "", journal, first)
         return edit.point
 
     def edit(self, splices: Iterable[tuple[int, int, str]], *, base: int) -> None:
@@ -156,9 +157,10 @@ class Text(Node):
             length += len(insert) - delete
         journal.charge_for(PAIR_CHARGE * len(own) * len(later))
         carried, _ = rebase([(at, delete, len(insert)) for at, delete, insert in own], later)
+        first = len(journal.log)
         for (_, _, insert), steps in zip(own, carried, strict=True):
             for start, count, inserts in steps:
-                self._write(start, count, insert if inserts else "", journal, has_base=True)
+                self._write(start, count, insert if inserts else "", journal, first)
 
     def append(self, text: str) -> None:
         """Add at the end."""
@@ -199,7 +201,7 @@ class Text(Node):
         if at < 0 or delete < 0 or at + delete > length:
             raise IndexError(f"a splice of {delete} at {at} is outside the text of length {length}")
 
-    def _write(self, at: int, delete: int, insert: str, journal: Journal | None, has_base: bool = False) -> None:
+    def _write(self, at: int, delete: int, insert: str, journal: Journal | None, edit: int | None = None) -> None:
         if not delete and not insert:
             return
         if journal is None:
@@ -213,7 +215,7 @@ class Text(Node):
         room = journal.splices_retained_max - len(retained)
         grown = inserted - delete + SPLICE_SIZE * (1 if room > 0 else room)
         deleted = self._moot_between(at, at + delete) if delete else ""
-        log(journal, self, grown, 0, SPLICE, (), None, (at, delete, insert), (deleted, has_base))  # first, because it may raise
+        log(journal, self, grown, 0, SPLICE, (), None, (at, delete, insert), (deleted, edit))  # first, because it may raise
         is_saved = id(self) in journal.saved or (len(journal.undo) >= SAVED_AFTER and self._moot_save(journal))
         self._replace(at, delete, insert)
         retained.append((journal.index, at, delete, inserted))

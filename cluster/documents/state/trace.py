@@ -4,16 +4,16 @@ The writes of the journal say where to look, and what was there before the first
 used: new values come from the state. So a patch is what `differences.diff_at` gives for the field before and after, however
 the handlers got from one to the other.
 
-There is one exception, because an editor has to recognise its own edit, and to transform others as the document does. A text
-changes by its very splices if they all belong to edits with a `base`, no command deletes what it has inserted, and the viewer
-could see the text at every position in between. Such splices have only characters that the viewer was allowed to see.
+There is one exception, because an editor has to recognise its own edit, and to transform those of others as the document does.
+A command that changes a text by one call with a `base`, and by nothing else, relays an editor's edit. A viewer who could see
+the text at every position in between gets the splices of such a command as they were applied.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Callable, Iterable
-from itertools import groupby, islice, takewhile
+from itertools import chain, groupby, islice, takewhile
 from operator import itemgetter
 from typing import Any, Final
 
@@ -35,6 +35,8 @@ _KEPT: Final = object()
 """The place still has the value that it had, though parts of that may have changed."""
 _ABSENT: Final = object()
 """The place did not exist."""
+STRETCHES_MAX: Final = 32
+"""If edits and other commands alternate more often in one patch, a text changes by its difference: each costs a pass."""
 
 Slice = Callable[[int, int], Any]
 
@@ -122,9 +124,7 @@ class Trace:
             return diff_at(path, self._before(kind, None), kind.to_json(value), kind)
         kind = kind.without_none
         if self.splices:
-            if edits and self._has_only_edits():
-                return [splice(path, *write[3]) for _, write in self.splices]
-            return text_patch(path, self._texts(value._moot_between, value._length))
+            return self._patch_text(path, value._moot_between, value._length, edits)
         if not self.parts and self.pieces is None:
             return []
         if isinstance(kind, RecordType):
@@ -186,32 +186,24 @@ class Trace:
         arrays = Alignment(_encoded(olds), old_length, _encoded(values), len(items), untouched)
         return array_patch(path, arrays.hunks(), len(items), values, inner)
 
-    def _has_only_edits(self) -> bool:
-        """Whether all splices belong to edits with a base, and none deletes what its own command has inserted."""
-        for _, of_command in groupby(self.splices, itemgetter(0)):
-            pieces = Pieces()
-            for _, (_, _, _, (at, delete, insert), (_, has_base)) in of_command:
-                if not has_base or any(origin == NEW for origin, _ in pieces.delete(at, delete)):
-                    return False
-                pieces.insert(at, len(insert))
-        return True
+    def _patch_text(self, path: Path, now: Slice, length: int, edits: bool) -> Patch:
+        """The edits as they are, and the difference that each stretch of other commands has made."""
+        commands = [[write for _, write in writes] for _, writes in groupby(self.splices, itemgetter(0))]
+        stretches = [(is_edit, list(chain(*stretch))) for is_edit, stretch in groupby(commands, _is_edit)]
+        if not edits or len(stretches) > STRETCHES_MAX:
+            stretches = [(False, list(chain(*commands)))]
+        patch: Patch = []
+        for place, (is_edit, writes) in enumerate(stretches, 1):
+            if is_edit:
+                patch += [splice(path, *write[3]) for write in writes]
+            elif later := [write for _, stretch in stretches[place:] for write in stretch]:
+                then = _texts(later, now, length)
+                patch += text_patch(path, _texts(writes, then.old, then.old_length))
+            else:
+                patch += text_patch(path, _texts(writes, now, length))
+        return patch
 
     # What was there at first
-
-    def _texts(self, now: Slice, length: int) -> Alignment:
-        """The text before the splices, and after them."""
-        pieces, lost = Pieces(), {}
-        for _, (_, _, _, (at, delete, insert), (deleted, _)) in self.splices:
-            offset = 0
-            for origin, count in pieces.delete(at, delete):
-                if origin != NEW:
-                    lost[origin] = deleted[offset : offset + count]
-                offset += count
-            pieces.insert(at, len(insert))
-        runs, old_length = pieces.runs(length)
-        lengths = {origin: len(text) for origin, text in lost.items()}
-        old = _joined(runs, now, lengths, lambda origin, start, stop: lost[origin][start:stop])
-        return Alignment(lambda start, stop: "".join(old(start, stop)), old_length, now, length, runs, is_text=True)
 
     def _before(self, kind: StateType, later: Any) -> Any:
         """The JSON form of the value at first. later: its snapshot after the writes, unless the trace has its own."""
@@ -227,7 +219,7 @@ class Trace:
             return kind.plain_to_json(later)
         if isinstance(kind, TextType):
             text = "".join(later)
-            texts = self._texts(lambda start, stop: text[start:stop], len(text))
+            texts = _texts([write for _, write in self.splices], lambda start, stop: text[start:stop], len(text))
             return texts.old(0, texts.old_length)
         if isinstance(kind, RecordType):
             return {name: self._part_before(name, kind.fields[name], part) for name, part in later.items()}
@@ -252,6 +244,28 @@ class Trace:
 
 
 _UNTOUCHED: Final = Trace()
+
+
+def _texts(splices: list[Write], now: Slice, length: int) -> Alignment:
+    """The text before some splices, and after them."""
+    pieces, lost = Pieces(), {}
+    for _, _, _, (at, delete, insert), (deleted, _) in splices:
+        offset = 0
+        for origin, count in pieces.delete(at, delete):
+            if origin != NEW:
+                lost[origin] = deleted[offset : offset + count]
+            offset += count
+        pieces.insert(at, len(insert))
+    runs, old_length = pieces.runs(length)
+    lengths = {origin: len(text) for origin, text in lost.items()}
+    old = _joined(runs, now, lengths, lambda origin, start, stop: lost[origin][start:stop])
+    return Alignment(lambda start, stop: "".join(old(start, stop)), old_length, now, length, runs, is_text=True)
+
+
+def _is_edit(splices: list[Write]) -> bool:
+    """Whether the splices that one command made in a text are those of one call with a base."""
+    edits = {edit for _, _, _, _, (_, edit) in splices}
+    return len(edits) == 1 and None not in edits
 
 
 def _key_type(kind: DictType | TableType) -> KeyType:

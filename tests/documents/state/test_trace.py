@@ -199,7 +199,16 @@ def test_the_edits_of_editors_keep_their_splices(make_desk: Any) -> None:
     assert splices(desk, edits) == [(2, 0, "l"), (0, 1, ""), (0, 0, "e")]
 
 
-@pytest.mark.parametrize("base", [None, 1], ids=["a handler", "an edit"])
+def test_an_edit_keeps_its_splices_between_other_commands(make_desk: Any) -> None:
+    def sign(body: Text) -> None:
+        body.append(" secret")
+        body.splice(len(body) - 7, 7, "!")
+
+    commands = [sign, lambda body: body.edit([(0, 0, "Oj"), (1, 1, "h ")], base=0), sign]
+    assert splices(make_desk({"body": (Text, "hello")}), commands) == [(5, 0, "!"), (0, 0, "Oj"), (1, 1, "h "), (9, 0, "!")]
+
+
+@pytest.mark.parametrize("base", [None, 1], ids=["a handler", "two edits"])
 def test_what_a_command_splices_in_and_out_is_in_no_patch(make_desk: Any, base: int | None) -> None:
     def censor(body: Text) -> None:
         body.splice(5, 0, " secret", base=base)
