@@ -53,7 +53,7 @@ ALWAYS: Final = (
         "pump.archiving.uploads",
         "RETRY_MS",
         20,
-        ("pump.archiving.audit", "pump.archiving.bases", "pump.archiving.files", "pump.archiving.identity"),
+        tuple(f"pump.archiving.{name}" for name in ("audit", "bases", "files", "identity", "ownership")),
     ),
     Bound("pump.archiving.uploads", "RETRY_MS_MAX", 200),
     Bound("pump.archiving.logs", "ROLL_CALL_MS", 5_000),

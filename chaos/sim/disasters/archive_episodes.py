@@ -41,7 +41,7 @@ N1, N2, N3 = (NodeId(f"n{number}") for number in range(1, 4))
 FIRST = ShardId(1)
 KEY = "a"
 PICTURE = bytes(PART_BYTES + 1)
-SCRUB_MS = 10_000.0
+SCRUB_MS = 7_000.0
 """Enough for a node to read each object of its shards."""
 INSTANT_S = 0.0001
 """Shorter than any message takes."""
