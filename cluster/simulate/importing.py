@@ -43,7 +43,8 @@ def load(path: Path | str) -> type[Document]:
     file, named = document_and_class(whole)
     known = _LOADED.get(file)
     with classes_as_typed(Path(path)):
-        cls = _loaded(file, f"{file.stem}{named}").declaration.cls
+        found = _loaded(file, f"{file.stem}{named}")  # while it is held, the same bundle is not compiled again
+    cls = found.declaration.cls
     # With the entry that a simulation of this class names, both are the same bundle.
     program = _loaded(file, f"{inside(cls)}:{cls.__name__}")
     if known is None or known.code_hash != program.code_hash:
