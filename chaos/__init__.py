@@ -4,6 +4,7 @@ sim/        the simulator: whole clusters in one thread, with faults, from one s
 checkers/   what must hold in every run
 mutants/    bugs that are planted in the real code, to see whether the simulator finds them
 gossip/     the same for gossip alone, with up to a thousand nodes
+privacy/    generated classes in two worlds that differ only in hidden values
 authored/   chaos tests that authors write for their own documents
 live/       clusters of real processes, with real faults
 bench/      the measurements of `moot bench`

@@ -24,6 +24,7 @@ healing.py         finding and healing replicas that differ
 snapshots.py       compaction, old history, snapshot transfer and installation
 keeping.py         history and code for the replicas and nodes that take over
 telling.py         reads, watches and routing
+privacy.py         leaks that the generated classes of chaos/privacy/ find without the simulator
 passing.py         presence values and events
 connections.py     telling documents who watches them
 upgrades.py        new versions of a document's code
@@ -75,6 +76,7 @@ from chaos.mutants import (
     overload,
     passing,
     placement,
+    privacy,
     sends,
     settings,
     shelving,
@@ -120,6 +122,7 @@ CATALOGUE: tuple[Mutant, ...] = (
     *snapshots.MUTANTS,
     *keeping.MUTANTS,
     *telling.MUTANTS,
+    *privacy.MUTANTS,
     *passing.MUTANTS,
     *connections.MUTANTS,
     *upgrades.MUTANTS,

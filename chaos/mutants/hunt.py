@@ -3,7 +3,8 @@
 A seed catches a bug if it passes without it, and fails with it by a checker that is meant to (`meant.py`). A seed that fails
 without the bug too shows a bug of the product: the result names it (`sick`), and the hunt continues.
 
-Seeds are run in order. Those in which the bug cannot show (`Mutant.reach`) are skipped and not counted.
+Seeds are run in order. Those in which the bug cannot show (`Mutant.reach`) are skipped and not counted. A bug with
+a recorded case (`Mutant.case`) is hunted there, on the test kit.
 """
 
 from __future__ import annotations
@@ -20,6 +21,8 @@ from typing import Any
 from chaos.mutants import CATALOGUE
 from chaos.mutants.meant import MEANT
 from chaos.mutants.mutant import Mutant
+from chaos.privacy.cases import Case
+from chaos.privacy.matrix import Matrix
 from chaos.sim.batch import Suite
 from chaos.sim.run import Outcome, run
 from chaos.sim.scenario import Scenario
@@ -64,6 +67,8 @@ class Caught:
 def hunt(name: str, first: int = 1, seeds_max: int = SEEDS_MAX) -> Caught:
     """Run seeds with one bug planted until a seed fails that passes without it."""
     mutant = MUTANTS[name]
+    if mutant.case:
+        return _hunt_in_case(mutant, first)
     named = (name, mutant.layer, mutant.story, mutant.reach.name)
     began = time.process_time()
     sick: list[int] = []
@@ -86,6 +91,20 @@ def hunt(name: str, first: int = 1, seeds_max: int = SEEDS_MAX) -> Caught:
         taken_s = time.process_time() - began
         return Caught(*named, True, seeds, taken_s, seed, outcome.checker, outcome.violation, tuple(sick), tuple(stumbled))
     return Caught(*named, False, seeds, time.process_time() - began, None, "", "", tuple(sick), tuple(stumbled))
+
+
+def _hunt_in_case(mutant: Mutant, seed: int) -> Caught:
+    """Run the recorded case of a bug. One seed is enough, because it only chooses the secrets."""
+    case, began = Case.parse(mutant.case), time.process_time()
+    planted, plain = Matrix(seed), Matrix(seed)
+    with mutant.planted():
+        planted.run_class(case.shape, [case])
+    plain.run_class(case.shape, [case])
+    named, taken_s = (mutant.name, mutant.layer, mutant.story, mutant.case), time.process_time() - began
+    found = next((failure for failure in planted.failures if failure.checker in MEANT[mutant.layer]), None)
+    if found is None or plain.failures:
+        return Caught(*named, False, 1, taken_s, None, "", "", sick=(seed,) * bool(plain.failures))
+    return Caught(*named, True, 1, taken_s, seed, found.checker, found.report)
 
 
 def _reaching(mutant: Mutant, first: int, seeds_max: int) -> Iterator[Scenario]:

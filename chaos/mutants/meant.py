@@ -37,6 +37,7 @@ MEANT: Final[dict[str, tuple[str, ...]]] = {
     "snapshots": (*_RAFT, *_STATE, "old history"),
     "keeping": ("kept",),
     "telling": (*_READS, *_VIEWS, "exactly once", "own writes", "spreading", "counted work", "assertions", "liveness"),
+    "privacy": ("noninterference", "patched views"),
     "passing": ("passing", "liveness"),
     "connections": ("connections", "liveness"),
     "upgrades": (*_STATE, "upgrades", "rollouts", "newest_code", "compiled_code", "answers", "watches", "liveness"),

@@ -97,6 +97,7 @@ in GROUP_TOPIC.py. Modules are imported when one of their commands is used.
     chaos_drill.py         `moot chaos drill`
     chaos_gossip.py        `moot chaos gossip`
     chaos_live.py          `moot chaos live FILE::CLASS`
+    chaos_privacy.py       `moot chaos privacy`
 
     errors_page.py         prints docs/errors.md
     settings_page.py       prints docs/settings.md

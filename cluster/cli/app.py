@@ -137,6 +137,7 @@ COMMANDS: Final[dict[str, Listed | Group]] = {
         {
             "chaos": "sim shrink mutants",
             "chaos_gossip": "gossip",
+            "chaos_privacy": "privacy",
             "chaos_days": "days",
             "chaos_live": "live",
             "chaos_disks": "disks",

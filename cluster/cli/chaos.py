@@ -303,6 +303,6 @@ def _show_mutants(found: list[Caught], seconds: float) -> None:
     if counts:
         slowest = max(caught, key=lambda one: one.seeds)
         say(f"seeds until then: median {counts[len(counts) // 2]}, at most {slowest.seeds} ({slowest.name})", "dim")
-    sick = {(seed, MUTANTS[one.name].reach.suite.replay_command(seed)) for one in found for seed in one.sick}
+    sick = {(seed, MUTANTS[one.name].replay_command(seed)) for one in found for seed in one.sick}
     for seed, replay in sorted(sick):
         say(styled(f"seed {seed} fails without any bug planted:", "red") + f" {replay}")

@@ -1,0 +1,187 @@
+"""Leaks that Moot once had, and guards against leaks, removed. Each is hunted in one recorded case of `chaos/privacy/`."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+from msgspec import json, structs
+
+from chaos.mutants.documents import hidden_fields_shown, viewers_share_a_view
+from chaos.mutants.mutant import Patch, collector
+from cluster.documents.declaration import aggregates, class_reader, refusals
+from cluster.documents.declaration.policies import Resolved
+from cluster.documents.deploy import privacy_check
+from cluster.documents.execution import program
+from cluster.documents.state.journal import ADD, REPLACE
+from cluster.documents.state.patch import pointer
+from cluster.documents.state.trace import Trace
+from cluster.documents.views.evaluator import Evaluator
+from cluster.documents.views.interval import Interval
+from cluster.shard.apply.events import EventBuffer
+from cluster.shard.reads import fanout
+from cluster.shard.reads.viewers import Viewer
+from cluster.shard.reads.watched import WatchedDocument
+
+MUTANTS, mutant = collector()
+
+
+@mutant(
+    "viewers who resume together share a patch, although the gate was closed to one of them",
+    case="edited text/gate/plain/read/amend and wipe while hidden/restart together",
+)
+def resumed_viewers_share_a_patch(patch: Patch) -> None:
+    def send(self: Any, watched: WatchedDocument, viewer: Viewer, shared: Any, turn: Any, **how: bool) -> None:
+        shared.update({step._replace(afresh=True): encoded for step, encoded in shared.items()})
+        original(self, watched, viewer, shared, turn, **how)
+
+    original = patch.set(fanout.Fanout, "_send", send)
+
+
+@mutant("a field keeps the policy that a subclass has overridden", case="field/field policy/overridden/read/hidden write/live")
+def overridden_policy_kept(patch: Patch) -> None:
+    patch.set(class_reader._ClassReader, "_visibility", lambda reader, spec: spec.visibility)
+
+
+@mutant("the gate remains the policy that a subclass has overridden", case="field/gate/overridden/read/hidden write/live")
+def overridden_gate_kept(patch: Patch) -> None:
+    def resolved(reader: Any, named: Any, owner: type | None, role: str = "") -> Any:
+        return named if role == "gate" else original(reader, named, owner, role)
+
+    original = patch.set(class_reader._ClassReader, "_resolved", resolved)
+
+
+@mutant("a record keeps the policy that a subclass has overridden", case="list/record policy/overridden/read/hidden write/live")
+def overridden_record_policy_kept(patch: Patch) -> None:
+    patch.set(privacy_check, "resolve_policy", lambda cls, named, semantics, owner=None, role="": Resolved(named))
+
+
+@mutant("a patch begins with the values that the handlers stored", case="record/field policy/plain/read/copy, then blank/live")
+def patch_replays_writes(patch: Patch) -> None:
+    def replayed(interval: Interval, name: str, *, edits: bool) -> Any:
+        stored = [
+            {"op": "replace", "path": pointer(path), "value": kind.plain_to_json(plain)}
+            for change in interval.changes
+            for operation, path, kind, plain, _ in change.operations
+            if path == (name,) and operation in (ADD, REPLACE) and kind is not None
+        ]
+        whole = interval._root.type_of(name).to_json(interval._root.raw(name))
+        return (
+            [*stored, {"op": "replace", "path": f"/{name}", "value": whole}]
+            if stored
+            else original(interval, name, edits=edits)
+        )
+
+    original = patch.set(Interval, "patch", replayed)
+
+
+@mutant("the refusal of a late edit has the whole hidden text", case="text/private field/plain/read/late edit/live")
+def stale_edit_tells_the_text(patch: Patch) -> None:
+    def redactor(declaration: Any, classes: Any) -> Any:
+        return replace(original(declaration, classes), hides_text=False)
+
+    original = patch.set(program, "answer_redactor", redactor)
+
+
+@mutant("whoever adds to a hidden tally is told the sum", case="tally/private field/plain/read/addition/live")
+def addition_tells_the_sum(patch: Patch) -> None:
+    patch.set(class_reader, "is_for_everyone", lambda spec: True)
+
+
+@mutant("a result names its rows by their private keys", case="private key/private in record/plain/answer/hidden write/live")
+def private_keys_name_rows(patch: Patch) -> None:
+    patch.set(class_reader._ClassReader, "_table_result", lambda reader, function, kind: kind)
+
+
+@mutant("a marker inside Annotated is ignored", case="list/private in record/annotated/read/hidden write/live")
+def annotated_marker_ignored(patch: Patch) -> None:
+    patch.set(privacy_check.PrivacyCheck, "findings", lambda check: [])
+
+
+@mutant(
+    "a viewer gets an event from a time when it was shut out",
+    case="field/gate/plain/event/write and erase while hidden/one batch",
+)
+def audience_decided_after_the_batch(patch: Patch) -> None:
+    def add(buffer: EventBuffer, live: Any, emitted: Any) -> None:
+        original(buffer, live, [structs.replace(emission, audience=None) for emission in emitted])
+
+    original = patch.set(EventBuffer, "add", add)
+
+
+@mutant(
+    "a resumed watch gets a patch although the gate was closed",
+    case="dict key/gate/plain/read/write and erase while hidden/guesses a position",
+)
+def gate_ignored_on_resume(patch: Patch) -> None:
+    patch.set(fanout, "_gate_may_differ", lambda live, viewer: False)
+
+
+@mutant(
+    "a viewer gets the edits of a time when the field was hidden",
+    case="edited text/field policy/plain/read/amend and wipe while hidden/one batch",
+)
+def edits_of_a_hidden_field_sent(patch: Patch) -> None:
+    patch.set(Evaluator, "was_admitted", lambda evaluator, interval, policy=None: True)
+
+
+@mutant(
+    "a viewer gets the edits of a time when the row was hidden",
+    case="edited text/row policy/plain/read/amend and wipe while hidden/one batch",
+)
+def edits_of_a_hidden_row_sent(patch: Patch) -> None:
+    def row_patch(trace: Trace, path: Any, kind: Any, name: str, row: Any, *, edits: bool) -> Any:
+        return original(trace, path, kind, name, row, edits=True)
+
+    original = patch.set(Trace, "row_patch", row_patch)
+
+
+@mutant(
+    "a viewer gets text that one command has inserted and deleted",
+    case="edited text/field policy/plain/read/amend and wipe at once/live",
+)
+def uncommitted_edits_sent(patch: Patch) -> None:
+    patch.set(Trace, "_has_only_edits", lambda trace: True)
+
+
+@mutant("a refusal carries the hidden fields of a record", case="record/private in record/plain/refusal/hidden write/live")
+def refusal_has_hidden_fields(patch: Patch) -> None:
+    patch.set(refusals, "public_part", lambda kind, value, *, viewing=False: value)
+
+
+@mutant("an aggregate shows the hidden fields of an export", case="record/private in record/plain/aggregate/hidden write/live")
+def aggregate_has_hidden_fields(patch: Patch) -> None:
+    patch.set(aggregates, "public_part", lambda kind, value, *, viewing=False: value)
+
+
+@mutant("the policy of a field of a record is not asked", case="dict/record policy/plain/http/hidden write/live")
+def record_policy_not_asked(patch: Patch) -> None:
+    hidden_fields_shown(patch)
+
+
+@mutant("the viewer shares the view of the owner", case="field/field policy/plain/read/write and erase while hidden/live")
+def viewer_shares_the_owners_view(patch: Patch) -> None:
+    viewers_share_a_view(patch)
+
+
+@mutant(
+    "a viewer who resumes is assumed to have had its present rights",
+    case="dict key/field policy/plain/read/write and erase while hidden/guesses a position",
+)
+def rights_assumed_on_resume(patch: Patch) -> None:
+    def add(watched: WatchedDocument, viewer: Viewer) -> None:
+        viewer.held = viewer.sight
+        original(watched, viewer)
+
+    original = patch.set(WatchedDocument, "add", add)
+
+
+@mutant("the patch of an upgrade ignores the order of rows", case="window/gate/plain/read/refused command/upgrade")
+def upgrade_ignores_order(patch: Patch) -> None:
+    def difference(before: Any, after: Any) -> Any:
+        old, new = json.decode(before), json.decode(after)
+        rows = new["slot"]["rows"]
+        new["slot"]["rows"] = {name: rows[name] for name in old["slot"]["rows"] if name in rows} | rows
+        return original(before, json.encode(new))
+
+    original = patch.set(fanout, "_difference", difference)

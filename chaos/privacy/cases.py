@@ -1,0 +1,87 @@
+"""A class with an episode, and sets of such cases that cover all pairs of values."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Container, Iterator, Sequence
+from functools import cache
+from itertools import combinations, product
+from typing import Final, NamedTuple
+
+from chaos.privacy.actions import ACTIONS
+from chaos.privacy.circumstances import CIRCUMSTANCES
+from chaos.privacy.classes import EXITS, PLACES, RULES, SPELLINGS, Shape
+
+Value = tuple[str, str]
+"""A dimension, and the name of one of its values."""
+Pair = tuple[Value, Value]
+EPISODE: Final = ("action", "circumstance")
+CANDIDATES: Final = 40
+"""A cover takes the best of this many draws at each step."""
+
+
+class Case(NamedTuple):
+    """One episode with one class."""
+
+    shape: Shape
+    action: str
+    circumstance: str
+
+    def __str__(self) -> str:
+        return "/".join((*self.shape, self.action, self.circumstance))
+
+    @classmethod
+    def parse(cls, text: str) -> Case:
+        """Read what `str` writes. Raises ValueError unless it names a case that can run."""
+        names = text.split("/")
+        tables: tuple[Container[str], ...] = (PLACES, RULES, SPELLINGS, EXITS, ACTIONS, CIRCUMSTANCES)
+        if len(names) == len(tables) and all(name in table for name, table in zip(names, tables, strict=True)):
+            case = cls(Shape(*names[:4]), *names[4:])
+            if case.shape.is_possible and case in episodes_of(case.shape):
+                return case
+        raise ValueError(f"{text!r} is no case: write place/rule/spelling/exit/action/circumstance, as a failure prints it")
+
+
+def pairs_of_class(shape: Shape) -> set[Pair]:
+    """The pairs that a class stands for. One that may be refused stands only for the pairs that would cause this."""
+    pairs = combinations(zip(Shape._fields, shape, strict=True), 2)
+    return {pair for pair in pairs if set(shape.doubtful) <= {pair[0][0], pair[1][0]}}
+
+
+def pairs_of_episode(case: Case) -> set[Pair]:
+    """The pairs that an episode stands for: its action with its circumstance, and each of them with each value of its class."""
+    action, circumstance = zip(EPISODE, case[1:], strict=True)
+    return {(action, circumstance), *product(zip(Shape._fields, case.shape, strict=True), (action, circumstance))}
+
+
+def episodes_of(shape: Shape) -> list[Case]:
+    """All episodes that a class can have."""
+    actions = [name for name, action in ACTIONS.items() if action.fits(shape)]
+    circumstances = [name for name, circumstance in CIRCUMSTANCES.items() if circumstance.fits(shape)]
+    return [Case(shape, *names) for names in product(actions, circumstances)]
+
+
+@cache
+def all_shapes() -> Sequence[Shape]:
+    """Every class that can be written."""
+    return [shape for names in product(PLACES, RULES, SPELLINGS, EXITS) if (shape := Shape(*names)).is_possible]
+
+
+def required_pairs() -> set[Pair]:
+    """What a run must reach: all pairs of place, rule, spelling and exit, and all pairs of action and circumstance."""
+    episodes = set(product(product(EPISODE[:1], ACTIONS), product(EPISODE[1:], CIRCUMSTANCES)))
+    return episodes.union(*map(pairs_of_class, all_shapes()))
+
+
+def covering_shapes(chance: random.Random) -> Iterator[Shape]:
+    """Classes that have all pairs of place, rule, spelling and exit. The choice is greedy."""
+    having: dict[Pair, list[Shape]] = {}
+    for shape in all_shapes():
+        for pair in pairs_of_class(shape):
+            having.setdefault(pair, []).append(shape)
+    missing = set(having)
+    for pair in sorted(having, key=lambda pair: (len(having[pair]), pair)):
+        if pair in missing:
+            best = max(chance.choices(having[pair], k=CANDIDATES), key=lambda shape: len(pairs_of_class(shape) & missing))
+            missing -= pairs_of_class(best)
+            yield best

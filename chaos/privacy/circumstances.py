@@ -1,0 +1,133 @@
+"""What happens to the viewer's watch while the owner runs a script.
+
+Each function returns whether the product really took the path that it is named after. A gate that ends the watch can prevent
+that, and so can a class whose viewers never form a crowd.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from typing import Final
+
+from chaos.privacy.classes import OWNER, VIEWER, Shape
+from chaos.privacy.model import Script
+from chaos.privacy.watcher import NOWHERE, Watcher
+from chaos.privacy.world import World
+from cluster.shard.reads.viewers import USUAL_CROWDS
+
+
+@dataclass(frozen=True, slots=True)
+class Circumstance:
+    """play: runs the script. fits: whether a class has what it needs."""
+
+    play: Callable[[World, Script], bool]
+    fits: Callable[[Shape], bool] = lambda shape: True
+
+
+def _live(world: World, script: Script) -> bool:
+    before = len(world.viewer.deltas)
+    world.run_each(script)
+    return len(world.viewer.deltas) >= before + len(script)
+
+
+def _one_batch(world: World, script: Script) -> bool:
+    index = world.viewer.position[1]
+    world.run(script)
+    return any(delta.from_index == index and delta.index == index + len(script) for delta in world.viewer.deltas)
+
+
+def _out_of_credit(world: World, script: Script) -> bool:
+    world.viewer.open(credit_bytes=1)
+    world.subject.settle()
+    world.run_each(script)
+    starved = len(world.viewer.deltas) == 1
+    world.viewer.grant()
+    world.subject.settle()
+    return starved and len(world.viewer.deltas) == 2
+
+
+def _resumes(world: World, script: Script, *, together: bool, restart: bool = False, upgrade: bool = False) -> bool:
+    """together: in one batch, behind the owner, who left at the same position. Otherwise the owner keeps watching."""
+    index = world.viewer.position[1]
+    world.viewer.drop()
+    if together:
+        world.owner.drop()
+    world.run_each(script)
+    if upgrade:
+        _deploy(world)
+    if restart:
+        world.owner.drop()
+        world.subject.restart()
+    world.open(*[world.owner] * together, world.viewer)
+    return any(delta.index > index for delta in world.viewer.deltas)
+
+
+def _guesses_a_position(world: World, script: Script) -> bool:
+    """The viewer resumes at the position of a hidden value, where it has never been. The owner has stopped reading there."""
+    hidden = next(number for number, steps in enumerate(script, 1) if any(step.is_hidden for step in steps))
+    world.run_each(script[:hidden])
+    world.owner.position = NOWHERE  # the leader keeps the whole view that it sends
+    world.owner.open(credit_bytes=1)
+    world.subject.settle()
+    guesser = Watcher(world.subject, VIEWER)
+    guesser.position = world.owner.position
+    world.run_each(script[hidden:])
+    world.open(guesser)
+    world.owner.grant()
+    return bool(guesser.deltas)
+
+
+def _in_a_crowd(world: World, script: Script) -> bool:
+    world.open(*(Watcher(world.subject, OWNER) for _ in range(USUAL_CROWDS.viewers_min)))
+    world.run([[]])
+    joined = world.viewer.deltas[-1].crowd != 0
+    world.run_each(script)
+    return joined
+
+
+def _changes_arguments(world: World, script: Script) -> bool:
+    for page, command in enumerate(script, 1):
+        world.viewer.show({"shown": {"page": page}} if world.shape.exit == "view" else {world.code.slot: {"latest": 2 + page}})
+        world.subject.settle()
+        world.run([command])
+    return any(delta.arguments != delta.from_arguments for delta in world.viewer.deltas)
+
+
+def _takes_arguments(shape: Shape) -> bool:
+    return shape.exit == "view" or shape.place == "window"
+
+
+def _upgrade(world: World, script: Script) -> bool:
+    world.run_each(script[:-1])
+    before = len(world.viewer.deltas)
+    _deploy(world)
+    world.run(script[-1:])
+    return any(delta.code for delta in world.viewer.deltas[before:])
+
+
+def _deploy(world: World) -> None:
+    assert world.code.upgraded is not None, "only classes with versions fit"
+    world.subject.deploy(world.code.upgraded())
+    world.subject.visitor(OWNER).view()  # a document takes up new code when it is used
+
+
+def _has_versions(shape: Shape) -> bool:
+    return shape.in_python
+
+
+CIRCUMSTANCES: Final = {
+    "live": Circumstance(_live),
+    "one batch": Circumstance(_one_batch),
+    "out of credit": Circumstance(_out_of_credit),
+    "resumes alone": Circumstance(partial(_resumes, together=False)),
+    "resumes together": Circumstance(partial(_resumes, together=True)),
+    "restart": Circumstance(partial(_resumes, together=False, restart=True)),
+    "restart together": Circumstance(partial(_resumes, together=True, restart=True)),
+    "guesses a position": Circumstance(_guesses_a_position),
+    "crowd": Circumstance(_in_a_crowd),
+    "changes arguments": Circumstance(_changes_arguments, _takes_arguments),
+    "upgrade": Circumstance(_upgrade, _has_versions),
+    "resumes after upgrade": Circumstance(partial(_resumes, together=False, upgrade=True), _has_versions),
+}

@@ -1,0 +1,283 @@
+"""The four dimensions of a generated class: where a secret is, what hides it, how that is written, and how it could leave.
+
+Each class has one slot for secrets. Values here are fragments of its source, which `source.py` puts together.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from enum import Enum, auto
+from typing import Final, NamedTuple
+
+from cluster.errors import PermissionDenied
+from cluster.simulate import Simulation
+
+OWNER: Final = "ann@acme"
+"""Sends the commands, and may see all that has a policy."""
+VIEWER: Final = "bob@acme"
+
+
+@dataclass(frozen=True, slots=True)
+class Leaf:
+    """The type of a secret. made: one from the text `value`. amend, wipe: change the one at `{0}` in place. copy: of it."""
+
+    type: str
+    default: str
+    made: str
+    amend: str
+    wipe: str
+    copy: str = "deepcopy({0})"
+
+
+STRING: Final = Leaf("str", '""', "value", "{0} += value", '{0} = ""')
+WORDS: Final = Leaf("list[str]", "[]", "[value]", "{0}.insert(0, value)", "while {0}: {0}.pop()")
+KEYS: Final = Leaf("dict[str, int]", "{}", "{value: 1}", "{0}[value] = 1", "for key in list({0}): del {0}[key]")
+TEXT: Final = Leaf("Text", '""', "Text(value)", "{0}.append(value)", "{0}.splice(0, len({0}))", "Text(str({0}))")
+EDITED: Final = replace(
+    TEXT, amend="{0}.edit([(0, 0, value)], base=ctx.index)", wipe='{0}.edit([(0, len({0}), "")], base=ctx.index)'
+)
+"""Viewers get the very splices of edits with a base, so only these could show what was there between two positions."""
+TALLY: Final = Leaf("Tally", "0", "Tally(len(value))", "{0} += len(value)", "{0} -= {0}.value", "Tally({0}.value)")
+FILE: Final = Leaf(
+    "Blob | None", "None", 'Blob(value.encode(), "text/plain")', '{0} = Blob(value.encode(), "text/plain")', "{0} = None", "{0}"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Holder:
+    """What holds the record `Note`, which has the secret. store: puts `note` into the holder at `{0}`. note: finds it there.
+    options: of the field. begin: fills it with other notes.
+    """
+
+    type: str
+    store: str
+    note: str
+    default: str = ""
+    options: str = ""
+    begin: str = "pass"
+
+    @property
+    def is_table(self) -> bool:
+        """Whether a row policy can guard its notes directly."""
+        return self.type.startswith("Table")
+
+
+_OTHER_ROWS: Final = 'for number in range(4): {0}.put(Note(f"row {{number}}", True, "x" * 80))'
+_REPLACE_ROW: Final = 'for old in [row for row in {0} if row.name == "one"]: {0}.remove(old)\n{0}.put(note)'
+_BY_SECRET: Final = Holder("Table[Note]", _REPLACE_ROW, "list({0})[-1]", options='key="secret"')
+RECORD: Final = Holder("Note | None", "{0} = note", "{0}", default="None")
+TABLE: Final = Holder("Table[Note]", _REPLACE_ROW, "list({0})[-1]")
+
+
+@dataclass(frozen=True, slots=True)
+class Place:
+    """Where the secret is. Without a holder it is a field by itself, unless its rule needs a record.
+
+    keyed: the secret is the key of its row, so it cannot change in place.
+    """
+
+    leaf: Leaf = STRING
+    holder: Holder | None = None
+    keyed: bool = False
+
+
+PLACES: Final = {
+    "field": Place(),
+    "text": Place(TEXT),
+    "edited text": Place(EDITED),
+    "tally": Place(TALLY),
+    "file": Place(FILE),
+    "dict key": Place(KEYS),
+    "record": Place(WORDS, RECORD),
+    "nested record": Place(STRING, Holder("Outer | None", "{0} = Outer(note)", "{0}.inner", default="None")),
+    "list": Place(STRING, Holder("list[Note]", "{0}.clear()\n{0}.append(note)", "{0}[-1]")),
+    "dict": Place(STRING, Holder("dict[str, Note]", '{0}["one"] = note', '{0}["one"]')),
+    "table": Place(WORDS, TABLE),
+    "public key": Place(STRING, Holder("Table[Note]", "{0}.put(note)", '{0}["one"]', options='key="name"')),
+    "secret key": Place(STRING, _BY_SECRET, keyed=True),
+    "private key": Place(STRING, _BY_SECRET, keyed=True),
+    "window": Place(
+        STRING, Holder("Table[Note]", _REPLACE_ROW, "list({0})[-1]", options="window=latest(WINDOW)", begin=_OTHER_ROWS)
+    ),
+}
+
+
+class Level(Enum):
+    """What a rule is declared on."""
+
+    GATE = auto()
+    FIELD = auto()
+    ROW = auto()
+    RECORD = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class Rule:
+    """What hides the secret. condition: the body of its policy; without one the secret is private.
+
+    Every condition is meant to admit the owner, and the viewer between the steps `show` and `hide`. That is all that the model
+    knows of a rule.
+    """
+
+    level: Level
+    condition: str = ""
+
+
+IS_MEMBER: Final = "who == self.owner or who in self.members"
+"""For the owner it never reads `members`."""
+RULES: Final = {
+    "private field": Rule(Level.FIELD),
+    "field policy": Rule(Level.FIELD, IS_MEMBER),
+    "row policy": Rule(Level.ROW, f'row.open or who == "{OWNER}"'),
+    "row policy by members": Rule(Level.ROW, IS_MEMBER),
+    "private in record": Rule(Level.RECORD),
+    "record policy": Rule(Level.RECORD, f'self.open or who == "{OWNER}"'),
+    "gate": Rule(Level.GATE, IS_MEMBER),
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Spelling:
+    """How a rule is written: the classes that make up `{name}`, a subclass of `{parent}`.
+
+    {policies}, {declared}: the rule as it is meant. {wide}, {public}: the same names, admitting everybody. {annotated}: the
+    declaration inside `Annotated`. {head}, {rest}: the other members.
+    """
+
+    classes: str
+    needs_policy: bool = False
+
+
+TYPESCRIPT: Final = "typescript"
+"""The spelling of the slots in `typescript.py`."""
+_BASE: Final = "class {name}Base({parent}):\n"
+_WIDE: Final = _BASE + "{wide}{head}{declared}{rest}\n"
+SPELLINGS: Final = {
+    "plain": Spelling("class {name}({parent}):\n{policies}{head}{declared}{rest}"),
+    "inherited": Spelling(_BASE + "{policies}{head}{declared}{rest}\nclass {name}({name}Base):\n    pass\n"),
+    "overridden": Spelling(_WIDE + "class {name}({name}Base):\n{policies}", needs_policy=True),
+    "mixin": Spelling(
+        _WIDE + "class {name}Mixin({parent}):\n{policies}\nclass {name}({name}Mixin, {name}Base):\n    pass\n",
+        needs_policy=True,
+    ),
+    "redeclared": Spelling(_BASE + "{policies}{head}{public}{rest}\nclass {name}({name}Base):\n{policies}{declared}"),
+    "annotated": Spelling("class {name}({parent}):\n{policies}{head}{annotated}{rest}"),
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Exit:
+    """A way out of the document, beside its watch.
+
+    channel: how the viewer's recording names it. ask: what the viewer does to get it. members: of the document. before, beside:
+    other classes, above and below it. after: ends each command. `source.py` fills in their braces, with a guard where the rule
+    needs one: a handler or a view may show a hidden field on purpose, but no hidden field of a record.
+    """
+
+    channel: str
+    ask: Callable[[Simulation], object] = lambda subject: subject.visitor(VIEWER).view()
+    members: str = ""
+    before: str = ""
+    beside: str = ""
+    after: str = "pass"
+
+
+def _query(subject: Simulation) -> None:
+    questions = (subject.aggregate, "Totals"), (subject.find, "Totals.listed"), (subject.feed, "Totals")
+    for ask, name in questions:
+        with contextlib.suppress(PermissionDenied):
+            ask(name, by=VIEWER)
+
+
+_EXPORT: Final = "@read.export({to})\ndef exported(self) -> Note:\n    return self.copied()"
+EXITS: Final = {
+    "read": Exit("view"),
+    "history": Exit("history", lambda subject: subject.seen_by(VIEWER)),
+    "view": Exit(
+        "view",
+        members="@read.view\ndef shown(self, {who}page: int = 0) -> {view}:\n    return {viewed}",
+    ),
+    "answer": Exit(
+        "answer to tell",
+        lambda subject: subject.visitor(VIEWER).send("tell"),
+        "@on.message({allow})\ndef tell(self, ctx: Command) -> {slot}:\n    return {place}",
+    ),
+    "refusal": Exit(
+        "answer to object",
+        lambda subject: subject.visitor(VIEWER).send("object"),
+        "@on.message({allow})\ndef object(self, ctx: Command) -> None:\n    raise Declined(self.copied())",
+    ),
+    "http": Exit(
+        "HTTP response",
+        lambda subject: subject.visitor(VIEWER).http.get("/slot"),
+        '@read.http("/slot", {allow})\ndef page(self) -> {slot}:\n    return {place}',
+    ),
+    "event": Exit(
+        "patch", after="ctx.emit(Changed(self.copied()), {to_self})", before="class Changed(Event):\n    note: Note\n"
+    ),
+    "presence": Exit(
+        "patch", members="cursors: Presence[Cursor] = {presence}", before="class Cursor(Record):\n    text: str\n"
+    ),
+    "export": Exit(
+        "view",
+        members=_EXPORT,
+        beside="class Reader(Document):\n    gate = anyone\n"
+        '    source = link(Subject.exported, key=lambda self: "document")\n\n'
+        "    @read.view\n    def got(self) -> Note | None:\n        return self.source.value",
+    ),
+    "aggregate": Exit(
+        "result of Totals",
+        _query,
+        _EXPORT,
+        beside="class Totals(Aggregate, source=Subject.exported):\n"
+        "    @read.gate\n    def enter(self, who: Principal) -> bool:\n        return {asks}\n\n"
+        '    best = measure.top(3, by="rank")\n    listed = measure.index("name")',
+    ),
+}
+
+
+class Shape(NamedTuple):
+    """A class, by the names of its values."""
+
+    place: str
+    rule: str
+    spelling: str
+    exit: str
+
+    @property
+    def is_possible(self) -> bool:
+        """Whether the values can be written together."""
+        rule = RULES[self.rule]
+        if SPELLINGS[self.spelling].needs_policy and not rule.condition:
+            return False
+        if self.spelling == "annotated" and rule.level is Level.GATE:
+            return False
+        if PLACES[self.place].keyed and self.hides_its_table != (rule.level is Level.RECORD):
+            return False
+        if self.exit == "presence" and rule.level is Level.RECORD:
+            return False  # a presence is no part of the state, so only the policy of its own field guards it
+        if (self.place, self.rule) == ("window", "private field") or (self.place, self.exit) == ("file", "export"):
+            return False  # a private field has no window, and links carry no files
+        return not (self.hides_its_table and self.exit in ("read", "history"))
+
+    @property
+    def in_python(self) -> bool:
+        """Whether it is a generated class, and not a slot of the class in TypeScript."""
+        return self.spelling != TYPESCRIPT
+
+    @property
+    def hides_its_table(self) -> bool:
+        """Whether the key of its table is a hidden field. No such table may be public, so only an exit can show it."""
+        return self.place == "private key"
+
+    @property
+    def doubtful(self) -> tuple[str, ...]:
+        """The dimensions for whose values `deploy` may refuse it. Empty if it must be accepted."""
+        hides_in_event = self.exit == "event" and RULES[self.rule].level is Level.RECORD
+        return (
+            ("spelling",) * (self.spelling == "annotated")
+            + ("place",) * self.hides_its_table
+            + ("rule", "exit") * hides_in_event
+        )

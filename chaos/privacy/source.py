@@ -1,0 +1,227 @@
+"""Writes the Python source of a class of `classes.py`.
+
+Its handlers store, copy and blank secrets, and never branch on them. Its policies read only what is equal in both worlds.
+"""
+
+from __future__ import annotations
+
+from textwrap import indent
+from typing import Final
+
+from chaos.privacy.classes import EXITS, IS_MEMBER, OWNER, PLACES, RECORD, RULES, SPELLINGS, TALLY, TEXT, VIEWER, Level, Shape
+
+WINDOWS: Final = (2, 4)
+"""The rows of a window before and after an upgrade."""
+_HEADER: Final = """from copy import deepcopy
+from typing import Annotated
+
+from moot import Aggregate, Blob, Command, Document, Event, OrderedSet, Presence, Principal, Record, Refused, Table, Tally, Text
+from moot import anyone, field, latest, link, measure, on, read
+
+WINDOW = {window}
+
+class Declined(Refused):
+    pass
+
+class Step(Record):
+    name: str
+    value: str
+"""
+_OUTER: Final = "class Outer(Record):\n    inner: Note\n"
+_HANDLERS: Final = """@on.construct
+def begin(self, ctx: Command) -> None:
+    self.owner = ctx.sender
+{begin}
+
+def copied(self) -> Note:
+    return {copied}
+
+def made(self, value: str) -> Note:
+    return Note("one", len(self.members) > 0, self.label, 0, {made})
+
+def store(self, note: Note) -> None:
+{store}
+
+def admit(self, inside: bool) -> None:
+    for who in (Principal.parse("{viewer}"), Principal("document:reader/document", "moot")):
+        if inside:
+            self.members.add(who)
+        else:
+            self.members.discard(who)
+{admit}
+
+@on.message
+def run(self, ctx: Command, steps: list[Step]) -> None:
+    for step in steps:
+        value = step.value
+        if step.name == "label":
+            self.label = value
+        elif step.name == "write":
+            self.store(self.made(value))
+        elif step.name == "erase":
+            self.store(self.made(""))
+        elif step.name == "draft":
+            self.draft = self.made(value)
+        elif step.name == "copy":
+            self.store(deepcopy(self.draft))
+        elif step.name == "move":
+            note, self.draft = self.draft, None
+            self.store(note)
+        elif step.name == "amend":
+{amend}
+        elif step.name == "wipe":
+{wipe}
+        elif step.name == "refuse":
+            raise Declined()
+        else:
+            self.admit(step.name == "show")
+    {after}
+"""
+_EDIT: Final = '@on.message\ndef edit(self, ctx: Command, base: int) -> None:\n    {0}.edit([(0, 0, "late")], base=base)\n'
+
+
+def source_of(shape: Shape, *, upgraded: bool = False) -> str:
+    """The module of a class, whose name is `Subject`. upgraded: its next version."""
+    writer = _Writer(shape)
+    parts = [
+        _HEADER.format(window=WINDOWS[upgraded]),
+        writer.note(),
+        _OUTER,
+        writer.row(),
+        EXITS[shape.exit].before,
+        writer.subject(),
+    ]
+    return "\n".join([*parts, EXITS[shape.exit].beside.format(**writer.guards()), ""])
+
+
+class _Writer:
+    """slot: the expression of the holder, or of a secret without one. secret: the expression of the secret."""
+
+    def __init__(self, shape: Shape) -> None:
+        self._shape = shape
+        self._place, self._rule, self._exit = PLACES[shape.place], RULES[shape.rule], EXITS[shape.exit]
+        self._leaf = self._place.leaf
+        self._in_record = self._rule.level is Level.RECORD
+        self._holder = self._place.holder or (RECORD if self._in_record else None)
+        self._in_row = self._rule.level is Level.ROW and not (self._holder and self._holder.is_table)
+        self._slot = 'self.slot["one"].inner' if self._in_row else "self.slot"
+        self._note = self._holder.note.format(self._slot) if self._holder else ""
+        self._secret = f"{self._note}.secret" if self._holder else self._slot
+        self._type, self._default = (self._holder or self._leaf).type, (self._holder or self._leaf).default
+
+    def note(self) -> str:
+        """The record that has the secret."""
+        head = 'name: str\nopen: bool\nlabel: str = ""\nrank: int = 0\n'
+        if not self._in_record:
+            return f"class Note(Record):\n{_members(head, _field('secret', self._leaf.type, 'public', self._leaf.default))}"
+        policies = [("is_reader(self, who: Principal)", self._rule.condition)] * bool(self._rule.condition)
+        marker = ("visible", "is_reader") if self._rule.condition else ("private",)
+        declared = _declarations("secret", self._leaf.type, marker, self._leaf.default, "")
+        return self._spelt("Note", "Record", policies, head, declared, "")
+
+    def row(self) -> str:
+        """The row around a holder that is no table, for a row policy."""
+        inner = _field("inner", self._type, "public", self._default)
+        return f"class Row(Record):\n{_members('name: str', 'open: bool', inner)}" if self._in_row else ""
+
+    def subject(self) -> str:
+        """The document."""
+        rule = self._rule
+        policies = [("may_see(self, who: Principal)", IS_MEMBER if rule.condition else "who == self.owner")]
+        options = self._holder.options if self._holder else "add=anyone" * (self._leaf is TALLY)
+        kind, default = self._type, self._default
+        if self._in_row:
+            kind, default, options = "Table[Row]", "", 'key="name"'
+        marker: tuple[str, ...] = ("private",) if self._shape.hides_its_table else ("public",)
+        if rule.level is Level.ROW:
+            policies.append((f"may_see_row(self, row: {'Row' if self._in_row else 'Note'}, who: Principal)", rule.condition))
+            marker = ("visible", "may_see_row")
+        elif rule.level is Level.FIELD:
+            marker = ("visible", "may_see") if rule.condition else ("private",)
+        head = "owner: Principal = field.public()\nmembers: OrderedSet[Principal] = field.private()\n"
+        head += 'label: str = field.public("")\ndraft: Note | None = field.private(None)\n'
+        declared = _declarations("slot", kind, marker, default, options)
+        if rule.level is Level.GATE:
+            head += declared[0]
+            declared = ("gate = read.gate(may_see)\n", "gate = anyone\n", "")
+        else:
+            head += "gate = anyone\n"
+        return self._spelt("Subject", "Document", policies, head, declared, self._handlers())
+
+    def guards(self) -> dict[str, str]:
+        """What an exit is filled in with."""
+        guarded = not self._in_record
+        inside = guarded and self._rule.level is not Level.GATE  # a gate guards all but exports by itself
+        return {
+            "slot": self._type,
+            "place": self._slot,
+            "who": "who: Principal, " * inside,
+            "view": "Note | None" if inside else self._type,
+            "viewed": "self.copied() if self.may_see(who) else None" if inside else self._slot,
+            "allow": "allow=may_see" * inside,
+            "to": "to=may_see" * guarded,
+            "to_self": "to=self.may_see" * inside,
+            "presence": "field.visible(may_see)" if inside else "field.public()",
+            "asks": f'who == "{OWNER}"' if guarded else "True",
+        }
+
+    def _handlers(self) -> str:
+        holder, leaf, guards = self._holder, self._leaf, self.guards()
+        begin = ['self.slot.put(Row("one", False))'] * self._in_row + ([holder.begin.format(self._slot)] if holder else [])
+        admit = ['self.slot["one"].open = inside'] * self._in_row + [f"{self._note}.open = inside"] * bool(holder)
+        amend, wipe = leaf.amend.format(self._secret), leaf.wipe.format(self._secret)
+        if self._place.keyed:
+            amend, wipe = f"self.store(self.made({self._secret} + value))", 'self.store(self.made(""))'
+        handlers = _HANDLERS.format(
+            viewer=VIEWER,
+            begin=indent("\n".join([*begin, 'self.store(self.made(""))']), " " * 4),
+            copied=f"deepcopy({self._note})" if holder else f'Note("one", True, self.label, 0, {leaf.copy.format(self._slot)})',
+            made=leaf.made,
+            store=indent(
+                holder.store.format(self._slot) if holder else f"{self._slot} = {leaf.copy.format('note.secret')}", " " * 4
+            ),
+            admit=indent("\n".join(admit), " " * 4),
+            amend=indent(amend, " " * 12),
+            wipe=indent(wipe, " " * 12),
+            after=self._exit.after.format(**guards),
+        )
+        return "\n".join([self._exit.members.format(**guards), _EDIT.format(self._secret) * (leaf.type == TEXT.type), handlers])
+
+    def _spelt(
+        self, name: str, parent: str, policies: list[tuple[str, str]], head: str, declared: tuple[str, str, str], rest: str
+    ) -> str:
+        """A class in the spelling of the shape if it has the rule, and otherwise plainly."""
+        spelling = self._shape.spelling if (name == "Note") == self._in_record else "plain"
+        return SPELLINGS[spelling].classes.format(
+            name=name,
+            parent=parent,
+            policies=_members(*(_policy(signature, condition) for signature, condition in policies)),
+            wide=_members(*(_policy(signature, "True") for signature, _ in policies)),
+            head=_members(head),
+            declared=_members(declared[0]),
+            public=_members(declared[1]),
+            annotated=_members(declared[2]),
+            rest=_members(rest),
+        )
+
+
+def _policy(signature: str, condition: str) -> str:
+    return f"@read.policy\ndef {signature} -> bool:\n    return {condition}\n"
+
+
+def _marker(visibility: str, *arguments: str) -> str:
+    return f"field.{visibility}({', '.join(filter(None, arguments))})"
+
+
+def _field(name: str, kind: str, *marker: str) -> str:
+    return f"{name}: {kind} = {_marker(*marker)}\n"
+
+
+def _declarations(name: str, kind: str, marker: tuple[str, ...], default: str, options: str) -> tuple[str, str, str]:
+    """A field as it is meant, as a public one, and with its marker inside `Annotated`."""
+    annotated = f"{name}: Annotated[{kind}, {_marker(*marker, options)}]{f' = {default}' * bool(default)}\n"
+    return _field(name, kind, *marker, default, options), _field(name, kind, "public", default, options), annotated
+
+
+def _members(*members: str) -> str:
+    return "".join(indent(f"{member}\n", " " * 4) for member in members)

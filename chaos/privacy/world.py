@@ -1,0 +1,117 @@
+"""One run of one episode: a simulated document, its owner and its viewer."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from hashlib import sha256
+from typing import Any, Final
+
+import msgspec
+
+from chaos.checkers.violation import Violation
+from chaos.privacy.classes import EXITS, OWNER, PLACES, VIEWER, Shape
+from chaos.privacy.model import Script
+from chaos.privacy.watcher import Watcher
+from cluster.documents.declaration.document import Document
+from cluster.documents.refusal import Refusal
+from cluster.documents.state import Blob, Refused
+from cluster.errors import PermissionDenied, UnknownBlob
+from cluster.session.operations import Delta, Kind, Operation, Reply
+from cluster.simulate import simulate
+
+SESSION_BYTES: Final = 16
+
+
+@dataclass(frozen=True, slots=True)
+class Code:
+    """A loaded class. upgraded: loads its next version. slot: the field with the secrets. reader: a class that links to it."""
+
+    subject: type[Document]
+    upgraded: Callable[[], type[Document]] | None = None
+    slot: str = "slot"
+    reader: type[Document] | None = None
+
+
+class World:
+    """The document after its opening command, with the owner and the viewer watching.
+
+    guesses: values whose files the viewer asks for. They are the same in all worlds.
+    """
+
+    def __init__(self, shape: Shape, code: Code, opening: Script, guesses: list[str], seed: int) -> None:
+        self.shape = shape
+        self.code = code
+        self.subject = simulate(code.subject, by=OWNER, seed=seed)
+        self.owner, self.viewer = Watcher(self.subject, OWNER), Watcher(self.subject, VIEWER)
+        self._guesses = guesses
+        self._reader = None if code.reader is None else self.subject.beside(code.reader)
+        self._send(opening)
+        self.open(self.owner, self.viewer)
+        if self._reader is not None:
+            self._reader.visitor(VIEWER).watch()
+        self.run([[]])
+
+    def open(self, *watchers: Watcher) -> None:
+        """Open or resume watches in one batch."""
+        for watcher in watchers:
+            watcher.open()
+        self.subject.settle()
+
+    def run(self, commands: Script) -> None:
+        """Let the owner send commands in one batch. Then the viewer tries the exit."""
+        self._send(commands)
+        if self.shape.exit == "presence":  # the owner's cursor has a digest of the slot, under the same policy
+            self.owner.present({"text": sha256(msgspec.json.encode(self.subject.state[self.code.slot])).hexdigest()})
+            self.subject.settle()
+        self._look()
+
+    def run_each(self, commands: Script) -> None:
+        """Run commands one after the other."""
+        for command in commands:
+            self.run([command])
+
+    def _send(self, commands: Script) -> None:
+        node, replies, operations = self.subject.node, list[Reply | Delta](), []
+        for number, steps in enumerate(commands, 1):
+            parameters: dict[str, Any] = {"steps": [{"name": step.name, "value": step.value} for step in steps]}
+            if not self.shape.in_python:
+                parameters["slot"] = self.code.slot
+            payload, session = msgspec.json.encode(parameters), node.random.randbytes(SESSION_BYTES)
+            operations.append(Operation(number, Kind.SEND, *self.subject.document, OWNER, "run", payload, session))
+        stream = node.open_stream(replies.extend)
+        node.submit(stream, operations, [])
+        self.subject.settle()
+        node.close_stream(stream)
+        for steps, reply in zip(commands, replies, strict=True):
+            refuses = any(step.name == "refuse" for step in steps)
+            assert (reply.failure is not None) == refuses, f"{steps} ended with {reply.failure} {self.subject.errors}"
+
+    def _look(self) -> None:
+        with turned_away():
+            EXITS[self.shape.exit].ask(self._reader or self.subject)
+        if PLACES[self.shape.place].leaf.type.startswith("Blob"):
+            for guess in self._guesses:
+                with turned_away():
+                    self.subject.visitor(VIEWER).blob(Blob(guess.encode(), "text/plain").hash)
+
+    def end(self) -> None:
+        """Let watches that have ended resume, try the exit again, and raise Violation unless each view equals a fresh one, in order."""
+        self.open(*(watcher for watcher in (self.owner, self.viewer) if not watcher.is_open))
+        self._look()
+        assert not self.subject.errors, f"generated code failed: {self.subject.errors[0]}"
+        for watcher in (self.owner, self.viewer):
+            fresh = Watcher(self.subject, watcher.who)
+            fresh.arguments = watcher.arguments
+            self.open(fresh)
+            if watcher.is_open and msgspec.json.encode(watcher.view) != msgspec.json.encode(fresh.view):
+                report = f"the patched view of {watcher.who} is not a fresh one\n  {watcher.view}\n  {fresh.view}"
+                raise Violation("patched views", report)
+
+
+@contextlib.contextmanager
+def turned_away() -> Iterator[None]:
+    """Ignore that the viewer is refused. The refusal is in its recording."""
+    with contextlib.suppress(PermissionDenied, UnknownBlob, Refused, Refusal):
+        yield

@@ -1,0 +1,81 @@
+"""`moot chaos privacy`: checks on generated classes that hidden values make no difference to a viewer. See chaos/privacy/."""
+
+from __future__ import annotations
+
+import shlex
+import tempfile
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from cluster.cli.output import Exit, WrongUsage, command, err, if_json, say
+from cluster.overview.words import counted
+
+
+@command
+def privacy(
+    seed: Annotated[int, typer.Option("--seed", help="Chooses the classes and the secrets.", min=0)] = 1,
+    quick: Annotated[bool, typer.Option("--quick", help="Give each class one episode, instead of all.")] = False,
+    case: Annotated[str, typer.Option("--case", help="Run only this case, as a failure names it, and print its class.")] = "",
+    typescript: Annotated[
+        Path | None,
+        typer.Option(
+            "--typescript",
+            help="Check the class in TypeScript instead. It is built below this folder, which has moot-client installed.",
+            exists=True,
+            file_okay=False,
+        ),
+    ] = None,
+) -> Exit:
+    """Check that viewers cannot tell hidden values apart.
+
+    It generates classes with all pairs of place, rule, spelling and exit, and runs each through scripted episodes. Every
+    episode runs twice, with different hidden values, and a viewer must receive the same bytes. All episodes take about ten
+    minutes, --quick half a minute.
+
+    Exit codes: 0 no case failed. 1 one failed, or a pair was never reached. 2 no such case.
+
+    Example: moot chaos privacy --seed 7 --quick
+    """
+    from chaos.privacy.cases import Case
+    from chaos.privacy.matrix import Failure, Matrix
+    from chaos.privacy.source import source_of
+
+    def tell(failure: Failure) -> None:
+        only = ["--case", str(failure.case)] if typescript is None else ["--typescript", str(typescript), *["--quick"] * quick]
+        again = shlex.join(["moot", "chaos", "privacy", "--seed", str(seed), *only])
+        err.print(f"{failure}\n  {again}", soft_wrap=True, markup=False)
+
+    matrix, unreached = Matrix(seed, tell), []
+    if case:
+        try:
+            one = Case.parse(case)
+        except ValueError as error:
+            raise WrongUsage(str(error), next_step="moot chaos privacy --quick") from None
+        err.print(source_of(one.shape), soft_wrap=True, markup=False)
+        matrix.run_class(one.shape, [one])
+    elif typescript is not None:
+        with tempfile.TemporaryDirectory(prefix="moot-privacy-", dir=typescript) as project:
+            matrix.run_typescript(Path(project), every_episode=not quick)
+    else:
+        matrix.run_cover(every_episode=not quick)
+        unreached = [" with ".join(f"{dimension} {value!r}" for dimension, value in pair) for pair in matrix.unreached]
+    failures = [{"case": str(each.case), "checker": each.checker, "report": each.report} for each in matrix.failures]
+    refused = {"/".join(shape): reason for shape, reason in matrix.refused.items()}
+    if_json(
+        {
+            "classes": len(matrix.ran),
+            "episodes": matrix.episodes,
+            "refused": refused,
+            "unreached": unreached,
+            "failures": failures,
+        }
+    )
+    for pair in unreached:
+        say(f"never reached: {pair}")
+    say(
+        f"{counted(matrix.episodes, 'episode')}, {counted(len(failures), 'failure')}. "
+        f"Classes: {len(matrix.ran)} ran, {len(refused)} refused by deploy."
+    )
+    return Exit.NO if failures or unreached else Exit.DONE

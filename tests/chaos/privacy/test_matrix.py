@@ -1,0 +1,62 @@
+"""Hidden values make no difference to a viewer of any generated class, and the matrix notices when they do."""
+
+from __future__ import annotations
+
+import pytest
+
+from chaos.mutants.hunt import hunt
+from chaos.mutants.privacy import MUTANTS
+from chaos.privacy import matrix as module
+from chaos.privacy.actions import ACTIONS
+from chaos.privacy.cases import Case
+from chaos.privacy.matrix import Matrix
+from chaos.privacy.model import Scripts, visible
+from tests.seeds import first_seed
+
+CASE = Case.parse("list/record policy/plain/answer/hidden write/live")
+
+
+@pytest.mark.slow
+def test_all_pairs_keep_their_secrets() -> None:
+    matrix = Matrix(first_seed())
+    matrix.run_cover(every_episode=False)
+    assert not matrix.failures, f"moot chaos privacy --seed {matrix.seed} --quick\n{matrix.failures[0]}"
+    assert {shape: reason for shape, reason in matrix.refused.items() if not shape.doubtful} == {}
+    assert matrix.unreached == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", [mutant.name for mutant in MUTANTS])
+def test_a_planted_leak_is_found_in_a_case_that_passes_without_it(name: str) -> None:
+    assert hunt(name).caught
+
+
+def test_the_model_hides_what_no_committed_position_shows() -> None:
+    opening = {(0, 1), (0, 2)}
+    assert visible(ACTIONS["write and erase while hidden"].commands, private=False) == opening
+    assert visible(ACTIONS["copy, then blank"].commands, private=False) == opening
+    assert visible([["hide"], ["write"], ["show"]], private=False) == {(1, 0)}
+    assert visible([["show", "draft"], ["move"], ["amend", "refuse"]], private=False) == {(0, 1)}
+    assert visible([["show", "label", "write"]], private=True) == {(0, 1)}
+
+
+def test_a_class_that_shows_nothing_fails_its_control(monkeypatch: pytest.MonkeyPatch) -> None:
+    def without_a_control(*given: object, private: bool) -> Scripts:
+        scripts = filled(*given, private=private)
+        return scripts._replace(control=scripts.first)
+
+    filled = module.filled
+    monkeypatch.setattr(module, "filled", without_a_control)
+    matrix = Matrix(1)
+    matrix.run_class(CASE.shape, [CASE])
+    assert [failure.checker for failure in matrix.failures] == ["controls"]
+
+
+@pytest.mark.slow
+def test_a_circumstance_counts_only_if_the_product_took_its_path() -> None:
+    pair = (("action", "hidden write"), ("circumstance", "crowd"))
+    matrix = Matrix(1)
+    for exit, forms_crowds in (("presence", False), ("read", True)):
+        case = Case.parse(f"field/field policy/plain/{exit}/hidden write/crowd")
+        matrix.run_class(case.shape, [case])
+        assert (pair not in matrix.unreached) is forms_crowds
