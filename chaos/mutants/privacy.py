@@ -13,6 +13,7 @@ from cluster.documents.declaration import aggregates, class_reader, refusals
 from cluster.documents.declaration.policies import Resolved
 from cluster.documents.deploy import privacy_check
 from cluster.documents.execution import program
+from cluster.documents.state import trace
 from cluster.documents.state.journal import ADD, REPLACE
 from cluster.documents.state.patch import pointer
 from cluster.documents.state.trace import Trace
@@ -32,7 +33,7 @@ MUTANTS, mutant = collector()
 )
 def resumed_viewers_share_a_patch(patch: Patch) -> None:
     def send(self: Any, watched: WatchedDocument, viewer: Viewer, shared: Any, turn: Any, **how: bool) -> None:
-        shared.update({step._replace(afresh=True): encoded for step, encoded in shared.items()})
+        shared.update({structs.replace(step, afresh=True): encoded for step, encoded in shared.items()})
         original(self, watched, viewer, shared, turn, **how)
 
     original = patch.set(fanout.Fanout, "_send", send)
@@ -130,8 +131,8 @@ def edits_of_a_hidden_field_sent(patch: Patch) -> None:
     case="edited text/row policy/plain/read/amend and wipe while hidden/one batch",
 )
 def edits_of_a_hidden_row_sent(patch: Patch) -> None:
-    def row_patch(trace: Trace, path: Any, kind: Any, name: str, row: Any, *, edits: bool) -> Any:
-        return original(trace, path, kind, name, row, edits=True)
+    def row_patch(table: Trace, path: Any, kind: Any, name: str, row: Any, *, edits: bool) -> Any:
+        return original(table, path, kind, name, row, edits=True)
 
     original = patch.set(Trace, "row_patch", row_patch)
 
@@ -141,7 +142,7 @@ def edits_of_a_hidden_row_sent(patch: Patch) -> None:
     case="edited text/field policy/plain/read/amend and wipe at once/live",
 )
 def uncommitted_edits_sent(patch: Patch) -> None:
-    patch.set(Trace, "_has_only_edits", lambda trace: True)
+    patch.set(trace, "_is_edit", lambda splices: True)
 
 
 @mutant("a refusal carries the hidden fields of a record", case="record/private in record/plain/refusal/hidden write/live")

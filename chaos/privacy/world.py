@@ -97,7 +97,7 @@ class World:
                     self.subject.visitor(VIEWER).blob(Blob(guess.encode(), "text/plain").hash)
 
     def end(self) -> None:
-        """Let watches that have ended resume, try the exit again, and raise Violation unless each view equals a fresh one, in order."""
+        """Resume the watches that have ended, and try the exit again. Raises Violation if a view is not a fresh one."""
         self.open(*(watcher for watcher in (self.owner, self.viewer) if not watcher.is_open))
         self._look()
         assert not self.subject.errors, f"generated code failed: {self.subject.errors[0]}"
