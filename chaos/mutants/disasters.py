@@ -30,7 +30,7 @@ from cluster.pump.archiving.lost_packs import LostPacks
 from cluster.pump.archiving.ownership import Ownership
 from cluster.pump.archiving.scrub import Scrubber
 from cluster.pump.deploy import decisions
-from cluster.pump.replicas import aborts, halts
+from cluster.pump.replicas import aborts, halts, quorum_recovery
 from cluster.pump.replicas.failures import ReplicaFailures
 from cluster.pump.replicas.lost_logs import LostLogs
 from cluster.pump.replicas.survivors import Survivors
@@ -48,6 +48,7 @@ from cluster.shard.model.parked import Parked
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.replica import ShardReplica
 from cluster.shard.system import recoveries
+from cluster.storage.records import RecordStore
 
 MUTANTS, mutant = collector()
 
@@ -260,6 +261,34 @@ def archived_child_ignored(patch: Patch) -> None:
 @mutant("a survivor cedes a range before its replacement is loaded", _in("archive-lost-after-cession"), checker="losses")
 def range_ceded_before_loading(patch: Patch) -> None:
     patch.set(ShardRecovery, "may_create", lambda parent, child: True)
+
+
+@mutant("a plan guesses that a log has a split if the survivor has an heir", _in("cession-beside-heir"), checker="losses")
+def split_guessed(patch: Patch) -> None:
+    patch.set(ShardRecovery, "may_create", lambda parent, child: any(each.creates for each in parent.cessions))
+
+
+@mutant("the learner of an only voter counts as loaded from the archive", _in("learner-of-only-voter"), checker="losses")
+def learner_taken_for_loaded(patch: Patch) -> None:
+    def surveyed(survivors: Survivors) -> Any:
+        return tuple([dataclasses.replace(each, loaded=len(each.voters) == 1) for each in before(survivors)])
+
+    before = patch.set(Survivors, "surveyed", surveyed)
+
+
+@mutant("a replica is opened although its records are ahead of its log", _in("only-voter-loses-tail"), checker="meanings")
+def lost_tail_not_noticed(patch: Patch) -> None:
+    patch.set(RecordStore, "newest_saved", lambda records: 0)
+
+
+@mutant("the empty entries with which a recovery pads a log are archived", _in("padded-log"), checker="states")
+def padding_archived(patch: Patch) -> None:
+    patch.set(quorum_recovery, "_inherited", lambda replica: replica.raft.commit_index)
+
+
+@mutant("a new line counts on its parent for entries that were not committed", _in("cut-before-fork"), checker="states")
+def uncommitted_entries_inherited(patch: Patch) -> None:
+    patch.set(quorum_recovery, "_inherited", lambda replica: replica.raft.last_index)
 
 
 @mutant("a base replaces a survivor before the entries after it arrive", _in("archive-lost-after-base"), checker="losses")

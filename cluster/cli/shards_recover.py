@@ -83,6 +83,8 @@ def recover(
     command is refused, and changes nothing, if a named node is still heard by another node, if a node does not answer and is
     not named, or if the shards have their majority.
 
+    If the only voter of a shard has lost a part of its log, no node is lost: pass --shard without --lost.
+
     You may interrupt it at any time; the same command continues with a new plan, and asks first if it runs in a terminal.
     Afterwards the cluster rebuilds the other replicas. Until then each shard has only one copy (moot status --wait-healthy).
 
@@ -95,7 +97,7 @@ def recover(
     if listed:
         _list(addresses)
         return
-    names = _named(lost, asked=dry_run or (unsafe and bool(reason)), unsafe=unsafe)
+    names = _named(lost, asked=dry_run or (unsafe and bool(reason)), unsafe=unsafe, needed=not shard)
     gone = frozenset(NodeId(_lost_node(name, cluster)) for name in names)
     place = ArchivePlace(archive, machine, key_file) if archive else None
     with progress("planning", None) as advance:
@@ -120,16 +122,16 @@ def recover(
     if dry_run:
         say("\nnothing changed", hint="--unsafe --reason TEXT instead of --dry-run does it")
     else:
-        back = f"{', '.join(plan.lost)} never come back; replicas are rebuilt by themselves"
-        say(f"\n{back}", hint="moot status --wait-healthy")
+        back = f"{', '.join(plan.lost)} never come back; " if plan.lost else ""
+        say(f"\n{back}replicas are rebuilt by themselves", hint="moot status --wait-healthy")
 
 
-def _named(lost: list[str] | None, *, asked: bool, unsafe: bool) -> list[str]:
-    """The names of the lost nodes. Raises CommandFailed unless the operator has confirmed the loss."""
+def _named(lost: list[str] | None, *, asked: bool, unsafe: bool, needed: bool) -> list[str]:
+    """The names of the lost nodes, which may be none unless `needed`. Raises CommandFailed unless the loss is confirmed."""
     names = [part.strip() for each in lost or [] for part in each.split(",") if part.strip()]
-    if names and asked:
+    if asked and (names or not needed):
         return names
-    missing = "--lost NODES" if not names else "--reason TEXT" if unsafe else "--unsafe"
+    missing = "--lost NODES" if needed and not names else "--reason TEXT" if unsafe else "--unsafe"
     raise WrongUsage(
         f"{missing} is missing: this gives up what only the lost nodes have",
         state="nothing changed",

@@ -25,6 +25,7 @@ REMEDIES: Final = {
     "parked": f"start the nodes that are down; if they are gone or lost power, accept the loss: {_ISOLATE} --unsafe",
     "split": "wait: it continues when the parked document does",
     "lost": "wait: the shard's leader replaces the replica",
+    "only_voter": "copy the data directory of {node_id}, then: moot shards recover --shard {shard} --dry-run",
     "lagging": "see the log of {node_id}",
 }
 

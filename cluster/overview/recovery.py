@@ -10,10 +10,11 @@ import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Any, Final
 
 from cluster.archive.erased import ErasedName
-from cluster.errors import ClusterError, StaleConfiguration
+from cluster.errors import ClusterError, InvalidRequest, StaleConfiguration
 from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
 from cluster.overview.calls import Place, ask_all, ask_one
 from cluster.overview.gateways import gateways
@@ -29,11 +30,14 @@ from cluster.restore.recovery_checks import cautioned, check_code, endangered_do
 from cluster.restore.survivors import ArchiveSource
 
 STEP_TIMEOUT_S: Final = 60.0
+SURVEY_TIMEOUT_S: Final = 20.0
+"""A survivor reads all entries that it has not applied."""
 AT_ONCE_MAX: Final = 32
 """How many shards are recovered concurrently."""
 IDLE_ROUNDS_MAX: Final = 10
 """The command gives up after so many rounds in a row that have changed nothing."""
 PAUSE_S: Final = 0.5
+RELEASES_WITHOUT_CEILINGS: Final = ("0.1.", "0.2.", "0.3.")
 
 
 class RecoveryInterrupted(Exception):
@@ -152,8 +156,16 @@ class Recovery:
         return surveys
 
     async def _surveys_of(self, places: dict[str, Place]) -> list[Survey]:
-        answers = await ask_all(places, "SurveyReplicas", lost=sorted(self._lost))
-        return [survey_of(answer) for answer in answers.values() if not isinstance(answer, ClusterError)]
+        """A lost node is not waited for."""
+        ask = partial(ask_all, method="SurveyReplicas", lost=sorted(self._lost))
+        lost = {node: place for node, place in places.items() if node in self._lost}
+        others = {node: place for node, place in places.items() if node not in lost}
+        answers, of_lost = await asyncio.gather(ask(others, timeout_s=SURVEY_TIMEOUT_S), ask(lost))
+        surveys = {node: survey_of(each) for node, each in (answers | of_lost).items() if not isinstance(each, ClusterError)}
+        for node, survey in surveys.items():
+            if survey.ceilings is None and node in others:
+                await _check_is_old(node, places[node])
+        return list(surveys.values())
 
     async def _settled_plan(self, surveys: Sequence[Survey], line: int = 0) -> RecoveryPlan:
         """The plan for these surveys, or for later ones: it waits for recovered shards to split and to elect their leaders."""
@@ -211,7 +223,7 @@ class Recovery:
         """
         continuations = [continuation_fields(each) for each in plan.shards]
         for name, address in self._survivors.items():
-            await ask_one(address, "BarNodes", timeout_s=STEP_TIMEOUT_S, lost=lost, continuations=continuations)
+            await ask_one(address, "BarNodes", timeout_s=STEP_TIMEOUT_S, lost=lost, continuations=continuations, has_plan=True)
             if name not in self._barring:
                 self._on_step(f"{name} takes nothing from them any more")
                 self._barring.add(name)
@@ -265,6 +277,18 @@ def _identities(plan: RecoveryPlan, loads: Sequence[Load]) -> dict[ShardId, obje
     """By shard, all that decides which objects its load needs, and what their loss means."""
     orders = {each.shard: (each.start, each.end, each.has_replica) for each in plan.shards}
     return {each.shard: (orders[each.shard], each.source) for each in loads}
+
+
+async def _check_is_old(node: str, place: Place) -> None:
+    """Raise InvalidRequest unless a node's own release explains why its survey has no fields of release 0.4. A gateway of an
+    older release drops those, and a damaged replica then looks like a sound one.
+    """
+    status = await ask_one(place, "GetStatus")
+    if not status.version.startswith(RELEASES_WITHOUT_CEILINGS):
+        raise InvalidRequest(
+            f"{node} is reached through {place.address}, whose older release drops a part of its survey. Pass --address with "
+            f"{node} or another node of release 0.4, and with no older one"
+        )
 
 
 def _state_of(plan: RecoveryPlan) -> object:

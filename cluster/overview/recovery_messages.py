@@ -66,6 +66,7 @@ def _replica(each: Any) -> SurvivingReplica:
         each.detached,
         each.needs_restart,
         LogIndex(each.damaged_through),
+        each.loaded,
     )
 
 

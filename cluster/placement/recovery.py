@@ -67,6 +67,8 @@ def plan_recovery(
     """
     begun = frozenset[NodeId]().union(*[survey.barred for survey in surveys])
     survivors = [survey for survey in surveys if survey.node not in lost]
+    if not (lost or only):
+        raise InvalidRequest("name the nodes that are lost for good, or a shard whose only voter has lost its log")
     _check_lost(surveys, survivors, lost, begun)
     sources = Sources(survivors, lost | begun, archived, wall_ms, line)
     for shard in sorted(only):
@@ -82,6 +84,8 @@ def plan_recovery(
     ranged = plan_ranges(sources, ShardId(next_shard or highest + 1), only and only | continued, adopts=True)
     if system or ranged or unrecorded:
         _check_all_answer(survivors, lost, begun, ranged[0].shard if ranged else SYSTEM_SHARD)
+    if not lost:
+        _check_only_voters([*system, *ranged], sources)
     dead = tuple(sorted(each.shard for each in ranged if each.origin is Origin.NOTHING))
     if named := sorted(only.intersection(dead)):
         raise NothingSurvives(f"every node with a replica of shard {named[0]} is lost", shards=", ".join(map(str, named)))
@@ -143,12 +147,21 @@ def _check_all_answer(survivors: Sequence[Survey], lost: frozenset[NodeId], begu
         raise LossIncomplete(message, missing=names, shard=shard)
 
 
+def _check_only_voters(shards: Sequence[ShardRecovery], sources: Sources) -> None:
+    """Raise InvalidRequest unless these shards can be recovered although no node is lost."""
+    if sources.ceilings is None:  # older releases refuse the record of such a recovery
+        raise InvalidRequest("to recover a shard although no node is lost, restart all nodes with release 0.4")
+    for each in shards:
+        if each.origin is Origin.ARCHIVE:
+            raise InvalidRequest(f"the archive can replace shard {each.shard} only if a node is lost: omit --archive")
+        if each.origin is Origin.NOTHING or each.voters != (each.source,):
+            raise InvalidRequest(f"shard {each.shard} cannot continue from an only voter: name the nodes that are lost")
+
+
 def _check_lost(
     surveys: Sequence[Survey], survivors: Sequence[Survey], lost: frozenset[NodeId], begun: frozenset[NodeId]
 ) -> None:
     """Raise unless all nodes agree that these nodes are gone. Nodes that were barred before are not checked again."""
-    if not lost:
-        raise InvalidRequest("name the nodes that are lost for good")
     for node in sorted(lost):
         if not any(node in survey.known for survey in surveys):
             raise UnknownNode(f"there is no node {node!r}")

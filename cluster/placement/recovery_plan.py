@@ -8,7 +8,7 @@ from enum import StrEnum
 
 from cluster.errors import NothingSurvives, StaleConfiguration
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, Term
-from cluster.placement.surveys import NOWHERE, ArchivedHistory, Extent, LoggedSplit, Recency, ShardStart
+from cluster.placement.surveys import NOWHERE, UNKNOWN_TERM, ArchivedHistory, Extent, LoggedSplit, Recency, ShardStart
 from cluster.raft.configuration import MEMBERS_MAX
 from cluster.shardmap.map import MapState, Placement
 
@@ -134,19 +134,21 @@ class ShardRecovery:
         """Like `recency`, for the whole `extent`."""
         return self.extent.line, self.log_start, self.extent.index
 
+    def keeps_less_than(self, other: ShardRecovery) -> bool:
+        """Whether another source of the same hashes may have an entry that this one lacks."""
+        is_same_log = self.reach[:2] == other.reach[:2]
+        ends_in_older_term = is_same_log and self.extent.term < other.extent.term < UNKNOWN_TERM
+        return self.recency < other.recency or self.reach < other.reach or ends_in_older_term
+
     @property
     def needs_loading(self) -> bool:
         """Whether the source must be given a state or entries first."""
         return self.archived is not None or self.origin is Origin.NOTHING
 
     def may_create(self, child: ShardRecovery) -> bool:
-        """Whether a split in this survivor's log puts the range of `child` into a new replica, so that no cession deletes it.
-
-        If the log was not read to its end, the answer is yes only if such a split would take the source of a further range.
-        """
+        """Whether a split in this survivor's log puts the range of `child` into a new replica, so no cession deletes it."""
         splits = self.splits if self.archived is None else self.splits + self.archived.splits
-        has_heirs = any(each.creates and each.at > child.start for each in self.cessions)
-        return any(self.start < each.at <= child.start or (not each.at and has_heirs) for each in splits)
+        return any(self.start < each.at <= child.start for each in splits)
 
     def warned(self, caution: str) -> ShardRecovery:
         """The same with one more caution."""
@@ -194,8 +196,11 @@ class RecoveryPlan:
         for each in self.shards:
             overlapping = ranged[bisect_right(ends, each.start) : bisect_left(starts, each.end)]
             same = [by_id[each.shard]] if each.shard in by_id else []
-            if any(each.recency < told.recency for told in same + overlapping):
+            if any(each.keeps_less_than(told) for told in same + overlapping):
                 raise NothingSurvives(f"less of shard {each.shard} is left than when the plan was made", shards=each.shard)
+            if unnamed := set(each.forfeited).difference(*[told.forfeited for told in same]):
+                what = f"{min(unnamed)} has turned out to have more of shard {each.shard} than the plan keeps"
+                raise NothingSurvives(f"{what}, and the plan did not say that its copy is deleted", shards=each.shard)
             if not same and not (overlapping and overlapping[0].start <= each.start):
                 raise StaleConfiguration(f"shard {each.shard} has turned out to lack its majority too; it was not in the plan")
 

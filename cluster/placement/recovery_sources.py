@@ -202,7 +202,8 @@ class Sources:
                     f"{self.stopping([node])}",
                     shards=order.shard,
                 )
-            order = order.warned(f"{node} has entries up to {replica.extent.index}, but {why}: its copy is deleted")
+            advice = f"to keep it, first stop {node}, copy its data directory, and start it again"
+            order = order.warned(f"{node} has entries up to {replica.extent.index}, but {why}: its copy is deleted ({advice})")
             order = replace(order, forfeited=(*order.forfeited, node))
         return order
 
@@ -213,7 +214,7 @@ class Sources:
         survivor = self.replicas(found.shard)[found.source]
         own = [each for each in self.archived.get(found.shard, ()) if (each.start, each.line) == (found.start, survivor.line)]
         unapplied = [heal for each in own for heal in each.heals if survivor.applied < heal.index <= found.extent.index]
-        overruled = [] if self._is_loaded(survivor) else list(self._overruled(found.source, found.start, survivor.end))
+        overruled = [] if survivor.loaded else list(self._overruled(found.source, found.start, survivor.end))
         doubts = {*survivor.outvoted, *unapplied, *[each.command for shard, each in overruled if shard == found.shard]}
         inherited = {each.command for shard, each in overruled if shard != found.shard}  # every complete history obeys these
         if not doubts and not inherited:
@@ -231,7 +232,7 @@ class Sources:
         """The isolated commands that a node may have run on documents of this range, each with the shard that logged it."""
         for shard, line, isolation in self._isolations:
             replica = self.replicas(shard).get(node)
-            if replica is None or replica.line != line or self._is_loaded(replica):
+            if replica is None or replica.line != line or replica.loaded:
                 continue
             if start <= isolation.hash < end and replica.may_have_run(isolation):
                 yield shard, isolation
@@ -244,18 +245,14 @@ class Sources:
             return own
         return own + sorted(self.archived_at[start], key=lambda each: each.recency)[-1:]
 
-    def _is_loaded(self, replica: SurvivingReplica) -> bool:
-        """Whether a replica is a base that an unfinished recovery has loaded. The only voter of such a replica is lost."""
-        return len(replica.voters) == 1 and replica.voters[0] in self._lost
-
     def _survives(self, shard: ShardId) -> bool:
-        return not all(map(self._is_loaded, self.replicas(shard).values()))
+        return not all(each.loaded for each in self.replicas(shard).values())
 
     def _replacing(self, order: ShardRecovery, history: ArchivedHistory) -> ShardRecovery:
         """The order with a complete history as its source, in place of all replicas."""
         order = replace(order, origin=Origin.ARCHIVE, end=history.end, log_start=history.start, archived=history)
         ancestors = [self.replicas(shard)[node] for node, shard in self.replicas_at[order.start]]
-        order = replace(order, has_replica=self._survives(order.shard) or not all(map(self._is_loaded, ancestors)))
+        order = replace(order, has_replica=self._survives(order.shard) or not all(each.loaded for each in ancestors))
         order = _warned_of_outvoted(order, [each for each in history.heals if each.index > history.point])
         if order.shard == SYSTEM_SHARD or not self._survives(order.shard):
             return order

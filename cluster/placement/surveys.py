@@ -9,6 +9,8 @@ from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 
 NOWHERE = LogIndex(0)
 """Stands for an entry that does not exist, such as the fork of a shard that was never recovered."""
+UNKNOWN_TERM = Term(1 << 62)
+"""Stands for the last term of an archived history if no object tells it. Such a history counts as the newest of its line."""
 Newness = tuple[int, Term, LogIndex]
 """Orders logs: by their line (`cluster.raft.lineage`), and within it as elections do (paper 5.4.1)."""
 Recency = tuple[int, int, LogIndex]
@@ -69,7 +71,7 @@ class SurvivingReplica:
     silent: whether it has stopped voting until its node restarts.
     halted_at: the entry with the command that has halted it, if nothing else is wrong with it; otherwise 0.
     electing: whether it is the only voter, and is about to lead.
-    splits: those in its log that it has not applied. If it has not read the whole log, the last one is at hash 0.
+    splits: those in its log that it has not applied.
     applied: the last entry that its state contains.
     outvoted: the documents in which it is not known to be repaired, each with the entry from which it differs. That
         includes those of which it has run a command that its log isolates.
@@ -77,6 +79,7 @@ class SurvivingReplica:
     detached: whether it is no part of any quorum, because it has lost its log or has no configuration yet.
     needs_restart: whether it cannot serve for a reason that a restart of its node may remove.
     damaged_through: the last stored entry, if those after `last_index` cannot be used because one is damaged; otherwise 0.
+    loaded: whether an unfinished recovery has loaded it from the archive.
     """
 
     shard: ShardId
@@ -101,6 +104,7 @@ class SurvivingReplica:
     detached: bool = False
     needs_restart: bool = False
     damaged_through: LogIndex = NOWHERE
+    loaded: bool = False
 
     @property
     def newness(self) -> Newness:

@@ -143,7 +143,7 @@ def next_configuration(
         if replica not in new:
             raise InvalidRequest(f"replica {replica} votes: demote it to a learner before it is removed")
     highest = max(highest, *new, ReplicaId(0))
-    goal = Configuration(voters, learners, (), highest, _placed(now, new, places), now.recovered, now.lines)
+    goal = Configuration(voters, learners, (), highest, _placed(now, new, places), now.recovered, now.lines, now.inherited)
     check(goal)
     if (voters, learners) == (now.voters, now.learners):
         raise InvalidRequest("that is the configuration already")

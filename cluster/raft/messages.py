@@ -54,6 +54,9 @@ class Configuration(Struct, frozen=True, array_like=True):
     recovered: the entries at which the group went on from one survivor after it had lost its majority. They stay in all later
         configurations, because entries may have been lost there.
     lines: the numbers of the lines that began at those entries. Read both through `lineage`.
+    inherited: replaying the parent line up to this entry, and this log from there on, gives the group's state. 0 if no such
+        entry is known. Raft uses neither this nor the next field.
+    loaded: whether a recovery has made this configuration up, for a replica that it has loaded from the archive.
     """
 
     voters: tuple[ReplicaId, ...]
@@ -63,6 +66,8 @@ class Configuration(Struct, frozen=True, array_like=True):
     places: Places = ()
     recovered: tuple[LogIndex, ...] = ()
     lines: tuple[int, ...] = ()
+    inherited: LogIndex = LogIndex(0)
+    loaded: bool = False
 
     @property
     def lineage(self) -> Lineage:

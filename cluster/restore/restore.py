@@ -531,4 +531,5 @@ class _Log:
     def _configuration(self, index: LogIndex) -> Configuration:
         """The one at this entry: the new node, and what happened before."""
         lineage = self.lineage.until(index)
-        return Configuration((REPLICA,), places=((REPLICA, self._node),), recovered=lineage.forks, lines=lineage.lines)
+        places = ((REPLICA, self._node),)
+        return Configuration((REPLICA,), places=places, recovered=lineage.forks, lines=lineage.lines, inherited=self.past.point)

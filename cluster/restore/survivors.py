@@ -14,7 +14,7 @@ from cluster.archive.names import ERASED
 from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId, Term
 from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
-from cluster.placement.surveys import ArchivedHistory
+from cluster.placement.surveys import UNKNOWN_TERM, ArchivedHistory
 from cluster.raft.messages import Run
 from cluster.restore.catalog import Archive, Catalog, read_catalog, sound
 from cluster.restore.dependencies import Lacks, Load
@@ -29,7 +29,6 @@ from cluster.storage.keys import document_of
 
 PORTION_BYTES = 1024 * 1024
 """Entries or records that are sent to a node at a time, unless a single one is larger."""
-_UNKNOWN_TERM = Term(1 << 62)
 _CREATIONS = (CommandKind.CREATE, CommandKind.FORK)
 
 
@@ -170,7 +169,7 @@ def _term_of(archive: Archive, past: Past) -> Term:
     """The term of the last entry of a past, or of its base."""
     if past.entries:
         return _last_term(archive, (), past.entries[-1])
-    return _UNKNOWN_TERM if past.base is None else past.base.end.term
+    return UNKNOWN_TERM if past.base is None else past.base.end.term
 
 
 def _last_term(archive: Archive, bases: Iterable[Base], end: Stretch) -> Term:
@@ -179,7 +178,7 @@ def _last_term(archive: Archive, bases: Iterable[Base], end: Stretch) -> Term:
     """
     runs = archive.entries(end) if end.first <= end.last else []
     terms = [runs[-1].term] if runs else [base.end.term for base in bases if base.name.point == end.last]
-    return max(terms, default=_UNKNOWN_TERM)
+    return max(terms, default=UNKNOWN_TERM)
 
 
 def _common(archive: Archive, there: list[Stretch], survivor: ShardRecovery) -> LogIndex:

@@ -12,6 +12,7 @@ from typing import Final
 from msgspec import Struct
 
 from cluster.ids import LogIndex
+from cluster.raft.messages import Configuration
 
 MARKS: Final = 16
 """How many marks there are in the time for which they are kept."""
@@ -81,6 +82,17 @@ def last_before(marks: Marks, before_ms: float) -> LogIndex:
     return max([index for at_ms, index in marks if at_ms <= before_ms], default=LogIndex(0))
 
 
+def first_to_ship(through: LogIndex, cut: LogIndex, configuration: Configuration) -> LogIndex:
+    """The next entry for an archive that has those up to `through`, from a log that begins after `cut`.
+
+    A restore fills a gap that ends before the fork from the parent line. Where that would give another state, the entries up to
+    the fork are left out too, so that the restore sees the gap.
+    """
+    if through >= cut:
+        return LogIndex(through + 1)
+    return LogIndex((cut if cut <= configuration.inherited else max(cut, configuration.lineage.fork)) + 1)
+
+
 class Backlog:
     """What all replicas of a node keep for the archive alone. bytes: an estimate."""
 
@@ -133,8 +145,8 @@ class LogHold:
     def floor(self, wanted: LogIndex) -> LogIndex:
         """How far the log may be cut, at most up to `wanted`.
 
-        A gap never ends before the fork. A restore would fill it from the parent line, where other entries may have been
-        committed than the survivor had.
+        Even a released log is not cut before the fork. That would free little, and cost all entries up to the fork
+        (`first_to_ship`).
         """
         return wanted if self.released and wanted >= self.fork else min(wanted, self.archived.through)
 

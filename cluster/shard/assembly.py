@@ -6,6 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
+from cluster.errors import StorageDamaged
 from cluster.ids import SYSTEM_SHARD, NodeId, ReplicaId, Term
 from cluster.raft.config import RaftConfig
 from cluster.raft.core import Raft
@@ -120,7 +121,8 @@ def open_replica(
     node does not confirm leaders of lower terms, so such a leader must learn the term. Otherwise it would wait for this node
     for ever.
 
-    Raises StorageDamaged if the log cannot be read: the replica may have acknowledged entries that it no longer has.
+    Raises StorageDamaged if the log cannot be read, or ends before the records: the replica may have acknowledged entries that
+    it no longer has.
     """
     around.directory.files.unread[shard.shard] = None
     log = ShardLog.open(around.engine, shard.shard)
@@ -133,6 +135,11 @@ def open_replica(
         checkpoints=around.checkpoints,
         interval=(shard.start, shard.end),
     )
+    history = HistoryStore(around.engine, shard.shard)
+    stored = StoredShard(records, history, log, cache)
+    if (saved := max(cache.newest_saved, cache.written_through)) > stored.newest_entry:
+        ends = f"the log of shard {shard.shard} ends at entry {log.last_index}"
+        raise StorageDamaged(f"{ends}, but a record contains entry {saved}", shard=shard.shard)
     applied = log.snapshot.index
     config = around.raft
     if shard.shard == SYSTEM_SHARD:  # every node waits for its decisions
@@ -152,13 +159,11 @@ def open_replica(
     )
     members.adopt(raft.committed_configuration)
     cache.lineage = raft.configuration_at(applied).lineage
-    history = HistoryStore(around.engine, shard.shard)
     voters = _Voters(raft, members, around.directory)
     applier = Applier(shard.shard, cache, history, around.directory, around.marker, around.on_failure, AppliedDigest(applied))
     report_failures = applier.report_read_failures  # one for all: each method that is taken from an object is a new one
     cache.on_exports = report_failures
     fanout = Fanout(report_failures, shard.shard, around.crowds, around.directory.work)
-    stored = StoredShard(records, history, log, cache)
     # In a restored cluster, histories begin with a base.
     begins_late = around.directory.settings.cuts_history or raft.configuration.recovered
     if begins_late and shard.shard != SYSTEM_SHARD:  # whose history says who decided what

@@ -21,6 +21,7 @@ from cluster.raft.configuration import decode, is_reserved
 from cluster.raft.effects import Persist
 from cluster.raft.messages import Configuration, HardState, SnapshotMeta
 from cluster.shard.amnesia import Amnesia
+from cluster.shard.archived import Archived
 from cluster.shard.isolations import Isolations
 from cluster.shard.model.document import RecordHead, decode_head
 from cluster.shard.model.entries import SPLIT_MARK, decode_entry, decode_split
@@ -73,7 +74,7 @@ class Salvage:
         self.term = max(log.hard_state.term, log.term(log.last_index))
         self.configuration = [*self._configurations.values()][-1]
         is_whole = knows_votes and self.last_index == log.last_index and set(damaged).isdisjoint(log.hard_state.configured)
-        self.is_lossless = is_whole and bool(damaged)
+        self.is_lossless = is_whole and bool(damaged) and records.newest_saved() <= self.last_index
         line, self.saved = (0, self.applied) if self.is_lossless else _newest_in(records)
         self._cut = max([log.snapshot.index, *[index for index in damaged if index <= self.applied]])
         if self.saved > self.last_index or self.applied > log.last_index:
@@ -112,10 +113,21 @@ class Salvage:
         hard_state, end = HardState(Term(self.term), vote, kept), LogIndex(self.last_index + 1)
         log.persist(batch, Persist(self.term, 0, hard_state, end, [], snapshot if self._cut > log.snapshot.index else None))
         self.records.put_metadata(batch, msgspec.msgpack.encode(self._metadata))
+        if self._cut > log.snapshot.index:
+            self._note_gap(batch)
         if not self.is_lossless:
             self._cut_histories(batch)
         if self.saved > self.last_index:
             self.records.put_transfer_note(batch, keys.SHARD_LACKING, msgspec.msgpack.encode(self._lacking()))
+
+    def _note_gap(self, batch: Batch) -> None:
+        """Note a cut of entries that the archive lacks. A new line would otherwise count on its parent to have them."""
+        with suppress(StorageDamaged, msgspec.DecodeError):  # without the note, nothing counts as archived
+            body = self.records.transfer_note(keys.SHARD_ARCHIVED)
+            archived = None if body is None else msgspec.msgpack.decode(body, type=Archived)
+            if archived is not None and max(archived.through, archived.base) < self._cut:
+                with_gap = msgspec.structs.replace(archived, gap=True)
+                self.records.put_transfer_note(batch, keys.SHARD_ARCHIVED, msgspec.msgpack.encode(with_gap))
 
     def _cut_histories(self, batch: Batch) -> None:
         """Delete the commands that a history has and its record lacks. Replay adds those again that the log still has."""
@@ -158,7 +170,7 @@ def _remains(engine: Engine, shard: ShardId, why: str) -> Unsalvageable:
 
 def _newest_in(records: RecordStore) -> tuple[int, LogIndex]:
     """The newest line and the newest entry that the records show."""
-    line, index = 0, int(records.written_through())
+    line, index = 0, int(max(records.written_through(), records.newest_saved()))
     for _, head in _heads(records):
         line, index = max(line, head.epoch // EPOCHS_SKIPPED), max(index, head.applied_through)
     return line, LogIndex(index)

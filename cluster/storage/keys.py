@@ -64,6 +64,7 @@ SHARD_ARCHIVED = 10
 SHARD_CUT = 11
 SHARD_ISOLATIONS = 20
 SHARD_AMNESIA = 21
+SHARD_SAVED = 22
 
 _FAMILY_SEED = {family: crc32(family.value.encode()) for family in Family}
 _SHARD_INDEX = struct.Struct(">IQ")

@@ -43,6 +43,7 @@ _KINDS = (
     keys.SHARD_CUT,
     keys.SHARD_ISOLATIONS,
     keys.SHARD_AMNESIA,
+    keys.SHARD_SAVED,
 )
 
 
@@ -110,10 +111,21 @@ class RecordStore:
 
     def written_through(self) -> LogIndex:
         """All records contain the changes of entries up to this one; 0 if that is unknown."""
+        return self._load_index(keys.SHARD_WRITTEN)
+
+    def newest_saved(self) -> LogIndex:
+        """The newest entry whose changes this replica has saved in some record; 0 if that is unknown."""
+        return self._load_index(keys.SHARD_SAVED)
+
+    def put_newest_saved(self, batch: Batch, index: LogIndex) -> None:
+        """Store this index for the present generation, together with that record."""
+        self._store(batch, keys.SHARD_SAVED, _WRITTEN.pack(self._generation, index))
+
+    def _load_index(self, kind: int) -> LogIndex:
         try:
-            body = self._load(keys.SHARD_WRITTEN)
+            body = self._load(kind)
         except StorageDamaged:
-            return LogIndex(0)  # then replay checks each record
+            return LogIndex(0)  # the records themselves say which entries they contain
         generation, index = (0, 0) if body is None or len(body) != _WRITTEN.size else _WRITTEN.unpack(body)
         return LogIndex(index if generation == self._generation else 0)
 

@@ -4406,6 +4406,7 @@ class Halted(_message.Message):
     isolate it), "system" (it is in shard 0). Otherwise: "code" (this node cannot run it), "log" (it contradicts Raft's
     guarantees), "failed" (an error in Moot), "damaged", "diverged", "stalled", "lost", "lagging", "split" (a split waits for a
     parked document). With "parked", only the document waits: another node may have acknowledged its interrupted command.
+    With "only_voter", the shard's only voter has lost its log, and the shard must be recovered.
     """
     @_builtins.property
     def document(self) -> _documents_pb2.Document:
@@ -5362,6 +5363,7 @@ class SurvivingReplica(_message.Message):
     DETACHED_FIELD_NUMBER: _builtins.int
     NEEDS_RESTART_FIELD_NUMBER: _builtins.int
     DAMAGED_THROUGH_FIELD_NUMBER: _builtins.int
+    LOADED_FIELD_NUMBER: _builtins.int
     shard_id: _builtins.int
     """The shard."""
     term: _builtins.int
@@ -5398,6 +5400,8 @@ class SurvivingReplica(_message.Message):
     """Whether it cannot serve for a reason that a restart of its node may remove."""
     damaged_through: _builtins.int
     """The last stored entry, if those after last_index cannot be used because the first is damaged; otherwise 0."""
+    loaded: _builtins.bool
+    """Whether an unfinished recovery has loaded it from the archive."""
     @_builtins.property
     def voters(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The nodes that vote by the newest configuration in its log."""
@@ -5408,7 +5412,7 @@ class SurvivingReplica(_message.Message):
 
     @_builtins.property
     def splits(self) -> _containers.RepeatedCompositeFieldContainer[Global___LoggedSplit]:
-        """The splits in its log that it has not applied. If the node has not read the whole log, the last one is at hash 0."""
+        """The splits in its log that it has not applied."""
 
     @_builtins.property
     def outvoted(self) -> _containers.RepeatedCompositeFieldContainer[Global___DocumentEntry]:
@@ -5439,10 +5443,11 @@ class SurvivingReplica(_message.Message):
         detached: _builtins.bool = ...,
         needs_restart: _builtins.bool = ...,
         damaged_through: _builtins.int = ...,
+        loaded: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_index", b"applied_index", "commit_index", b"commit_index", "damaged_through", b"damaged_through", "detached", b"detached", "electing", b"electing", "end", b"end", "halted_at", b"halted_at", "highest_replica_id", b"highest_replica_id", "last_index", b"last_index", "last_term", b"last_term", "line", b"line", "needs_restart", b"needs_restart", "outgoing", b"outgoing", "outvoted", b"outvoted", "recovered", b"recovered", "saved_index", b"saved_index", "shard_id", b"shard_id", "silent", b"silent", "splits", b"splits", "term", b"term", "unwell", b"unwell", "voters", b"voters"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_index", b"applied_index", "commit_index", b"commit_index", "damaged_through", b"damaged_through", "detached", b"detached", "electing", b"electing", "end", b"end", "halted_at", b"halted_at", "highest_replica_id", b"highest_replica_id", "last_index", b"last_index", "last_term", b"last_term", "line", b"line", "loaded", b"loaded", "needs_restart", b"needs_restart", "outgoing", b"outgoing", "outvoted", b"outvoted", "recovered", b"recovered", "saved_index", b"saved_index", "shard_id", b"shard_id", "silent", b"silent", "splits", b"splits", "term", b"term", "unwell", b"unwell", "voters", b"voters"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -5536,6 +5541,11 @@ class BarNodesRequest(_message.Message):
 
     LOST_FIELD_NUMBER: _builtins.int
     CONTINUATIONS_FIELD_NUMBER: _builtins.int
+    HAS_PLAN_FIELD_NUMBER: _builtins.int
+    has_plan: _builtins.bool
+    """Whether `continuations` is the whole plan. Commands and gateways before release 0.4 send neither. The node then refuses with
+    INVALID_REQUEST if it has a replica that they would misjudge.
+    """
     @_builtins.property
     def lost(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The lost nodes."""
@@ -5549,10 +5559,11 @@ class BarNodesRequest(_message.Message):
         *,
         lost: _abc.Iterable[_builtins.str] | None = ...,
         continuations: _abc.Iterable[Global___Continuation] | None = ...,
+        has_plan: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["continuations", b"continuations", "lost", b"lost"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["continuations", b"continuations", "has_plan", b"has_plan", "lost", b"lost"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -27,7 +27,7 @@ async def test_a_local_cluster_forgets_the_nodes_that_a_recovery_removed(
     local = LocalCluster.create(folder, 2)
     local.nodes[0].client_port = int(node.address.rpartition(":")[2])
     local._save()
-    node.answers["GetStatus"] = [{"node_id": "n1", "healthy": True, "nodes_alive": 1, "nodes_total": 1}]
+    node.answers["GetStatus"] = [{"node_id": "n1", "version": "0.3.0", "healthy": True, "nodes_alive": 1, "nodes_total": 1}]
     node.answers["ListHalted"] = [{}]
     node.answers["ExplainPlacement"] = [{"automatic": True, "settled": True, "nodes": [{"node_id": "n1"}]}]
     node.answers["SurveyReplicas"] = [{"node_id": "n1", "known": ["n1", "n2"], "barred": ["n2"], "removed": ["n2"]}]
@@ -47,7 +47,7 @@ async def test_only_a_repeated_recovery_asks_in_a_terminal(
     monkeypatch.setattr(shards_recover, "in_terminal", lambda: True)
     monkeypatch.setattr(shards_recover, "_carry_out", lambda work, plan, reason: carried_out.append(plan) or plan)
     replica = {"shard_id": 1, "voters": ["n1", "n2"], "last_index": 3}
-    node.answers["GetStatus"] = [{"node_id": "n1"}]
+    node.answers["GetStatus"] = [{"node_id": "n1", "version": "0.3.0"}]
     node.answers["SurveyReplicas"] = [{"node_id": "n1", "known": ["n1", "n2"], "barred": barred, "replicas": [replica]}]
     done = await asyncio.to_thread(called, *RECOVER[:-1], "--address", node.address, cwd=tmp_path, stdin="n\n")
     assert (done.code, len(carried_out)) == ((Exit.REFUSED, 0) if refused else (Exit.DONE, 1)), done.err

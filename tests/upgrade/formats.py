@@ -71,10 +71,13 @@ _SINCE_4 = {
     "Configuration.lines": "0.4.0: empty until a recovery or restore numbers its line; after that, older releases are refused",
     "LogPart.lines": "0.4.0: likewise, and the object then has archive format 2",
     "BaseEnd.lines": "0.4.0: likewise",
+    "Configuration.inherited": "0.4.0: an older leader drops it; the archive may then get a needless gap before the fork",
+    "Configuration.loaded": "0.4.0: only set while all survivors have this release",
     "BaseEnd.began_ms": "0.4.0: older releases do not look at it; without it a restore may warn of a cut that is consistent",
     **dict.fromkeys(("HaltQuery", "HaltReply"), "0.4.0: sent only to nodes that speak version 4 of the peer protocol"),
     **dict.fromkeys(("isolat* *", "SHARD_ISOLATIONS"), "0.4.0: only with log semantics 4, which older releases refuse"),
     **dict.fromkeys(("amnesia note", "SHARD_AMNESIA", "power record"), "0.4.0: older releases neither read nor write them"),
+    "SHARD_SAVED": "0.4.0: older releases neither read nor write it",
     **dict.fromkeys(("AbortQuery", "AbortReply", "Record.aborted_ms"), "0.4.0: only with log semantics 4"),
     "stuck read": "0.4.0: older releases neither read nor write it",
     "Entry.causes": "0.4.0: only a restore reads it, and reports that it cannot verify the entries of an older leader",
@@ -181,10 +184,11 @@ def is_added(release: str, name: str) -> bool:
 
 WIDENED: Mapping[str, Mapping[str, tuple[str, str]]] = {
     release: dict.fromkeys(("Divided", "Place", "Row", "SplitRequest"), ("le 16384)", "le 4294967295)"))
+    | {"Recover": ("list[str] (min_length 1, ", "list[str] (")}
     for release in ("0.1.0", "0.2.0", "0.3.0")
 }
 """By release and type, a bound as it was and as it is. Shard ids exceed the old bound only after a recovery of the system
-shard, and older releases are refused from then on.
+shard, and older releases are refused from then on. The same holds after a recovery that names no lost node.
 """
 
 RENAMED: Mapping[str, Mapping[str, str]] = {

@@ -393,9 +393,14 @@ _episode(archive=COLD)(plan_episodes.damaged_pack_of_base)
 _episode(archive=PROMPT)(plan_episodes.damaged_end_of_log)
 _episode(archive=SMALL_BACKLOG, uses_archive=False)(plan_episodes.overwritten_split)
 _episode(archive=PROMPT)(range_episodes.archive_lost_after_cession)
+_episode(archive=PROMPT)(range_episodes.cession_beside_heir)
+_episode(archive=PROMPT)(range_episodes.learner_of_only_voter)
 _episode(archive=PROMPT)(range_episodes.archive_lost_after_base)
 _episode(archive=PROMPT)(range_episodes.named_parent)
 _episode(archive=PROMPT)(range_episodes.orphaned_child)
+_episode(archive=PROMPT)(survivor_episodes.padded_log)
+_episode(archive=PROMPT, uses_archive=False)(survivor_episodes.cut_before_fork)
+_episode(quiet=True)(survivor_episodes.only_voter_loses_tail)
 
 
 # -- restores ----------------------------------------------------------------------------------------------------------------

@@ -63,6 +63,7 @@ class DisasterOperator:
         self.trouble = self._error = ""
         self._remedies: dict[str, Remedy] = {
             r"moot shards recover --lost (\S+)": self.recover_anyway,
+            r"moot shards recover --shard (\d+)": lambda shard: self.recover("", frozenset({ShardId(int(shard))})),
             r"moot shards isolate (\d+) (\d+) (\d+)": self.isolate,
             r"^restart (\w+)": self._restart,
             r"moot backup release": self._release,
@@ -130,7 +131,7 @@ class DisasterOperator:
 
         Raises what the command raises.
         """
-        lost = frozenset(map(NodeId, names.split(",")))
+        lost = frozenset(map(NodeId, filter(None, names.split(","))))
         self._machines.give_up_spares(lost)
         if not lost <= self._machines.destroyed:
             return False  # a node that is only down comes back

@@ -147,7 +147,7 @@ async def overwritten_split(stage: Stage) -> None:
     await stage.write()
     await stage.ship()  # the object that hangs has none of the following entries
     stage.partition(N1)
-    world.nodes[N1].ask(_propose_burst)
+    world.nodes[N1].ask(propose_burst)
     child = await stage.split(FIRST, HASH_SPACE // 2)
     await stage.ship()
     stage.destroy(N2, N3)
@@ -164,7 +164,7 @@ async def overwritten_split(stage: Stage) -> None:
     stage.destroy_all()
 
 
-def _propose_burst(pump: Pump, now_ms: float) -> None:
+def propose_burst(pump: Pump, now_ms: float) -> None:
     """The leader proposes several entries at once, as it does under load. These have no commands."""
     replica = pump.replicas[FIRST]
     payload, _, _ = replica.intake._batcher.entry_of([], replica.intake.time_ms)

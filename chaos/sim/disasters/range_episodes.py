@@ -7,8 +7,9 @@ from typing import TYPE_CHECKING
 
 from chaos.sim.disasters.split_episodes import base_of, elect_and_archive
 from chaos.sim.disasters.strikes import until
+from chaos.sim.disasters.traffic import KEYS, SPACE
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
-from cluster.shardmap.hashing import HASH_SPACE
+from cluster.shardmap.hashing import HASH_SPACE, key_hash
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage
@@ -26,19 +27,33 @@ async def archive_lost_after_cession(stage: Stage) -> None:
     await _lose_archive_when(stage, lambda: PARENT in replicas and replicas[PARENT].cache.interval[1] == MIDDLE)
 
 
+async def cession_beside_heir(stage: Stage) -> None:
+    """Like `archive_lost_after_cession`, but the survivor also has the only copy of a further range, and an unapplied log."""
+    *_, lower, upper = sorted([key_hash(SPACE, key) for key in KEYS])
+    await elect_and_archive(stage, system=N3)
+    stage.expect_no_loss()
+    stage.partition(N1)
+    stage.stall_uploads(N2)
+    await stage.elect(await stage.split(PARENT, upper), N2)
+    await _archive_child(stage, await stage.split(PARENT, lower))
+    stage.destroy(N2, N3)
+    stage.restart(N1)
+    await until(lambda: stage.world.nodes[N1].up)
+    replicas = stage.world.nodes[N1].pump.replicas
+    await _lose_archive_when(stage, lambda: PARENT in replicas and replicas[PARENT].cache.interval[1] <= lower)
+
+
 async def archive_lost_after_base(stage: Stage) -> None:
     """The archive is lost as soon as its base has replaced a survivor, which had more entries than that base."""
     await elect_and_archive(stage, system=N2)
-    await stage.write()
-    stage.expect_no_loss()
-    await stage.ship()
-    stage.break_code(PARENT, N1)
-    await stage.write()
-    await stage.ship()
-    stage.destroy(N2, N3)
-    replicas = stage.world.nodes[N1].pump.replicas
-    survivor = replicas[PARENT]
-    await _lose_archive_when(stage, lambda: replicas.get(PARENT) is not survivor)
+    await _replace_survivor(stage)
+
+
+async def learner_of_only_voter(stage: Stage) -> None:
+    """Like `archive_lost_after_base`, but the survivor is a learner, and the shard had only one voter."""
+    await elect_and_archive(stage, system=N2)
+    await stage.demote_followers(PARENT)
+    await _replace_survivor(stage)
 
 
 async def named_parent(stage: Stage) -> None:
@@ -55,6 +70,19 @@ async def orphaned_child(stage: Stage) -> None:
     stage.destroy(N2, N3)
 
 
+async def _replace_survivor(stage: Stage) -> None:
+    await stage.write()
+    stage.expect_no_loss()
+    await stage.ship()
+    stage.break_code(PARENT, N1)
+    await stage.write()
+    await stage.ship()
+    stage.destroy(N2, N3)
+    replicas = stage.world.nodes[N1].pump.replicas
+    survivor = replicas[PARENT]
+    await _lose_archive_when(stage, lambda: replicas.get(PARENT) is not survivor)
+
+
 async def _miss_split(stage: Stage, system: NodeId) -> None:
     """N1 misses a split, and the uploads of N2, which leads the parent, hang. The archive gets all commands of the child."""
     await elect_and_archive(stage, system)
@@ -62,7 +90,10 @@ async def _miss_split(stage: Stage, system: NodeId) -> None:
     await stage.ship()
     stage.partition(N1)
     stage.stall_uploads(N2)
-    child = await stage.split(PARENT, MIDDLE)
+    await _archive_child(stage, await stage.split(PARENT, MIDDLE))
+
+
+async def _archive_child(stage: Stage, child: ShardId) -> None:
     await stage.elect(child, N3)
     await base_of(stage, child)
     await stage.write([stage.key_in(child)])

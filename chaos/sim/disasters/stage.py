@@ -20,6 +20,7 @@ from cluster.ids import NodeId, ShardId
 from cluster.overview.calls import Place
 from cluster.overview.recovery import RecoveryInterrupted
 from cluster.pump.pump import Pump
+from cluster.raft.configuration import others_of, voters_of
 from cluster.shard.messages.divergence import VerdictItem
 from cluster.shard.messages.halts import AbortQuery
 from cluster.shard.replica import ShardReplica
@@ -190,6 +191,19 @@ class Stage:
             command.cancel()  # it would wait for the map
         for each in reporters:
             delattr(each, "look_at")
+
+    async def demote_followers(self, shard: ShardId) -> None:
+        """Make the leader of a shard its only voter."""
+
+        def demote(pump: Pump, now_ms: float) -> None:
+            replica = pump.replicas[shard]
+            others = others_of(replica.raft.configuration, replica.replica)
+            with suppress(ClusterError):
+                pump.changes.change(shard, replica.raft.configured_index, (replica.replica,), others, (), now_ms)
+
+        while any(len(voters_of(each.raft.committed_configuration)) > 1 for each in self._replicas(shard)):
+            (await self.leader(shard)).ask(demote)
+            await asyncio.sleep(LOOK_S)
 
     def silence(self, shard: ShardId, name: NodeId) -> None:
         """A replica stops voting until its node is restarted."""

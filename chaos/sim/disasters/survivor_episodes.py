@@ -2,20 +2,28 @@
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from chaos.sim.disasters.strikes import until
-from cluster.ids import NodeId, ShardId
+from chaos.sim.disasters.plan_episodes import propose_burst
+from chaos.sim.disasters.strikes import LOOK_S, until
+from chaos.sim.disasters.traffic import KEYS, SPACE
+from cluster.archive.names import BASES
+from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ShardId
 from cluster.shard.health import HealthEvent
 from cluster.shardmap.hashing import HASH_SPACE
 from cluster.storage import keys
-from cluster.storage.engine import Family
+from cluster.storage.engine import Batch, Family
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage
+    from cluster.pump.pump import Pump
 
 N1, N2, N3 = (NodeId(f"n{number}") for number in range(1, 4))
 FIRST = ShardId(1)
+NOTICE_MS = 3_000.0
+"""How long the operator looks for a gap in `moot status`."""
 
 
 async def survivor_without_log(stage: Stage) -> None:
@@ -63,6 +71,103 @@ async def halted_before_split(stage: Stage) -> None:
     stage.remove_cause(number)
     stage.restart(N1)
     stage.resume_uploads(N1)
+
+
+async def padded_log(stage: Stage) -> None:
+    """A record of the survivor has commands that its log has lost. The new line gets no base, and all is destroyed."""
+    await stage.elect(FIRST, N1)
+    await stage.write()
+    await stage.complete_archive()
+    await stage.ship()
+    stage.stall_uploads(N1, N2, N3)
+    first_unsaved = await _save_one_record_ahead(stage)
+    stage.destroy(N2, N3)
+    await _restart_after(stage, lambda: _damage_entry(stage, first_unsaved))
+    await stage.try_recovery(N2, N3)
+    await _destroy_before_base(stage)
+
+
+async def cut_before_fork(stage: Stage) -> None:
+    """The only voter cuts a damaged entry that the parent line never had. The new line gets no base, and all is destroyed."""
+    node = stage.world.nodes[N1]
+    await stage.elect(SYSTEM_SHARD, N2)
+    await stage.elect(FIRST, N1)
+    await stage.write()
+    await stage.complete_archive()
+    stage.stall_uploads(N1)
+    stage.partition(N1)
+    node.ask(propose_burst)
+    await stage.write(KEYS[:1], times=10)
+    await stage.ship()
+    stage.destroy(N2, N3)
+    await stage.try_recovery(N2, N3)
+    await _checkpoint(stage)
+    fork = node.pump.replicas[FIRST].raft.configuration.lineage.fork
+    await _restart_after(stage, lambda: _damage_entry(stage, LogIndex(fork - 1)))
+    await _destroy_before_base(stage)
+
+
+async def only_voter_loses_tail(stage: Stage) -> None:
+    """The disk of an only voter loses the end of its log, and keeps a record that has these commands."""
+    stage.destroy(N2, N3)
+    await stage.try_recovery(N2, N3)
+    await stage.write()
+    first_unsaved = await _save_one_record_ahead(stage)
+
+    def lose_tail() -> None:
+        disk, batch = stage.world.nodes[N1].disk, Batch()
+        batch.delete_range(Family.LOG, keys.log_entry(FIRST, first_unsaved), keys.log_entry(FIRST, LogIndex(keys.INDEX_MAX)))
+        disk.write(batch)
+        disk.sync()
+
+    await _restart_after(stage, lose_tail)
+
+
+async def _checkpoint(stage: Stage) -> None:
+    stage.world.nodes[N1].ask(lambda pump, now_ms: pump.replicas[FIRST].checkpoint(pump._turn))
+    await asyncio.sleep(LOOK_S)
+
+
+async def _save_one_record_ahead(stage: Stage) -> LogIndex:
+    """Two documents get commands, and N1 saves only the later one. Returns the first entry that is not saved."""
+    node = stage.world.nodes[N1]
+    await _checkpoint(stage)
+    first_unsaved = LogIndex(node.pump.replicas[FIRST].applied + 1)
+    await stage.write(KEYS[1:2], times=2)
+    await stage.write(KEYS[:1], times=3)
+
+    def save(pump: Pump, now_ms: float) -> None:
+        cache = pump.replicas[FIRST].cache
+        for live in [live for live in cache.unsaved.values() if live.id == (SPACE, KEYS[0])]:
+            cache.save(live, pump._turn.batch)
+
+    node.ask(save)
+    await asyncio.sleep(LOOK_S)
+    return first_unsaved
+
+
+async def _restart_after(stage: Stage, damage: Callable[[], None]) -> None:
+    node = stage.world.nodes[N1]
+    node.kill(1.0)
+    damage()
+    node.restart()
+    await until(lambda: node.up)
+
+
+async def _destroy_before_base(stage: Stage) -> None:
+    world = stage.world
+    stage.stall_uploads(*world.names, prefix=BASES)
+    await stage.write(KEYS[:1])
+    await stage.ship()
+    ends_ms = world.now_ms + NOTICE_MS
+    await stage.let_operator_work(lambda: world.archives.has_gap or world.now_ms > ends_ms)
+    stage.destroy_all()
+
+
+def _damage_entry(stage: Stage, index: LogIndex) -> None:
+    """A short log may have been cut there already."""
+    if stage.world.nodes[N1].disk.get(Family.LOG, keys.log_entry(FIRST, index)) is not None:
+        _damage(stage, Family.LOG, keys.log_entry(FIRST, index))
 
 
 async def _outlive_archive(stage: Stage) -> None:

@@ -47,9 +47,9 @@ async def list_halted(context: AdminContext, request: Row) -> Row:
             "raft_index": 0,
             "offset": 0,
             "document": None,
-            "cause": f"{LogLost.reason}: {lost.why}; {_replacement_of(pump.replicas.get(shard))}",
+            "cause": f"{LogLost.reason}: {lost.why}; {_replacement_of(pump, shard)}",
             "node_id": pump.node,
-            "kind": "lost",
+            "kind": "only_voter" if pump.recovery.is_needed(shard) else "lost",
         }
         for shard, lost in pump.lost.items()
     ]
@@ -89,9 +89,11 @@ def _lagging(context: AdminContext) -> Iterator[Row]:
         }
 
 
-def _replacement_of(replica: ShardReplica | None) -> str:
+def _replacement_of(pump: Pump, shard: ShardId) -> str:
     """How far the replacement of a lost replica is."""
-    if replica is None:
+    if pump.recovery.is_needed(shard):
+        return "it was the only voter, so its shard must be recovered"
+    if (replica := pump.replicas.get(shard)) is None:
         return "its shard's leader replaces it once a majority of the other voters is there"
     return f"replica {replica.replica} learns in its place"
 

@@ -79,6 +79,7 @@ ADDED: Final = {
         "replicas.detached": 3,
         "replicas.needs_restart": 3,
         "replicas.damaged_through": 3,
+        "replicas.loaded": 3,
         "codes": 3,
     },
 }

@@ -14,7 +14,7 @@ from cluster.gossip.messages import State
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.node.admin.context import AdminContext, Row, make_durable, wait_until
 from cluster.placement.recovery_plan import Cession, Continuation, RecoveryPlan, ShardRecovery
-from cluster.placement.surveys import Extent, ShardStart, SurvivingReplica
+from cluster.placement.surveys import Extent, ShardStart, Survey, SurvivingReplica
 from cluster.pump.replicas.archived_replicas import BasePoint
 from cluster.raft.lineage import Lineage
 from cluster.raft.messages import Run
@@ -56,16 +56,28 @@ def _has_bundle(context: AdminContext, code_hash: bytes) -> bool:
 async def bar_nodes(context: AdminContext, request: Row) -> Row:
     """AdminService.BarNodes: accept nothing from these nodes ever again. Durable before it is answered.
 
-    Raises NodeAlive, and StaleConfiguration if the plan would erase more here than it says.
+    Raises NodeAlive; StaleConfiguration if the plan would erase more here than it says; InvalidRequest if it needs a plan.
     """
     pump = context.pump
     lost = _lost_nodes(request)
     if alive := _believed_alive(context, lost - pump.barred):
         raise NodeAlive(f"{min(alive)} is not lost: {pump.node} hears it", node=min(alive))
     await wait_until(lambda: pump.recovery.is_settled)
+    if not request.get("has_plan"):
+        _check_plain(pump.recovery.survey(lost))
     pump.recovery.bar(lost, [_continuation_of(row) for row in request.get("continuations", ())])
     await make_durable(context)  # also if an earlier call has barred them: it may still be waiting
     return {}
+
+
+def _check_plain(survey: Survey) -> None:
+    """Raise InvalidRequest if a planner before release 0.4 would misjudge a replica. It knows only where each log ends."""
+    for each in survey.replicas:
+        if each.detached or each.saved > each.last_index:
+            raise InvalidRequest(
+                f"the log of shard {each.shard} on {survey.node} is incomplete, which older releases cannot take into account. "
+                f"Run the command of release 0.4, and pass --address with {survey.node}"
+            )
 
 
 async def record_recovery(context: AdminContext, request: Row, principal: str) -> Row:
@@ -230,6 +242,7 @@ def _replica_row(replica: SurvivingReplica) -> Row:
         "detached": replica.detached,
         "needs_restart": replica.needs_restart,
         "damaged_through": replica.damaged_through,
+        "loaded": replica.loaded,
     }
 
 

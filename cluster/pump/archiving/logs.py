@@ -24,6 +24,7 @@ from cluster.pump.archiving.erasures import notes_of
 from cluster.pump.archiving.uploads import Uploads
 from cluster.raft.messages import Run
 from cluster.shard.apply.kinds import NEED_CODE
+from cluster.shard.archived import first_to_ship
 from cluster.shard.isolations import logged_in
 from cluster.shard.model.directory import Directory
 from cluster.shard.model.entries import SPLIT_MARK, Command, CommandKind, decode_entry
@@ -196,7 +197,7 @@ class LogShipper:
         if replica is None or replica.archive is None or not replica.serves:
             return []
         after = replica.archive.archived.through if begun is None else begun[0].last
-        first = LogIndex(max(after, replica.raft.snapshot.index) + 1)
+        first = first_to_ship(after, replica.raft.snapshot.index, replica.raft.configuration)
         if first > replica.settled:
             return []
         if begun is not None and (first != after + 1 or begun[0].lineage != replica.raft.configuration.lineage):
@@ -208,9 +209,9 @@ class LogShipper:
         replica = self._replicas.get(shard)
         if replica is None or replica.archive is None or not replica.serves:
             return
-        last = replica.settled
-        if replica.archive.archived.through < last <= replica.raft.snapshot.index:
-            self._pieces.append((part_of(shard, replica.raft.configuration.lineage, LogIndex(last + 1), last), []))
+        raft, through, last = replica.raft, replica.archive.archived.through, replica.settled
+        if through < last and first_to_ship(through, raft.snapshot.index, raft.configuration) == last + 1:
+            self._pieces.append((part_of(shard, raft.configuration.lineage, LogIndex(last + 1), last), []))
 
     def _ship(self, now_ms: float, wall_ms: int) -> None:
         next_ms = now_ms if self._bytes >= self._object_bytes else self._began_ms + self._every_ms

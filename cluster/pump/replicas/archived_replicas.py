@@ -118,7 +118,8 @@ class ArchivedReplicas:
         record, staged = held.records[order.shard], self._staged_for(order.shard)
         lost = ReplicaId(max(record.highest, highest_of(replica.raft.configuration), order.replica) + 1)
         places = ((replica.replica, replica.node), (lost, min(self._context.barred)))
-        configuration = Configuration((lost,), (replica.replica,), (), lost, places, base.lineage.forks, base.lineage.lines)
+        forks, lines = base.lineage.forks, base.lineage.lines
+        configuration = Configuration((lost,), (replica.replica,), (), lost, places, forks, lines, base.index, loaded=True)
         runs = _following(base, staged, configuration)
         term = Term(max(replica.raft.term, base.term, *[run.term for run in runs]) + 1)  # it may have voted in its term
         del self._staged[order.shard]

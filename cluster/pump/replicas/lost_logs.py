@@ -6,7 +6,7 @@ running and reports the loss with every heartbeat. The shard's leader then repla
 step; a new leader goes on from any step (`cluster.placement.move`).
 
 Its data stay until then, for a recovery may need them. Nobody can replace the only voter of a shard. So if its records contain
-all damaged entries, its log is cut, and it runs again (`cluster.shard.salvage`).
+all damaged entries, its log is cut, and it runs again (`cluster.shard.salvage`). Otherwise an operator must recover it.
 
 A node that lost its whole store does not know which replicas it had. Its data directory says so: it is blank. Leaders tell the
 node what it had, and it records those replicas as lost. Until then it does not vouch for the leader of a shard that it has no
@@ -139,6 +139,14 @@ class LostLogs:
                 self._held.save(msgspec.structs.replace(record, replica=record.lost, lost=NO_REPLICA, why=""))
                 self._held.open_again(shard)
                 self._liveness.accept(shard)
+
+    def needs_recovery(self, shard: ShardId) -> bool:
+        """Whether a lost replica was the only voter of its shard, so that no leader will replace it."""
+        record = self._held.lost[shard]
+        replica, salvage = self._replicas.get(shard), self._salvages.get(shard)
+        if replica is not None:  # an interrupted recovery may have revived it
+            return _is_only_voter(record.lost, replica.raft.configuration)
+        return isinstance(salvage, Salvage) and _is_only_voter(record.lost, salvage.configuration)
 
     def announce(self, nodes: list[NodeId]) -> None:
         """Report what is lost, and forget each loss whose new replica votes by now. Called at every heartbeat."""

@@ -9,7 +9,7 @@ every node that it contacts tells it that it was declared lost, and takes nothin
 To make a replica the only voter, it is stopped, and its log gets one more entry: a configuration that names only a new id of
 this replica. Then the replica is opened again from disk. The entry, the term and the id are written in one batch, so a crash
 leaves either the old replica or the new one. If a snapshot has just brought records that are ahead of the log, empty entries
-come first: what follows is new to every document.
+come first: what follows is new to every document. No replay can reproduce that state, so the archive gets a gap there.
 
 A replica whose log is lost can be the source too. It is revived first, under an id that no configuration names.
 
@@ -163,7 +163,8 @@ class QuorumRecovery:
         gone += [each for each, node in now.places if node == self._node and each != own]
         there, nodes = frozenset(node for each, node in now.places if each not in gone), dict(now.places)
         voters, outgoing = ([nodes[each] for each in half] for half in (now.voters, now.outgoing))
-        if not self._barred or (voters and has_quorum(there, voters, outgoing)):
+        is_alone = voters == [self._node] and not outgoing  # it can lose its majority although no node is lost
+        if not (self._barred or is_alone) or (voters and has_quorum(there, voters, outgoing)):
             raise QuorumStands(f"shard {shard} has a majority without those who are lost", shard=shard)
         return gone
 
@@ -183,6 +184,10 @@ class QuorumRecovery:
         self._held.save(msgspec.structs.replace(record, replica=replica, highest=replica))
         self._held.open_again(shard)
         return True
+
+    def is_needed(self, shard: ShardId) -> bool:
+        """Whether only a recovery can replace the lost replica of this shard."""
+        return self._lost_logs.needs_recovery(shard)
 
     def unfinished(self, has_leader: Callable[[ShardId], bool]) -> frozenset[NodeId]:
         """The lost nodes of a recovery that still has to make this node the voter of some shard; empty if there is none."""
@@ -242,6 +247,7 @@ class QuorumRecovery:
         log = replica.log
         first, index = LogIndex(raft.last_index + 1), LogIndex(replica.stored.newest_entry + 1)
         configuration = single_survivor(raft.configuration, order.replica, self._node, index, order.line)
+        configuration = msgspec.structs.replace(configuration, inherited=_inherited(replica))
         replica.checkpoint(self._turn)  # if an applied entry turns out to be damaged, it is not needed
         self._held.stop(order.shard)
         configured = (*[at for at in log.hard_state.configured if at < index], index)
@@ -259,6 +265,15 @@ class QuorumRecovery:
             else:
                 self._replicas[shard] = replica
                 self._replica_changed(replica, now_ms)
+
+
+def _inherited(replica: ShardReplica) -> LogIndex:
+    """`Configuration.inherited` for the line that begins after this log. Its uncommitted entries may not be the parent's."""
+    raft = replica.raft
+    if replica.stored.ahead_of_log:
+        return LogIndex(0)
+    has_earlier_fork = raft.snapshot.index < raft.configuration.lineage.fork
+    return raft.configuration.inherited if has_earlier_fork else raft.commit_index
 
 
 def _cessions(order: ShardRecovery, configuration: Configuration, end: int) -> Iterator[bytes]:

@@ -24,7 +24,8 @@ from cluster.pump.node_metadata import Held
 from cluster.pump.replicas.held import HeldReplicas
 from cluster.pump.replicas.lost_logs import LostLogs
 from cluster.raft.configuration import highest_of, members_of
-from cluster.raft.messages import Configuration
+from cluster.raft.core import Raft
+from cluster.raft.messages import Configuration, Run
 from cluster.shard.model.document import decode_head
 from cluster.shard.model.entries import SPLIT_MARK, decode_split
 from cluster.shard.replica import ShardReplica
@@ -33,8 +34,8 @@ from cluster.shardmap.hashing import key_hash
 from cluster.shardmap.map import Shard
 from cluster.storage.refused_heals import RefusedHeal
 
-UNAPPLIED_BYTES_MAX = 1024 * 1024
-"""A survey reads about this much of each log at most, because it blocks the event loop."""
+READ_BYTES = 1024 * 1024
+"""Entries that a survey reads at a time."""
 ReadRecord = Callable[[DocumentId], bytes | None]
 
 
@@ -158,9 +159,8 @@ def _configured(shard: ShardId, now: Configuration, term: Term, last_term: Term,
     nodes = dict(now.places)
     voters, outgoing = (tuple([nodes[voter] for voter in half]) for half in (now.voters, now.outgoing))
     highest, lineage = highest_of(now), now.lineage
-    return SurvivingReplica(
-        shard, term, last_term, last_index, LogIndex(0), voters, outgoing, highest, "", lineage.fork, 0, lineage.line
-    )
+    found = SurvivingReplica(shard, term, last_term, last_index, LogIndex(0), voters, outgoing, highest, "", lineage.fork, 0)
+    return dataclasses.replace(found, line=lineage.line, loaded=now.loaded)
 
 
 def _owns(shard: Shard, document: DocumentId) -> bool:
@@ -185,15 +185,21 @@ def _overruled_commands(replica: ShardReplica) -> Iterator[DocumentEntry]:
 
 
 def _unapplied_splits(replica: ShardReplica) -> Iterator[LoggedSplit]:
-    """See `SurvivingReplica.splits`."""
-    raft, (start, _) = replica.raft, replica.cache.interval
-    read, size = max(replica.applied, raft.snapshot.index), 0
-    with suppress(StorageDamaged):
-        while read < raft.last_index and size < UNAPPLIED_BYTES_MAX:
-            for run in raft.entries(LogIndex(read + 1), raft.last_index, UNAPPLIED_BYTES_MAX - size):
-                for index, payload in enumerate(run.payloads, run.first_index):
-                    if payload and payload[0] == SPLIT_MARK and (at := decode_split(payload).split.at) > start:
-                        yield LoggedSplit(at, LogIndex(index))
-                read, size = run.last_index, size + sum(map(len, run.payloads))
-    if read < raft.last_index:
-        yield LoggedSplit(0, read)
+    """See `SurvivingReplica.splits`. The plan must know them all, however long the log is."""
+    for run in _readable(replica.raft, LogIndex(max(replica.applied, replica.raft.snapshot.index) + 1)):
+        for index, payload in enumerate(run.payloads, run.first_index):
+            if payload and payload[0] == SPLIT_MARK and (at := decode_split(payload).split.at) > replica.cache.interval[0]:
+                yield LoggedSplit(at, LogIndex(index))
+
+
+def _readable(raft: Raft, first: LogIndex) -> Iterator[Run]:
+    """The entries from `first` on, without the damaged ones. A replica never applies those."""
+    is_damaged = False
+    while first <= raft.last_index:
+        try:
+            runs = raft.entries(first, first if is_damaged else raft.last_index, READ_BYTES)
+        except StorageDamaged:
+            first, is_damaged = LogIndex(first + 1) if is_damaged else first, True
+        else:
+            yield from runs
+            first = LogIndex(runs[-1].last_index + 1)

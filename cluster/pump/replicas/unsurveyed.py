@@ -25,7 +25,7 @@ def missed_recovery(known: Decisions, offered: Decisions, node: NodeId, barred: 
     if offered.version <= known.version or not offered.next_shard:
         return None
     for each in reversed(offered.recoveries):
-        if any(row.shard == SYSTEM_SHARD for row in each.shards):
+        if each.lost and any(row.shard == SYSTEM_SHARD for row in each.shards):
             is_accounted_for = each in known.recoveries or node in each.lost or not barred.isdisjoint(each.lost)
             return None if is_accounted_for else each
     return None

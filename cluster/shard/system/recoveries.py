@@ -53,7 +53,7 @@ class Recover(Struct, forbid_unknown_fields=True, frozen=True):
 
     by: Annotated[str, Meta(max_length=REASON_CHARACTERS_MAX)]
     reason: Annotated[str, Meta(min_length=1, max_length=REASON_CHARACTERS_MAX)]
-    lost: Annotated[tuple[str, ...], Meta(min_length=1, max_length=registry.NODES_MAX)]
+    lost: Annotated[tuple[str, ...], Meta(max_length=registry.NODES_MAX)]
     shards: Annotated[tuple[Row, ...], Meta(max_length=SHARDS_MAX + 1)] = ()
     dead: Annotated[tuple[ShardId, ...], Meta(max_length=SHARDS_MAX + 1)] = ()
     next_shard: Annotated[int, Meta(ge=0, le=SHARD_ID_MAX)] = 0

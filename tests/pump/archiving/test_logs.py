@@ -139,7 +139,7 @@ def test_a_part_ends_where_the_log_does_not_go_on(change: dict[str, object], shi
     """Reading takes several steps. Meanwhile the log can be cut, because the archive is too late, or the shard recovers."""
     raft = SimpleNamespace(
         snapshot=SimpleNamespace(index=0),
-        configuration=SimpleNamespace(lineage=Lineage()),
+        configuration=SimpleNamespace(lineage=Lineage(), inherited=0),
         entries=lambda first, last, bytes_max: [Run(first, 1, [b""])],
     )
     hold = SimpleNamespace(archived=Archived())

@@ -6,9 +6,11 @@ import pytest
 
 from cluster.errors import StaleConfiguration
 from cluster.ids import LogIndex, NodeId, ShardId, Term
-from cluster.placement.recovery_plan import ShardRecovery
+from cluster.placement.recovery_plan import Continuation, ShardRecovery
+from cluster.placement.surveys import Extent
 from cluster.pump.replicas.archived_replicas import BasePoint
 from cluster.raft.messages import Run
+from cluster.shardmap.hashing import HASH_SPACE
 from tests.pump.recoveries import names, planned
 from tests.pump.replicas.test_quorum_recovery import lose
 from tests.pump.world import SimulatedNode, World, tallies
@@ -16,6 +18,7 @@ from tests.pump.world import SimulatedNode, World, tallies
 SHARD = ShardId(1)
 BASE = BasePoint(LogIndex(20), Term(3), LogIndex(20), staged=4)
 BEFORE_FORK, FROM_FORK = Run(LogIndex(21), Term(3), [b"", b""]), Run(LogIndex(23), Term(1_000_003), [b"", b""])
+AHEAD = Continuation(SHARD, 0, HASH_SPACE, 0, Extent(77, FROM_FORK.term, FROM_FORK.last_index), ())
 
 
 def receiving() -> tuple[World, SimulatedNode, ShardRecovery]:
@@ -24,7 +27,7 @@ def receiving() -> tuple[World, SimulatedNode, ShardRecovery]:
     lose(world, "n2", "n3")
     node, order = world.nodes[NodeId("n1")], planned(world, "n2", "n3").shards[-1]
     node.pump.recovery.bar(names("n2", "n3"))
-    node.pump.archived_replicas.begin(order, world.now_ms)
+    node.pump.archived_replicas.begin(order, AHEAD, world.now_ms)
     return world, node, order
 
 
@@ -32,7 +35,7 @@ def test_staged_entries_and_their_fork_are_installed_with_the_base() -> None:
     world, node, order = receiving()
     node.pump.archived_replicas.stage(SHARD, BEFORE_FORK, 0)
     node.pump.archived_replicas.stage(SHARD, FROM_FORK, 77)
-    node.pump.archived_replicas.install(order, BASE, world.now_ms)
+    node.pump.archived_replicas.install(order, AHEAD, BASE, world.now_ms)
     world.run_until(lambda: SHARD in node.pump.replicas)
     raft = node.pump.replicas[SHARD].raft
     assert (raft.snapshot.index, raft.last_index, raft.term_of(raft.last_index)) == (20, 24, FROM_FORK.term)
@@ -46,5 +49,5 @@ def test_the_survivor_stays_if_staged_entries_are_missing(runs: list[Run]) -> No
     for run in runs:
         node.pump.archived_replicas.stage(SHARD, run, 0)
     with pytest.raises(StaleConfiguration, match="staged entries"):
-        node.pump.archived_replicas.install(order, BASE, world.now_ms)
+        node.pump.archived_replicas.install(order, AHEAD, BASE, world.now_ms)
     assert node.pump.replicas[SHARD] is survivor

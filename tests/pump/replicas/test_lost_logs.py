@@ -56,10 +56,14 @@ def stopped_follower(world: World) -> tuple[SimulatedNode, ReplicaId]:
 
 
 def cut_tail(node: SimulatedNode, entries: int = 3, shard: ShardId = SHARD) -> None:
-    """Remove the newest entries of a shard's log, like a disk that did not sync although it said so."""
+    """Remove the newest entries of a shard's log, like a disk that did not sync although it said so. The notes of what
+    was saved go too, so only the leader can notice.
+    """
     log = node.pump.replicas[shard].log
     loss, newest = Batch(), log.last_index
     loss.delete_range(Family.LOG, keys.log_entry(shard, newest - entries + 1), keys.log_entry(shard, keys.INDEX_MAX))
+    for kind in (keys.SHARD_SAVED, keys.SHARD_WRITTEN):
+        loss.delete(Family.META, keys.shard_meta(shard, kind))
     node.engine.write(loss)
     node.engine.sync()
 

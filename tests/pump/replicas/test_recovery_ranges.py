@@ -262,7 +262,7 @@ def test_a_child_whose_loading_was_interrupted_can_still_come_from_its_parent(mo
     assert world.client("n1").insist(Kind.READ, KEYS[-1]).payload == b'{"numbers":[0,1]}'
 
 
-def test_a_split_that_the_survey_has_not_read_spares_the_loaded_child(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_split_that_the_plan_does_not_know_spares_the_loaded_child(monkeypatch: pytest.MonkeyPatch) -> None:
     world, store = missed_split(keeps_split=True)
     monkeypatch.setattr(ShardRecovery, "may_create", lambda parent, child: False)
     recover(world, "n2", "n3", store=store)

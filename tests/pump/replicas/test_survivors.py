@@ -1,26 +1,31 @@
 """A recovery sees all that a node has on its disk, and the node refuses to erase more than the plan says."""
 
 import json
+from contextlib import nullcontext
 from dataclasses import replace
 
 import pytest
 
-from chaos.sim.bare_admin import run_command
-from cluster.errors import NothingSurvives, QuorumStands, StaleConfiguration
+from chaos.sim.bare_admin import BareWay, places_of, run_command
+from cluster.errors import InvalidRequest, NothingSurvives, QuorumStands, StaleConfiguration
 from cluster.overview import recovery as procedure
+from cluster.overview.calls import ask_one
 from cluster.placement.recovery import plan_recovery
-from cluster.placement.recovery_plan import Continuation, Origin
-from cluster.placement.surveys import ArchivedHistory, DocumentEntry, Extent
+from cluster.placement.recovery_plan import Continuation, Origin, RecoveryPlan
+from cluster.placement.surveys import ArchivedHistory, DocumentEntry, Extent, LoggedSplit
+from cluster.pump.replicas import survivors
 from cluster.pump.replicas.survivors import Survivors
 from cluster.raft.events import Receive
-from cluster.raft.messages import AppendEntries
+from cluster.raft.messages import AppendEntries, Run
 from cluster.session.operations import Kind
 from cluster.shard.messages.turn import InviteItem
+from cluster.shard.model.entries import SEMANTICS_MIN, SplitEntry, encode_split
 from cluster.shardmap.hashing import HASH_SPACE
+from cluster.shardmap.map import Split
 from cluster.storage import keys
-from cluster.storage.engine import Family
+from cluster.storage.engine import Batch, Family
 from tests.pump.archiving import store as archiving
-from tests.pump.recoveries import REASON, command, planned, recover
+from tests.pump.recoveries import REASON, Bare, command, planned, recover, recovered_epoch
 from tests.pump.replicas.test_last_copies import HALF, LOST, WHOLE_IN_ARCHIVE, replica, survey
 from tests.pump.replicas.test_lost_logs import SHARD, rot_entry, rot_vote
 from tests.pump.replicas.test_quorum_recovery import lose
@@ -157,6 +162,81 @@ def test_a_lost_replica_is_not_revived_beside_a_majority():
         node.pump.recovery.revive(SHARD, (), world.now_ms)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("damaged", ["tail", "tail and saved entry", "unsaved entry"])
+def test_an_only_voter_that_has_lost_entries_stops_and_is_recovered_without_a_lost_node(damaged):
+    world, _ = tallies("a", "b", shards=1, nodes=1, registry=True)
+    node = world.nodes["n1"]
+    only = node.pump.replicas[SHARD]
+    add(world, "a", 2)
+    only.checkpoint(node.pump._turn)
+    saved = only.applied
+    add(world, "a", 1)
+    add(world, "b", 3)
+    only.cache.save(only.cache.get("tally", "b"), node.pump._turn.batch)
+
+    def damage():
+        if "tail" in damaged:
+            batch = Batch()
+            batch.delete_range(Family.LOG, keys.log_entry(SHARD, saved + 1), keys.log_entry(SHARD, only.applied + 1))
+            node.engine.write(batch)
+            node.engine.sync()
+        if "entry" in damaged:
+            rot_entry(node, saved + ("unsaved" in damaged))
+
+    restart(world, node, damage)
+    assert SHARD not in node.pump.replicas
+    assert node.pump.recovery.is_needed(SHARD)
+    assert recover(world, only=frozenset({SHARD})).shards[0].kept == (0, saved)
+    add(world, "b", 1)
+    assert (total(world, "a"), total(world, "b")) == (2, 4)
+    assert world.client("n1").insist(Kind.READ, "b").epoch == recovered_epoch(world, "b")
+
+
+@pytest.mark.slow
+def test_the_survey_reads_the_splits_behind_a_long_or_damaged_log(monkeypatch):
+    world, node, survivor = bereft()
+    monkeypatch.setattr(survivors, "READ_BYTES", 100)
+    last, term = survivor.log.last_index, survivor.raft.term + 1
+    split = encode_split(SplitEntry(SEMANTICS_MIN, Split(SHARD, HALF, 2), HASH_SPACE, survivor.raft.configuration))
+    payloads = [*survivor.log.runs(last, last, 0)[0].payloads * 9, split]
+    entries = AppendEntries(term, last, survivor.log.term(last), 0, [Run(last + 1, term, payloads)])
+    survivor.handle(Receive(survivor.replica % 3 + 1, entries), world.now_ms, node.pump._turn)
+    world.run(20)
+    assert planned(world, *LOST).shards[1].splits == (LoggedSplit(HALF, last + 10),)
+    restart(world, node, lambda: None)
+    rot_entry(node, last + 4)
+    assert planned(world, *LOST).shards[1].splits == (LoggedSplit(HALF, last + 10),)
+
+
+# -- older releases ------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("release", ["0.3.0.dev0", "0.4.0"])
+def test_a_survey_without_the_new_fields_is_taken_only_from_an_older_node(release, monkeypatch):
+    async def as_told(way, node, method, request):
+        row = await answer(way, node, method, request)
+        return row | {"GetStatus": {"version": release}, "SurveyReplicas": {"ceilings": None}}.get(method, {})
+
+    world, _, _ = bereft()
+    answer = BareWay._answer
+    monkeypatch.setattr(BareWay, "_answer", as_told)
+    with pytest.raises(InvalidRequest, match="--address") if release == "0.4.0" else nullcontext():
+        assert run_command(command(world, *LOST).plan(), world.run).shards
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_damaged", [False, True])
+def test_an_older_command_bars_nodes_only_where_it_can_judge_every_replica(is_damaged):
+    world, node, _ = bereft()
+    restart(world, node, lambda: is_damaged and rot_vote(node))
+    (place,) = places_of({"n1": Bare(node)}, lambda: world.now_ms, lambda: 0)
+    with pytest.raises(InvalidRequest, match="--address") if is_damaged else nullcontext():
+        run_command(ask_one(place, "BarNodes", lost=sorted(LOST)), world.run)
+    assert bool(node.pump.barred) != is_damaged
+
+
 # -- the check on the node -----------------------------------------------------------------------------------------------
 
 
@@ -239,3 +319,33 @@ def test_a_learner_without_a_configuration_is_a_source_and_no_majority():
     learner = replace(replica(1, 130, (), HASH_SPACE), detached=True)
     assert two_survivors(replica(1, 120, THREE, HASH_SPACE), learner).source == "n4"
     assert plan_recovery([survey(learner)], LOST).shards[0].origin is Origin.SURVIVOR
+
+
+def test_a_later_plan_keeps_the_term_and_the_records_of_the_agreed_one():
+    source = replace(replica(1, 120, THREE, HASH_SPACE), last_term=5, saved=130)
+    agreed = plan_recovery([survey(source)], LOST)
+    agreed.check_within(agreed)
+    for less in (replace(source, last_term=4, last_index=140), replace(source, saved=120)):
+        with pytest.raises(NothingSurvives, match="less of shard 1"):
+            plan_recovery([survey(less)], LOST).check_within(agreed)
+
+
+def test_a_later_plan_forfeits_only_the_copies_that_the_agreed_one_names():
+    source, other = replica(1, 120, THREE, HASH_SPACE), replica(1, 110, THREE, HASH_SPACE)
+    agreed, later = (RecoveryPlan((), True, True, (two_survivors(source, replace(other, saved=at)),)) for at in (0, 130))
+    assert "copy its data directory" in later.shards[0].caution
+    later.check_within(later)
+    with pytest.raises(NothingSurvives, match="n4 has turned out to have more of shard 1"):
+        later.check_within(agreed)
+
+
+def test_without_a_lost_node_only_an_only_voter_is_recovered():
+    def plan(*replicas):
+        alone = replace(survey(*replicas), holders=dict.fromkeys((0, 1), ("n1",)))
+        others = [replace(alone, node=node, replicas=()) for node in sorted(LOST)]
+        return plan_recovery([replace(each, starts=each.starts[:2]) for each in (alone, *others)], frozenset(), frozenset({1}))
+
+    damaged = replace(replica(1, 120, ("n1",), HASH_SPACE), detached=True)
+    assert [each.source for each in plan(damaged).shards] == ["n1"]
+    with pytest.raises(InvalidRequest, match="name the nodes that are lost"):
+        plan(replace(damaged, voters=THREE))
