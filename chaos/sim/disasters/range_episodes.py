@@ -102,9 +102,11 @@ async def _archive_child(stage: Stage, child: ShardId) -> None:
 
 
 async def _lose_archive_when(stage: Stage, reached: Callable[[], bool]) -> None:
-    """The operator recovers, and presses Ctrl-C as soon as a condition holds."""
+    """The operator recovers, and presses Ctrl-C as soon as a condition holds. Under load it may never hold: a survivor
+    that has more than the archive is restarted, not replaced.
+    """
     command = stage.world.loop.begin(stage.try_recovery(N2, N3))
-    await until(reached, every_s=0.0005)
+    await until(lambda: reached() or command.done(), every_s=0.0005)
     command.cancel()
     _lose_archive(stage)
 
