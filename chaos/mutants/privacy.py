@@ -44,7 +44,9 @@ def overridden_policy_kept(patch: Patch) -> None:
     patch.set(class_reader._ClassReader, "_visibility", lambda reader, spec: spec.visibility)
 
 
-@mutant("the gate remains the policy that a subclass has overridden", case="field/gate/overridden/read/hidden write/live")
+@mutant(
+    "the gate remains the policy that a subclass has overridden", case="field/policy as gate/overridden/read/hidden write/live"
+)
 def overridden_gate_kept(patch: Patch) -> None:
     def resolved(reader: Any, named: Any, owner: type | None, role: str = "") -> Any:
         return named if role == "gate" else original(reader, named, owner, role)

@@ -115,7 +115,8 @@ class Level(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """What hides the secret. condition: the body of its policy; without one the secret is private.
+    """What hides the secret. condition: the body of its policy; without one the secret is private. gates: a gate that
+    asks the policy `may_see`, and an open one of the same name.
 
     Every condition is meant to admit the owner, and the viewer between the steps `show` and `hide`. That is all that the model
     knows of a rule.
@@ -123,10 +124,12 @@ class Rule:
 
     level: Level
     condition: str = ""
+    gates: tuple[str, str] = ("", "")
 
 
 IS_MEMBER: Final = "who == self.owner or who in self.members"
 """For the owner it never reads `members`."""
+_GATE: Final = "@read.gate\ndef enter(self, who: Principal) -> bool:\n    return {}\n"
 RULES: Final = {
     "private field": Rule(Level.FIELD),
     "field policy": Rule(Level.FIELD, IS_MEMBER),
@@ -134,7 +137,8 @@ RULES: Final = {
     "row policy by members": Rule(Level.ROW, IS_MEMBER),
     "private in record": Rule(Level.RECORD),
     "record policy": Rule(Level.RECORD, f'self.open or who == "{OWNER}"'),
-    "gate": Rule(Level.GATE, IS_MEMBER),
+    "gate": Rule(Level.GATE, IS_MEMBER, (_GATE.format("self.may_see(who)"), _GATE.format("True"))),
+    "policy as gate": Rule(Level.GATE, IS_MEMBER, ("gate = read.gate(may_see)\n", "gate = anyone\n")),
 }
 
 

@@ -143,7 +143,7 @@ class _Writer:
         declared = _declarations("slot", kind, marker, default, options)
         if rule.level is Level.GATE:
             head += declared[0]
-            declared = ("gate = read.gate(may_see)\n", "gate = anyone\n", "")
+            declared = (*rule.gates, "")
         else:
             head += "gate = anyone\n"
         return self._spelt("Subject", "Document", policies, head, declared, self._handlers())
