@@ -32,6 +32,7 @@ What clients see:
     hanging.py          clients that wait at a gateway that hangs
     connections.py      what documents are told about their viewers
     secrets.py          what a viewer must never be sent
+    noninterference.py  hidden values change nothing that a viewer receives
     alarms.py           alarms and asks
     flows.py            functions of documents that wait
     kiosks.py           questions that functions answer

@@ -25,6 +25,7 @@ snapshots.py       compaction, old history, snapshot transfer and installation
 keeping.py         history and code for the replicas and nodes that take over
 telling.py         reads, watches and routing
 privacy.py         leaks that the generated classes of chaos/privacy/ find without the simulator
+leaks.py           hidden values that reach viewers, in the seeds with two worlds
 passing.py         presence values and events
 connections.py     telling documents who watches them
 upgrades.py        new versions of a document's code
@@ -69,6 +70,7 @@ from chaos.mutants import (
     following,
     healing,
     keeping,
+    leaks,
     leases,
     letting_in,
     links,
@@ -123,6 +125,7 @@ CATALOGUE: tuple[Mutant, ...] = (
     *keeping.MUTANTS,
     *telling.MUTANTS,
     *privacy.MUTANTS,
+    *leaks.MUTANTS,
     *passing.MUTANTS,
     *connections.MUTANTS,
     *upgrades.MUTANTS,

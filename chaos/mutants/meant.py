@@ -38,6 +38,7 @@ MEANT: Final[dict[str, tuple[str, ...]]] = {
     "keeping": ("kept",),
     "telling": (*_READS, *_VIEWS, "exactly once", "own writes", "spreading", "counted work", "assertions", "liveness"),
     "privacy": ("noninterference", "patched views"),
+    "leaks": ("noninterference",),
     "passing": ("passing", "liveness"),
     "connections": ("connections", "liveness"),
     "upgrades": (*_STATE, "upgrades", "rollouts", "newest_code", "compiled_code", "answers", "watches", "liveness"),

@@ -79,6 +79,9 @@ The end of a cluster with an archive:
 Losses that only an operator can repair:
     disasters/              runs with their own workload and checkers
 
+Two worlds that a viewer must not tell apart:
+    privacy/                scripted episodes that run twice with other secrets
+
 Many runs:
     batch.py                runs many seeds
     days_batch.py           runs each story of `days.py` with many seeds

@@ -14,6 +14,8 @@ from itertools import islice
 from chaos.sim.coverage import DISASTER_MARKS, MARKS
 from chaos.sim.disasters.draw import draw_disasters, draw_episode
 from chaos.sim.disasters.episodes import EPISODES
+from chaos.sim.privacy.draw import draw_privacy
+from chaos.sim.privacy.paths import PAIRS
 from chaos.sim.run import Outcome, run
 from chaos.sim.scenario import Scenario, draw
 
@@ -27,11 +29,15 @@ FAILURES_MAX = 20
 
 @dataclass(frozen=True, slots=True)
 class Suite:
-    """A family of scenarios. option: selects it on the command line. marks: the rare events that its seeds should reach."""
+    """A family of scenarios. option: selects it on the command line. marks: the rare events that its seeds should reach.
+
+    exhaustive: whether a sweep fails if it misses one of them.
+    """
 
     draw: Drawn
     option: str
     marks: tuple[str, ...]
+    exhaustive: bool = False
 
     def replay_command(self, seed: int) -> str:
         """The command that runs a seed again. On the same commit it is the same run."""
@@ -44,6 +50,7 @@ class Suite:
 
 ORDINARY = Suite(draw, "", tuple(MARKS))
 DISASTERS = Suite(draw_disasters, "--disasters", DISASTER_MARKS)
+PRIVACY = Suite(draw_privacy, "--privacy", PAIRS, exhaustive=True)
 SCRIPTED = {name: Suite(partial(draw_episode, name), f"--episode {name}", ("episodes",)) for name in EPISODES}
 """The suite of each episode, by its name."""
 

@@ -172,8 +172,7 @@ class SessionClient:
             self._on_happened(effects.happened)
         for frame in effects.frames:
             if self.stream is not None:
-                self.stream.send(frame)
-                self._sent_ms.update(dict.fromkeys([each.id for each in frame.operations], self.world.now_ms))
+                self._send(self.stream, frame)
         if effects.disconnect and self.stream is not None:
             self.world.after(0.0, "call", self.stream.break_off)
         elif effects.doubt and self.stream is not None:
@@ -184,6 +183,10 @@ class SessionClient:
         if wake_ms is not None and wake_ms < self._wake_ms:
             self._wake_ms = wake_ms
             self.world.after(max(0.001, wake_ms - self.world.now_ms), "call", self._on_time, wake_ms)
+
+    def _send(self, stream: Stream, frame: Frame) -> None:
+        stream.send(frame)
+        self._sent_ms.update(dict.fromkeys([each.id for each in frame.operations], self.world.now_ms))
 
     def _on_happened(self, happened: list[Answered | Changed | ArgumentsRefused | Ended]) -> None:
         for each in happened:

@@ -28,6 +28,9 @@ def lines_of(scenario: Scenario, outcome: Outcome) -> list[str]:
         lines += ["", "story", f"  {scenario.story}"]
     if scenario.disasters is not None:
         lines += ["", "disasters"] + [f"  {disaster}" for disaster in scenario.disasters.disasters]
+    if scenario.privacy is not None:
+        lines += ["", f"episodes, interrupted by {scenario.privacy.interruption or 'nothing'}"]
+        lines += [f"  {episode}" for episode in scenario.privacy.episodes]
     lines += ["", "errands"] + ([f"  {errand}" for errand in scenario.errands] or ["  none"])
     lines += ["", "what happened"] + [f"  {line}" for line in outcome.log]
     lines += ["", f"calls ({len(outcome.calls)})"] + [f"  {line}" for line in outcome.calls[-CALLS_SHOWN:]]

@@ -17,7 +17,8 @@ quiescence          every replica must fall asleep
 audit               all checkers examine the final state
 restore             in some seeds: a new cluster begins with the archive, and has every document
 
-A run with disasters has its own phases after the warm-up (`chaos.sim.disasters.run`).
+A run with disasters has its own phases after the warm-up (`chaos.sim.disasters.run`). So has each of the two worlds of a
+scenario about privacy (`chaos.sim.privacy.run`).
 """
 
 from __future__ import annotations
@@ -28,11 +29,13 @@ import traceback
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import count
 
 import msgspec
 
 from chaos.checkers.availability import Availability, availability
+from chaos.checkers.noninterference import Noninterference
 from chaos.checkers.violation import Violation
 from chaos.sim import counted_work, overload, random_documents, remains, uploading
 from chaos.sim.bounds import bounded
@@ -51,6 +54,9 @@ from chaos.sim.node import SimulatedNode
 from chaos.sim.observer import Observer
 from chaos.sim.older_code import as_of_0_2
 from chaos.sim.power_cuts import cut_power
+from chaos.sim.privacy import spaces as privacy_spaces
+from chaos.sim.privacy.run import run_episodes
+from chaos.sim.privacy.world import PrivacyWorld
 from chaos.sim.quiescence import await_quiescence
 from chaos.sim.raft_coverage import observed
 from chaos.sim.restoring import restore_archive
@@ -114,8 +120,22 @@ def run(scenario: Scenario, *, detailed: bool = False, on_violation: Callable[[V
 
     on_violation: called with a broken promise, while its traceback leads to the world as it was then.
     """
-    with _without_garbage_collection():
-        return _outcome(scenario, detailed, on_violation)
+
+    def outcome_of(make_world: Callable[[Scenario], World]) -> Outcome:
+        with _without_garbage_collection():
+            return _outcome(scenario, make_world, detailed, on_violation)
+
+    if scenario.privacy is None:
+        return outcome_of(World if scenario.disasters is None else DisasterWorld)
+    checker = Noninterference()
+    first, second = (partial(PrivacyWorld, variant=variant, checker=checker) for variant in (0, 1))
+    if (outcome := outcome_of(first)).failed:
+        return outcome
+    outcome = outcome_of(second)
+    # A difference between the worlds is a leak only if a world equals itself.
+    if (outcome.failed or scenario.privacy.repeated) and (repeated := outcome_of(first)).failed:
+        return repeated
+    return outcome
 
 
 @contextmanager
@@ -130,9 +150,14 @@ def _without_garbage_collection() -> Iterator[None]:
             gc.enable()
 
 
-def _outcome(scenario: Scenario, detailed: bool, on_violation: Callable[[Violation], None] | None) -> Outcome:
+def _outcome(
+    scenario: Scenario,
+    make_world: Callable[[Scenario], World],
+    detailed: bool,
+    on_violation: Callable[[Violation], None] | None,
+) -> Outcome:
     with sealed(), bounded(scenario.bounds):
-        world = World(scenario) if scenario.disasters is None else DisasterWorld(scenario)
+        world = make_world(scenario)
         violation, checker, healed_ms = "", "", 0.0
         try:
             with observed(world.marks):
@@ -179,6 +204,9 @@ def _run_phases(world: World) -> float:
     _warm_up(world)
     if isinstance(world, DisasterWorld):
         run_disasters(world)
+        return 0.0
+    if isinstance(world, PrivacyWorld):
+        run_episodes(world)
         return 0.0
     scenario = world.scenario
     for work in scenario.work:
@@ -290,6 +318,8 @@ def _spaces(world: World) -> dict[str, bytes]:
         return world.scenario.authored.spaces
     if world.scenario.disasters is not None:
         return {traffic.SPACE: traffic.BUNDLE.encode()}
+    if world.scenario.privacy is not None:
+        return privacy_spaces.SPACES
     asked = {work.space for work in world.scenario.work}
     asked |= {ACCOUNTS} if world.payments.needed else set()
     asked |= {uploading.SPACE} if world.scenario.uploads else set()

@@ -46,6 +46,7 @@ from chaos.sim.operator_edits import CLOCK, STEPS
 from chaos.sim.overload import OVERLOADED
 from chaos.sim.placement import PlacementScenario, draw_placement
 from chaos.sim.power_cuts import CUT_OFF
+from chaos.sim.privacy.plan import PrivacyPlan
 from chaos.sim.random_documents import RandomDocumentWork
 from chaos.sim.randomness import Streams
 from chaos.sim.rollouts import Rollout, draw_rollouts
@@ -212,6 +213,7 @@ class Scenario:
     bounds: constants of the product that are tiny.
     rollouts: new code that comes step by step, and is rolled back (`chaos.sim.rollouts`).
     disasters: losses that only an operator can repair. Such a run has its own workload (`chaos.sim.disasters`).
+    privacy: episodes that run in two worlds with other secrets. They are the only workload then (`chaos.sim.privacy`).
     """
 
     seed: int
@@ -243,6 +245,7 @@ class Scenario:
     bounds: tuple[Bound, ...] = ()
     rollouts: tuple[Rollout, ...] = ()
     disasters: DisasterPlan | None = None
+    privacy: PrivacyPlan | None = None
 
     @property
     def nodes(self) -> int:

@@ -12,6 +12,7 @@ from typing import TypeVar
 
 from chaos.authored.steps import Step
 from chaos.sim.disasters.plan import Disaster
+from chaos.sim.privacy.plan import Episode
 from chaos.sim.run import Outcome, run
 from chaos.sim.scenario import Scenario
 
@@ -58,6 +59,8 @@ class Shrinker:
         while size != (size := self._size()) and self.best.runs < self._runs_max:
             if self.best.scenario.disasters is not None:
                 self._shrink_list(self.best.scenario.disasters.disasters, self._with_disasters)
+            if self.best.scenario.privacy is not None:
+                self._shrink_list(self.best.scenario.privacy.episodes, self._with_episodes)
             self._shrink_list(self.best.scenario.faults, lambda kept: replace(self.best.scenario, faults=tuple(kept)))
             self._shrink_list(self.best.scenario.errands, lambda kept: replace(self.best.scenario, errands=tuple(kept)))
             self._shrink_list(self.best.scenario.upgrades_ms, lambda kept: replace(self.best.scenario, upgrades_ms=tuple(kept)))
@@ -80,6 +83,10 @@ class Shrinker:
         assert self.best.scenario.disasters is not None
         return replace(self.best.scenario, disasters=replace(self.best.scenario.disasters, disasters=tuple(kept)))
 
+    def _with_episodes(self, kept: Sequence[Episode]) -> Scenario:
+        assert self.best.scenario.privacy is not None
+        return replace(self.best.scenario, privacy=replace(self.best.scenario.privacy, episodes=tuple(kept)))
+
     def _size(self) -> int:
         scenario = self.best.scenario
         events = (
@@ -90,6 +97,7 @@ class Shrinker:
             scenario.bounds,
             scenario.rollouts,
             scenario.disasters.disasters if scenario.disasters is not None else (),
+            scenario.privacy.episodes if scenario.privacy is not None else (),
         )
         steps = scenario.authored.steps if scenario.authored is not None else ()
         return sum(map(len, events)) * 1_000 + len(scenario.work) + len(steps)

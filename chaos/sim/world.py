@@ -170,7 +170,7 @@ class World:
     node_type = SimulatedNode
 
     def __init__(self, scenario: Scenario) -> None:
-        if scenario.authored is None and scenario.disasters is None:  # these deploy only their own code
+        if scenario.authored is None and scenario.disasters is None and scenario.privacy is None:  # these have their own code
             _compiled()
         self.scenario = scenario
         self.streams = Streams(scenario.seed)

@@ -25,6 +25,9 @@ Jobs = Annotated[int, typer.Option("--jobs", help="Processes to use.", min=1, ma
 Disasters = Annotated[
     bool, typer.Option("--disasters", help="Use the seeds with disasters, which a simulated operator repairs.")
 ]
+Privacy = Annotated[
+    bool, typer.Option("--privacy", help="Use the seeds that run twice with other secrets, and compare what a viewer receives.")
+]
 Episode = Annotated[
     str, typer.Option("--episode", help="Use one scripted disaster, such as lost-code. Seeds vary its timing.", metavar="NAME")
 ]
@@ -46,6 +49,7 @@ def sim(
     jobs: Jobs = 2,
     disasters: Disasters = False,
     episode: Episode = "",
+    privacy: Privacy = False,
 ) -> Exit:
     """Simulate clusters under faults, and check their promises.
 
@@ -57,15 +61,19 @@ def sim(
     simulated operator follows `moot status`, and no repair may lose more than it announces. --episode runs one short, scripted
     disaster instead of random ones.
 
+    With --privacy each seed runs twice with other hidden values, and a viewer must receive the same bytes. Together the seeds
+    must reach every scripted action in every circumstance, which takes at least five.
+
     With FILE::CLASS the users and the checks are those of a chaos test of your own document. What fails is reduced to the few
     faults and steps that it needs, and the command that repeats only these is printed.
 
-    Exit codes: 0 all checks passed. 1 a seed failed; the command that repeats it is printed. 2 no such test or episode.
+    Exit codes: 0 all checks passed. 1 a seed failed, and the command that repeats it is printed; or --privacy has missed a
+    circumstance. 2 no such test or episode.
 
     Example: moot chaos sim --seeds 200 --jobs 2; moot chaos sim --seed 42; moot chaos sim test_cards.py::Table
     """
-    if test and (disasters or episode):
-        option = "--episode" if episode else "--disasters"
+    if test and (disasters or episode or privacy):
+        option = "--episode" if episode else "--disasters" if disasters else "--privacy"
         raise WrongUsage(f"{option} has its own workload and cannot run an author's test", next_step="leave one of them out")
     if test:
         from cluster.cli.chaos_authored import run_again, run_test
@@ -76,7 +84,7 @@ def sim(
             return run_test(test, range(first, first + seeds) if seed is None else range(seed, seed + 1), jobs)
     if only or debug:
         raise WrongUsage("--only and --pdb repeat one run of an author's test", next_step="add FILE::CLASS and --seed")
-    suite = _suite(episode, disasters=disasters)
+    suite = _suite(episode, disasters=disasters, privacy=privacy)
     if seed is not None:
         return _one(seed, suite)
     from chaos.sim.batch import sweep
@@ -100,14 +108,19 @@ def sim(
     for outcome in totals.failures[:3]:
         for line in failure_lines(outcome, suite=suite):
             say(line)
-    return Exit.NO if totals.failures else Exit.DONE
+    incomplete = suite.exhaustive and found["marks_unmet"]
+    if incomplete:
+        say(f"no seed has reached {', '.join(found['marks_unmet'])}; run more seeds", "red")
+    return Exit.NO if totals.failures or incomplete else Exit.DONE
 
 
-def _suite(episode: str, *, disasters: bool) -> Suite:
-    from chaos.sim.batch import DISASTERS, ORDINARY, SCRIPTED
+def _suite(episode: str, *, disasters: bool, privacy: bool) -> Suite:
+    from chaos.sim.batch import DISASTERS, ORDINARY, PRIVACY, SCRIPTED
 
+    if privacy and (disasters or episode):
+        raise WrongUsage("the seeds of --privacy have no disasters", next_step="leave one of the options out")
     if not episode:
-        return DISASTERS if disasters else ORDINARY
+        return PRIVACY if privacy else DISASTERS if disasters else ORDINARY
     if episode not in SCRIPTED:
         raise WrongUsage(f"there is no episode {episode!r}", next_step=f"choose one of {', '.join(sorted(SCRIPTED))}")
     return SCRIPTED[episode]
@@ -161,10 +174,11 @@ def shrink(
     mutant: Annotated[str, typer.Option("--mutant", help="Add this known bug first; see moot chaos mutants.")] = "",
     disasters: Disasters = False,
     episode: Episode = "",
+    privacy: Privacy = False,
 ) -> None:
     """Reduce a failing seed to the few faults and calls that it needs to fail.
 
-    It removes faults, disasters and work, and shortens faults, as long as the seed fails in the same way.
+    It removes faults, disasters, episodes and work, and shortens faults, as long as the seed fails in the same way.
 
     Exit codes: 0 done, the reduced run is printed. 2 the seed does not fail, or no such mutant.
 
@@ -178,7 +192,9 @@ def shrink(
 
     if mutant and mutant not in MUTANTS:
         raise WrongUsage(f"there is no mutant {mutant!r}", next_step="moot chaos mutants")
-    suite = MUTANTS[mutant].reach.suite if mutant and not (disasters or episode) else _suite(episode, disasters=disasters)
+    suite = _suite(episode, disasters=disasters, privacy=privacy)
+    if mutant and not suite.option:
+        suite = MUTANTS[mutant].reach.suite
     scenario = suite.draw(seed)
     with MUTANTS[mutant].planted() if mutant else nullcontext(), progress("runs", runs) as advance:
         try:
@@ -195,6 +211,7 @@ def shrink(
             "faults": [str(fault) for fault in after.faults],
             "work": [str(work) for work in after.work],
             "disasters": [str(disaster) for disaster in after.disasters.disasters] if after.disasters else [],
+            "episodes": [str(each) for each in after.privacy.episodes] if after.privacy else [],
             "before": {"faults": len(before.faults), "work": len(before.work)},
         }
     )

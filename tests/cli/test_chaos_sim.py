@@ -10,6 +10,7 @@ import pytest
 from chaos.sim.coverage import DISASTER_MARKS
 from chaos.sim.disasters.draw import draw_disasters
 from chaos.sim.disasters.plan import CommandHalts
+from chaos.sim.privacy.paths import PAIRS
 from chaos.sim.run import Outcome
 from tests.cli.terminal import called
 
@@ -78,8 +79,27 @@ def test_an_unknown_episode_is_refused_with_the_known_ones(command, tmp_path):
     assert "lost-code" in refused.err
 
 
-@pytest.mark.parametrize("option", [("--disasters",), ("--episode", "lost-code")])
+@pytest.mark.parametrize("option", [("--disasters",), ("--episode", "lost-code"), ("--privacy",)])
 def test_disasters_are_refused_for_the_test_of_an_author(option, tmp_path):
     refused = called("chaos", "sim", "test_cards.py::Table", *option, "--json", cwd=tmp_path)
     assert refused.code == 2
     assert option[0] in refused.json["error"]["message"]
+
+
+@pytest.mark.parametrize(("reached", "code"), [(PAIRS, 0), (PAIRS[1:], 1)], ids=["all", "all but one"])
+def test_a_privacy_sweep_fails_if_it_misses_a_pair(reached, code, monkeypatch, tmp_path):
+    passed = Outcome(1, "", "", 100, 1000.0, 0.0, "trace", faults={}, marks=dict.fromkeys(reached, 1))
+    monkeypatch.setattr("chaos.sim.batch.run", lambda scenario: passed)
+    shown = called("chaos", "sim", "--privacy", "--seeds", "1", "--jobs", "1", cwd=tmp_path)
+    assert shown.code == code
+    assert (f"no seed has reached {PAIRS[0]};" in shown.out) == bool(code)
+
+
+def test_shrink_removes_the_privacy_episodes_that_do_not_leak(monkeypatch, tmp_path):
+    def run(scenario):
+        leaks = any(episode.name[1] == "late_edit.live" for episode in scenario.privacy.episodes)
+        return Outcome(scenario.seed, "leaks" * leaks, "noninterference" * leaks, 100, 1000.0, 0.0, "", faults={}, marks={})
+
+    monkeypatch.setattr("chaos.sim.shrink.run", run)
+    (episode,) = called("chaos", "shrink", "1", "--privacy", "--json", cwd=tmp_path).json["episodes"]
+    assert "/late_edit.live: " in episode

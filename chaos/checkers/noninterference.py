@@ -1,0 +1,80 @@
+"""Non-interference: two worlds that differ only in values hidden from a viewer send it the same bytes at the same times.
+
+The checker compares whole replies and deltas. It knows neither the secrets nor the protocol, so it also notices sums and order.
+Two controls show that the comparison means something: a world equals itself, and values that are shown make the worlds differ.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from itertools import zip_longest
+
+import msgspec
+
+from chaos.checkers.history import Name
+from chaos.checkers.violation import Violation
+from chaos.sim.privacy.plan import CONTROL_SPACE, VIEWER
+from cluster.session.operations import Delta, Reply
+
+Channel = tuple[str, str, str]
+"""A space, a key or query, and the kind of event: Reply or Delta."""
+Arrival = tuple[float, bytes]
+NAMED_MAX = 12
+"""A violation names so many of the channels that differ."""
+
+
+class Transcript:
+    """Everything that the viewer has received in one world."""
+
+    def __init__(self) -> None:
+        self.channels: defaultdict[Channel, list[Arrival]] = defaultdict(list)
+
+    def add(self, subject: Name, at_ms: float, event: Reply | Delta) -> None:
+        """Record an event about a document or a query."""
+        self.channels[(*subject, type(event).__name__)].append((at_ms, msgspec.msgpack.encode(event)))
+
+    def differences(self, other: Transcript) -> dict[Channel, tuple[Arrival | None, Arrival | None]]:
+        """The first pair of unequal arrivals in each channel that has one, the earliest first."""
+        found = {}
+        for channel in self.channels | other.channels:
+            pairs = zip_longest(self.channels.get(channel, ()), other.channels.get(channel, ()))
+            if (unequal := next((pair for pair in pairs if pair[0] != pair[1]), None)) is not None:
+                found[channel] = unequal
+        return dict(sorted(found.items(), key=lambda item: min(arrival[0] for arrival in item[1] if arrival is not None)))
+
+
+class Noninterference:
+    """Compares each later world of a scenario with the first."""
+
+    def __init__(self) -> None:
+        self._first: Transcript | None = None
+
+    def judge(self, variant: int, transcript: Transcript) -> None:
+        """Take the transcript of a world that has ended. variant: 0 if it has the secrets of the first. Raises Violation."""
+        if self._first is None:
+            self._first = transcript
+            return
+        differences = self._first.differences(transcript)
+        if not variant:
+            if differences:
+                raise Violation("determinism", f"a world differs from itself in {_described(differences)}")
+            return
+        if leaks := {channel: pair for channel, pair in differences.items() if channel[0] != CONTROL_SPACE}:
+            raise Violation("noninterference", f"{VIEWER} can tell the worlds apart by {_described(leaks)}")
+        for channel in transcript.channels:
+            is_refusal_of_a_live_query = channel[1:] == ("", Reply.__name__)
+            if channel[0] == CONTROL_SPACE and channel not in differences and not is_refusal_of_a_live_query:
+                raise Violation("controls", f"a value that is shown makes no difference in {_named(channel)}")
+
+
+def _described(differences: dict[Channel, tuple[Arrival | None, Arrival | None]]) -> str:
+    (first, pair), *others = differences.items()
+    shown = ["nothing" if each is None else f"at {each[0]:.3f} ms {msgspec.msgpack.decode(each[1])}"[:600] for each in pair]
+    also = "".join(f"\n  also {_named(channel)}" for channel, _ in others[:NAMED_MAX])
+    more = f"\n  and {len(others) - NAMED_MAX} more" if len(others) > NAMED_MAX else ""
+    return f"{_named(first)}:\n  first  {shown[0]}\n  second {shown[1]}{also}{more}"
+
+
+def _named(channel: Channel) -> str:
+    space, key, kind = channel
+    return f"a {kind.lower()} of {space}/{key or '-live-query'}"

@@ -1,0 +1,42 @@
+"""One of the two worlds of a scenario."""
+
+from __future__ import annotations
+
+from chaos.checkers.noninterference import Noninterference, Transcript
+from chaos.sim.event_loop import SimulatedLoop
+from chaos.sim.node import SimulatedNode
+from chaos.sim.observer import Observer
+from chaos.sim.privacy.plan import Interruption
+from chaos.sim.privacy.spaces import SPACES, UPGRADES, compiled
+from chaos.sim.scenario import Scenario
+from chaos.sim.world import World
+from cluster.ids import NodeId
+from cluster.pump.lanes import Lane
+
+
+class PrivacyWorld(World):
+    """A world that leaves Raft and the replicas to the checkers of ordinary seeds.
+
+    variant: which value of each secret it uses, 0 or 1. checker: shared by the worlds of one scenario.
+    transcript: what the viewer has received. loop: runs the scripts.
+    """
+
+    def __init__(self, scenario: Scenario, variant: int, checker: Noninterference) -> None:
+        assert scenario.privacy is not None, "the scenario has episodes"
+        self.plan = scenario.privacy
+        self.variant = variant
+        self.checker = checker
+        self.transcript = Transcript()
+        self.loop = SimulatedLoop(self)
+        for bundle in (*SPACES.values(), *(UPGRADES.values() if self.plan.interruption is Interruption.UPGRADE else ())):
+            compiled(bundle)
+        super().__init__(scenario)
+
+    def _observers(self) -> tuple[Observer, ...]:
+        return (self.traces,)
+
+    def send(self, node: SimulatedNode, receiver: NodeId, lane: Lane, frame: bytes) -> bool:
+        return self.network.send(node.name, receiver, lane, frame, orderly=True)
+
+    def stepped(self, node: SimulatedNode) -> None:
+        """The consensus checker does not run."""
