@@ -243,6 +243,7 @@ INTERNAL: Mapping[str, str] = {
     "cluster.shard.model.entries:_RowPlace": "the beginning of a history row",
     "cluster.shard.model.traces": "what a node notes of traces, inside one process",
     "cluster.shard.proposals": "commands on their way to the log, inside one process",
+    "cluster.shard.reads.fanout:Step": "the key of a cache, inside one process",
     "cluster.shard.reads.reader": "reads that wait, inside one process",
     "cluster.shard.split": "a plan inside one process",
     "cluster.shard.system.nodes:Registration": "the fields that `Register` and `Join` share; both have samples",
