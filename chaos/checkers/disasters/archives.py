@@ -9,8 +9,8 @@ from chaos.checkers.violation import Violation
 from cluster.archive.names import CODE, PACKS
 from cluster.errors import ArchiveDamaged
 from cluster.ids import NodeId
-from cluster.restore.catalog import Catalog
-from cluster.restore.restore import Restore, plan_restore
+from cluster.restore.catalog import Archive, Catalog
+from cluster.restore.restore import Plan, Restore, plan_restore
 from cluster.shardmap.nodes import RegisteredNode, Standing
 from cluster.storage.memory import MemoryEngine
 
@@ -67,11 +67,18 @@ class Archives:
             try:
                 plan = plan_restore(archive)
                 _check_no_fallback(plan.catalog)
-                for _ in Restore(archive, plan, 1, MemoryEngine(), _OWNER).run(world.true_wall_ms):
-                    pass
+                restored_in_memory(archive, plan, world.true_wall_ms)
             except ArchiveDamaged as error:
                 raise Violation("archives", f"`moot status` calls the archive complete, but: {error.message}") from error
             world.marks["archives_verified"] += 1
+
+
+def restored_in_memory(archive: Archive, plan: Plan, now_ms: int) -> MemoryEngine:
+    """The data that a restore with this plan writes. Raises ArchiveDamaged."""
+    engine = MemoryEngine()
+    for _ in Restore(archive, plan, 1, engine, _OWNER).run(now_ms):
+        pass
+    return engine
 
 
 def _check_no_fallback(catalog: Catalog) -> None:

@@ -10,18 +10,19 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from chaos.checkers.disasters.archives import NOTICE_MS
+from chaos.checkers.disasters.archives import NOTICE_MS, restored_in_memory
 from chaos.checkers.violation import Violation
 from chaos.sim import divergence, uploading
 from chaos.sim.disasters.plan import BACKLOG_COMMANDS
 from chaos.sim.disasters.strikes import until
-from chaos.sim.disasters.traffic import CLIENT
+from chaos.sim.disasters.traffic import CLIENT, SPACE
 from chaos.sim.world import SPACES
 from cluster.archive.files import parse_file_name
 from cluster.archive.logs import encode_log
-from cluster.archive.names import BASES, CODE, DAY_MS, FILES, LOGS, NODES, PACKS, day_of, node_name
+from cluster.archive.names import BASES, CODE, DAY_MS, ERASED, FILES, LOGS, NODES, PACKS, code_name, day_of, node_name
+from cluster.archive.packs import Pack, encode_pack
 from cluster.errors import ArchiveDamaged
-from cluster.ids import NodeId, ShardId
+from cluster.ids import DocumentId, NodeId, ShardId
 from cluster.node.divergence_hook import LeakingLoader
 from cluster.node.object_store import ObjectStore
 from cluster.node.retention import judged
@@ -32,7 +33,9 @@ from cluster.restore.restore import draft_restore, plan_restore
 from cluster.restore.verify import verify
 from cluster.session.operations import Kind, Operation
 from cluster.shard.messages.divergence import Remedy
+from cluster.storage.bundles import BundleStore, bundle_hash
 from cluster.storage.files import PART_BYTES
+from cluster.storage.memory import MemoryEngine
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage
@@ -146,6 +149,58 @@ async def packs_torn(stage: Stage) -> None:
     await stage.let_operator_work(lambda: stage.world.now_ms >= until_ms)
     stores.bucket.objects |= packs
     await stage.complete_archive()
+
+
+async def packs_of_another_history(stage: Stage) -> None:
+    """A copy replaces the packs by intact ones with other documents. Retention runs, and the operator restores."""
+    world, store = stage.world, _store(stage)
+    await _archive_packs(stage)
+    copy, cluster = dict(world.stores.bucket.objects), world.machines.cluster.hex()
+    for name in store.names(PACKS):
+        world.stores.bucket.objects[f"{cluster}/{name}"] = encode_pack(cluster, 1, name, Pack([], []))
+    _run_retention_days_later(stage)
+    try:
+        _restored(stage)
+    except ArchiveDamaged as error:
+        raise Violation("archives", f"a pack of another history has counted as a copy: {error.message}") from error
+    world.stores.bucket.objects |= copy
+
+
+async def code_in_parts_damaged(stage: Stage) -> None:
+    """Code is deployed in parts, and the system shard gets a later base. The code is damaged, and the operator restores."""
+    world, whole = stage.world, divergence.BUNDLE
+    await stage.complete_archive()
+    await stage.traffic.deploy_parts(divergence.SPACE, [whole[:100], whole[100:]])
+    await stage.ship()
+    _delete(stage, BASES)
+    world.archives.exchanged(emptied=True)
+    await stage.complete_archive()
+    copy = dict(world.stores.bucket.objects)
+    _tear(stage, code_name(bundle_hash(whole)))
+    if BundleStore(_restored(stage)).get(bundle_hash(whole)) != whole:
+        raise Violation("archives", f"the restored cluster lacks the code of {divergence.SPACE}")
+    world.stores.bucket.objects |= copy
+
+
+async def erasure_without_note(stage: Stage) -> None:
+    """The archive has the entry of an erasure, but not its note. The operator plans a restore of an earlier moment."""
+    world = stage.world
+    await stage.write()
+    await stage.complete_archive()
+    await stage.ship()
+    before_ms = world.true_wall_ms
+    await stage.housekeep()
+    await stage.erase_history(KEY)
+    await until(lambda: bool(_store(stage).names(ERASED)))
+    _delete(stage, ERASED)
+    if not plan_restore(world.stores.archive_of(world.machines.cluster), before_ms).omits(DocumentId(SPACE, KEY)):
+        raise Violation("archives", f"a restore brings back the erased history of {SPACE}/{KEY}")
+
+
+def _restored(stage: Stage) -> MemoryEngine:
+    """The data that a restore would write now. Raises ArchiveDamaged."""
+    archive = stage.world.stores.archive_of(stage.world.machines.cluster)
+    return restored_in_memory(archive, plan_restore(archive), stage.world.true_wall_ms)
 
 
 async def _archive_packs(stage: Stage) -> None:

@@ -23,6 +23,7 @@ from cluster.shard.model.entries import Command
 from cluster.shard.system.program import OPERATOR
 from cluster.shardmap.hashing import Interval
 from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
+from cluster.storage.bundles import bundle_hash
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.world import DisasterWorld
@@ -116,6 +117,14 @@ class Traffic:
         """Deploy other code than the journal. Only the episode that uses it checks its documents."""
         payload = msgspec.json.encode({"space": space, "bundle": base64.b64encode(bundle).decode()})
         await self.insist(Operation(0, Kind.SEND, SYSTEM_SPACE, SYSTEM_KEY, str(OPERATOR), "deploy", payload))
+
+    async def deploy_parts(self, space: str, parts: list[bytes]) -> None:
+        """The same for code that is logged in these parts."""
+        requests: list[tuple[str, object]] = [("part", {"space": space, "part": part}) for part in parts]
+        requests.append(("deploy_parts", {"space": space, "parts": [bundle_hash(part).hex() for part in parts]}))
+        for channel, request in requests:
+            payload = msgspec.json.encode(request)
+            await self.insist(Operation(0, Kind.SEND, SYSTEM_SPACE, SYSTEM_KEY, str(OPERATOR), channel, payload))
 
     async def insist(self, operation: Operation) -> Reply:
         """Repeat an operation until it succeeds."""
