@@ -4,7 +4,7 @@
     base/SHARD-LINE/POINT-WRITER/N     records of a shard that contain all entries up to POINT (`cluster.archive.bases`)
     base/SHARD-LINE/POINT-WRITER/end   stored last: without it there is no base. WRITER is NODE-BOOT-NUMBER
     code/HASH                          a bundle of deployed code
-    cold/DAY/NODE-BOOT-NUMBER          records of documents that nobody uses (`cluster.archive.packs`)
+    cold/DAY/NODE-BOOT-NUMBER-DIGEST   records of documents that nobody uses (`cluster.archive.packs`)
     nodes/NODE                         the id of the node's data directory, stored before anything else of it
     nodes/_archive                     the id of the archive (`cluster.archive.identity`)
     history/DOCUMENT/START-UNTIL-DAY-WRITER   commands that nodes have deleted from their disks (`cluster.archive.history`)
@@ -42,7 +42,7 @@ HINTS = "hint/"
 KEY = "key"
 DAY_MS = 24 * 3600 * 1000
 _LOG = re.compile(r"log/(\d{4}-\d\d-\d\d)/([^/]+)-(\d{8,})-(\d{10,})")
-_PACK = re.compile(r"cold/\d{4}-\d\d-\d\d/[^/]+-\d{8,}-\d{10,}")
+_PACK = re.compile(r"cold/\d{4}-\d\d-\d\d/[^/]+?-\d{8,}-\d{10,}(?:-([0-9a-f]{32}))?")
 _BASE = re.compile(r"base/(\d{5,})-(\d{4,})/(\d{12,})-([^/]+)-(\d{8,})-(\d{6,})/")
 
 
@@ -107,9 +107,15 @@ def parse_base_name(name: str) -> BaseName | None:
     return BaseName(ShardId(int(shard)), int(line), LogIndex(int(point)), NodeId(node), int(boot), int(number))
 
 
-def pack_name(at_ms: int, node: NodeId, boot: int, number: int) -> str:
-    """The name of a pack, made like that of an object with log entries."""
-    return f"{PACKS}{day_of(at_ms)}/{node}-{boot:08d}-{number:010d}"
+def pack_name(at_ms: int, node: NodeId, boot: int, number: int, digest: str) -> str:
+    """The name of a pack. digest: of its content, because another history of the cluster can repeat all other parts."""
+    return f"{PACKS}{day_of(at_ms)}/{node}-{boot:08d}-{number:010d}-{digest}"
+
+
+def digest_in(pack: str) -> str | None:
+    """The digest in the name of a pack. None for the names that releases before 0.4 gave."""
+    found = _PACK.fullmatch(pack)
+    return None if found is None else found[1]
 
 
 def is_pack_name(name: str) -> bool:

@@ -14,12 +14,14 @@ from cluster.archive.names import BaseName, code_name
 from cluster.errors import ArchiveDamaged
 from cluster.restore.catalog import Archive, sound
 from cluster.restore.past import Base
-from cluster.shard.model.document import decode_head
+from cluster.restore.stubs import Stub, check_packs, needs_comparison
+from cluster.shard.model.document import STUB_FORMAT, decode_head, decode_record
 from cluster.shard.system.program import SYSTEM_CODE
+from cluster.storage.keys import document_of
 
 
 class BaseChecks:
-    """The checks of one run of retention. Packs and code that several bases share are read once."""
+    """The checks of one run of retention. Code that several bases share is read once, and so are packs with a digest."""
 
     def __init__(self, archive: Archive) -> None:
         self._archive = archive
@@ -31,20 +33,22 @@ class BaseChecks:
         Raises ArchiveDamaged if code is damaged or missing. No older base helps then: its copy is in the system shard's log.
         """
         archive, codes = self._archive, self._codes
+        stubs = []
         for name, records in archive.records(Base(base, end)):
             if isinstance(records, ArchiveDamaged):
                 yield name, records
                 continue
-            for head in [decode_head(body) for _, body in records]:
+            for stored, body in records:
+                head = decode_head(body)
                 if head.alive and head.code_hash not in codes:
                     raise ArchiveDamaged(f"{code_name(head.code_hash)} is missing", object=code_name(head.code_hash))
+                if head.format == STUB_FORMAT and needs_comparison((stub := decode_record(body)).pack):
+                    stubs.append(Stub(base.shard, document_of(stored), stub.chain, stub.pack))
             yield name, None
-        for name, pack in archive.packs([name for name in end.packs if name not in self._packs]):
-            if isinstance(pack, ArchiveDamaged):
-                yield name, pack
-            else:
+        for name, damage in check_packs(archive, [name for name in end.packs if name not in self._packs], stubs):
+            if damage is None and not needs_comparison(name):
                 self._packs.add(name)
-                yield name, None
+            yield name, damage
 
     @cached_property
     def _codes(self) -> set[bytes]:

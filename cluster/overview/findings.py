@@ -238,7 +238,10 @@ def _incomplete_archive(rows: list[dict[str, Any]]) -> Iterator[Finding]:
         yield _finding("warning", "archive", text, "set the same archive on all nodes, and restart them")
     if without_packs:
         text = f"{numbers(sorted(without_packs))}: the archive lacks the packs of cold documents, and cannot be restored"
-        remedy = "copy the cluster's folder cold/ from the previous archive, replacing what `moot backup verify` calls damaged"
+        remedy = (
+            "move away the packs that `moot backup verify` calls damaged, "
+            "then copy the cluster's folder cold/ from the previous archive without replacing objects"
+        )
         yield _finding("warning", "archive", text, remedy)
     if cut:
         text = f"{numbers(sorted(cut))}: the log was cut before the archive had it, so some moments cannot be restored"

@@ -12,6 +12,7 @@ decisions        the system document: replayed, and changed for a cluster of one
 abandoned        which objects an unsafe isolation has outdated
 erased           what no restore may bring back
 dependencies     reads every object on which a plan depends: bases, logs, code, packs and large files
+stubs            checks that packs have the documents that are left to them
 fallback         excludes the bases that a plan cannot use, so that older ones take their place
 replayed         the heals and uploaded files in the entries that are replayed
 restore          writes records, logs, code and decisions

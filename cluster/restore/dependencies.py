@@ -25,6 +25,7 @@ from cluster.raft.messages import Run
 from cluster.restore.catalog import Archive, sound
 from cluster.restore.past import Base, Past, Stretch
 from cluster.restore.replayed import files_in
+from cluster.restore.stubs import Stub, check_packs, needs_comparison
 from cluster.shard.apply.kinds import NEED_CODE
 from cluster.shard.apply.shelving import brought_back, shelve_order
 from cluster.shard.model.document import STUB_FORMAT, decode_head, decode_record
@@ -55,15 +56,6 @@ class LackingCode(NamedTuple):
     problem: str
     document: DocumentId | None = None
     since_ms: int = 0
-
-
-class Stub(NamedTuple):
-    """A document that a load leaves to a pack, at this chain."""
-
-    shard: ShardId
-    document: DocumentId
-    chain: bytes
-    pack: str
 
 
 @dataclass(frozen=True)
@@ -102,7 +94,7 @@ def find_lacks(archive: Archive, loads: Sequence[Load], *, shelves: bool, files:
         if isinstance(load.source, Past) and load.source.base is not None:
             bases.setdefault(load.source.base, []).append(load)
     packs = {stub.pack for stub in needs.stubs}.union(*[base.end.packs for base in bases])
-    unreadable = {name: pack.message for name, pack in archive.packs(sorted(packs)) if isinstance(pack, ArchiveDamaged)}
+    unreadable = _unreadable_packs(archive, [name for name in packs if not needs_comparison(name)], ())
     damaged = []
     for base, owners in bases.items():
         for name, records in archive.records(base):
@@ -112,6 +104,7 @@ def find_lacks(archive: Archive, loads: Sequence[Load], *, shelves: bool, files:
                 break
             for stored, body in records:
                 needs.note_record(owners, document_of(stored), body, unreadable)
+    unreadable |= _unreadable_packs(archive, filter(needs_comparison, packs), needs.all_stubs)
     stubs = [stub for stub in needs.stubs if stub.pack in unreadable]
     problems |= unreadable
     named = {hash for base in bases if base not in damaged for hash in archive.named_files(base)}
@@ -154,6 +147,10 @@ def documents_of(stubs: Iterable[Stub]) -> str:
     return f"the documents {', '.join(names[:DOCUMENTS_NAMED])}{others}"
 
 
+def _unreadable_packs(archive: Archive, names: Iterable[str], stubs: Iterable[Stub]) -> dict[str, str]:
+    return {name: damage.message for name, damage in check_packs(archive, sorted(names), stubs) if damage is not None}
+
+
 def _readable_bundles(archive: Archive, problems: dict[str, str]) -> Iterator[bytes]:
     hashes = {code_name(code_hash): code_hash for code_hash in sorted(archive.codes)}
     for name, bundle in archive.bundles(hashes):
@@ -194,6 +191,11 @@ class _Needs:
         self.files: set[str] = set()
 
     @property
+    def all_stubs(self) -> list[Stub]:
+        """All that were noted."""
+        return [stub for stub, _ in self._shelved]
+
+    @property
     def stubs(self) -> list[Stub]:
         """Those that no later entry brings back."""
         return [stub for stub, index in self._shelved if self._returned.get((stub.document, stub.chain), 0) <= index]
@@ -219,11 +221,11 @@ class _Needs:
                     self._returned[state] = max(index, self._returned.get(state, 0))
 
     def note_record(self, loads: Iterable[Load], document: DocumentId, body: bytes, unreadable: Container[str]) -> None:
-        """Note a record in the base of these loads. To save memory, a stub counts only if its pack is `unreadable`."""
+        """Note a record in the base of these loads. To save memory, a stub is left out if its pack is known to be sound."""
         head = decode_head(body)
         if head.alive and head.code_hash not in self._bundles:
             self.code[head.code_hash] = LackingCode(self._problem(head.code_hash), document)
-        if head.format == STUB_FORMAT and (stub := decode_record(body)).pack in unreadable:
+        if head.format == STUB_FORMAT and ((stub := decode_record(body)).pack in unreadable or needs_comparison(stub.pack)):
             shards = [load.shard for load in loads if load.keeps(document)]
             self._shelved += [(Stub(shard, document, stub.chain, stub.pack), stub.applied_through) for shard in shards]
 

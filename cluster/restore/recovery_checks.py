@@ -15,8 +15,9 @@ from cluster.archive.names import code_name
 from cluster.errors import ArchiveDamaged
 from cluster.ids import DocumentId
 from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
-from cluster.restore.dependencies import Lacks, Load, Stub, documents_of
+from cluster.restore.dependencies import Lacks, Load, documents_of
 from cluster.restore.past import Past
+from cluster.restore.stubs import Stub
 from cluster.restore.survivors import ArchiveSource
 from cluster.restore.unreadable import Unreadable
 from cluster.shardmap.hashing import key_hash

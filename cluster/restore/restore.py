@@ -36,12 +36,13 @@ from cluster.restore.abandoned import carrying
 from cluster.restore.catalog import Archive, Catalog, read_catalog, reset_cuts, sound
 from cluster.restore.consistency import LeftOut, end_at_cut, end_at_latest, newest_restored_ms
 from cluster.restore.decisions import REPLICA, SystemDocument, replay_decisions, restored_decisions
-from cluster.restore.dependencies import Lacks, Load, Stub, documents_of, find_lacks, listed_files
+from cluster.restore.dependencies import Lacks, Load, documents_of, find_lacks, listed_files
 from cluster.restore.erased import Erased, erased_later, without
 from cluster.restore.fallback import exclude_damaged, fall_back
 from cluster.restore.gaps import end_ranges_before_gaps, end_system_before_gap
 from cluster.restore.layout import arrange
 from cluster.restore.past import Past, Stretch, older_pasts, past_of
+from cluster.restore.stubs import Stub
 from cluster.restore.unreadable import Unreadable, hidden_from_restore
 from cluster.shard.apply.shelving import whole_record
 from cluster.shard.isolations import IsolationNote, LoggedIsolation, logged_in, store_note

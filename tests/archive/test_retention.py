@@ -77,7 +77,7 @@ def test_a_base_with_records_that_are_too_new_does_not_count() -> None:
 
 def test_a_pack_is_kept_while_any_base_or_the_log_behind_the_oldest_may_need_it() -> None:
     def pack(days_ago: float) -> str:
-        return pack_name(int(NOW_MS - days_ago * DAY_MS), NodeId("n1"), 1, 1)
+        return pack_name(int(NOW_MS - days_ago * DAY_MS), NodeId("n1"), 1, 1, "0" * 32)
 
     bases = Bases()
     for point, days_ago, named in ((10, 40, 60), (20, 20, 50), (30, 10, 45), (40, 1, 44)):

@@ -170,7 +170,7 @@ def overwrite(folder: ObjectStore, name: str, body: bytes) -> None:
 def test_a_base_whose_pack_is_missing_or_damaged_replaces_no_older_one(written: Written, folder: ObjectStore) -> None:
     before, base = outdated(written, folder), oldest_kept(written, folder)
     end = decode_end(folder.read(base.end), CLUSTER, base)
-    pack = pack_name(end.now_ms, NODE, 1, 1)
+    pack = pack_name(end.now_ms, NODE, 1, 1, Pack([], []).digest)
     body = encode_pack(CLUSTER, 1, pack, Pack([], []))
     overwrite(folder, base.end, encode_end(CLUSTER, 1, base, replace(end, packs=(pack,))))
     assert set(outdated(written, folder)) < set(before)

@@ -6,9 +6,11 @@ import pytest
 
 from chaos.sim.bare_admin import run_command
 from cluster.archive.bases import encode_code
-from cluster.archive.names import CODE, DAY_MS, FILES, PACKS, code_name
+from cluster.archive.names import CODE, DAY_MS, FILES, PACKS, code_name, pack_name
+from cluster.archive.packs import Pack, decode_pack, encode_pack
 from cluster.errors import ArchiveDamaged
 from cluster.ids import NodeId
+from cluster.node.base_checks import BaseChecks
 from cluster.overview.recovery import Recovery, RecoveryInterrupted
 from cluster.placement.recovery import plan_recovery
 from cluster.placement.recovery_plan import Origin, RecoveryPlan
@@ -21,7 +23,7 @@ from cluster.storage.bundles import bundle_hash
 from cluster.storage.engine import Batch, Family
 from tests.pump.archiving import films
 from tests.pump.archiving.store import Store, add, ask, shard_of, started
-from tests.pump.archiving.test_shelving import COLD
+from tests.pump.archiving.test_shelving import COLD, is_shelved
 from tests.pump.recoveries import command, recover
 from tests.restore.restored import record, restored
 from tests.restore.test_restore import forget_deployments
@@ -86,6 +88,27 @@ def test_a_recovery_does_not_trade_the_last_copy_of_a_document_for_an_unreadable
     assert ["tally/a" in each.caution for each in plan.shards].count(True) == 1
     recover(shelved.world, *LOST)
     assert b"5" in shelved.world.client("n1").insist(Kind.READ, "a").payload
+
+
+def test_a_pack_without_a_digest_counts_only_if_it_has_the_records_of_its_stubs(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.shard.model.directory.Decisions.upgraded", True)
+    monkeypatch.setattr("cluster.pump.archiving.packing.pack_name", lambda *parts: pack_name(*parts).rpartition("-")[0])
+    world, store, client = started(COLD)
+    earlier = world.records("a")[0]
+    assert client.insist(Kind.SEND, "a", "add", {"amount": 5}).failure is None
+    store.run(5_000)
+    assert is_shelved(world, "a")
+    archive = Archive(store, "")
+    base = plan_restore(archive).pasts[shard_of(world)].base
+    assert base is not None
+    (name,) = base.end.packs
+    assert not any(damage for _, damage in BaseChecks(archive).read(*base))
+    ((stored, _),) = decode_pack(name, store.objects[name], "").records
+    store.objects[name] = encode_pack("", 2, name, Pack([(stored, earlier)], []))
+    assert [each for each, damage in BaseChecks(archive).read(*base) if damage] == [name]
+    plan = plan_restore(archive)
+    assert "another history" in plan.catalog.problems[name]
+    assert plan.pasts[shard_of(world)].base != base
 
 
 def test_a_later_round_of_a_recovery_checks_what_the_agreed_plan_did_not_load(shelved: Store) -> None:

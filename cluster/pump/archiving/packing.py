@@ -211,8 +211,8 @@ class Packer:
     def _pack(self, search: _Search, now_ms: float) -> None:
         """Store what was found. Nothing more is read until that has arrived."""
         self._number += 1
-        name = pack_name(self._context.clocks.time_of(search.replica, now_ms), self._context.node, self._boot, self._number)
-        pack = Pack(search.found, search.rows)
+        pack, at_ms = Pack(search.found, search.rows), self._context.clocks.time_of(search.replica, now_ms)
+        name = pack_name(at_ms, self._context.node, self._boot, self._number, pack.digest)
         search.found, search.rows, search.size = [], [], 0
         search.pack, search.packed_ms = name, now_ms
         upload = Upload(name, partial(encode_pack, self._cluster, self._context.directory.semantics, name, pack))
