@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from msgspec.structs import replace
 
 from cluster.access import SecretsInForce
+from cluster.archive.names import code_name
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, LogIndex, ReplicaId, ShardId
@@ -32,7 +33,7 @@ from cluster.shard.system.recoveries import Recover, Row, decide
 from cluster.shardmap.hashing import Interval
 from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE, MapState
 from cluster.shardmap.nodes import PlacementSettings, RegisteredNode
-from cluster.storage.bundles import BundleStore
+from cluster.storage.bundles import BundleStore, bundle_hash
 from cluster.storage.history import HistoryStore
 from cluster.storage.memory import MemoryEngine
 from cluster.storage.records import RecordStore
@@ -60,13 +61,13 @@ class _Unmarked:
 class SystemDocument:
     """live: the document at the end of the archive. time_ms: the time of the system shard there.
 
-    bundles: code that was deployed in the replayed part, by its hash: see `SystemInstance.new_bundles`.
+    bundles: code that was deployed in the replayed part, and parts of code, by hash.
     ranges: the first range of each shard in the replayed part, which is its widest.
     """
 
     live: LiveDocument
     time_ms: int = 0
-    bundles: dict[bytes, bytes | tuple[bytes, ...]] = field(default_factory=dict)
+    bundles: dict[bytes, bytes] = field(default_factory=dict)
     ranges: dict[ShardId, Interval] = field(default_factory=dict)
 
     @property
@@ -81,14 +82,24 @@ class SystemDocument:
         raise_epoch(self.live, lineage)
         return self.live.record()
 
-    def note(self, before: MapState | None) -> None:
+    def note(self, archive: Archive, before: MapState | None) -> None:
         """Note what an entry has added. before: the map before it."""
         instance, after = self.live.instance, self.decisions.shard_map
         if isinstance(instance, SystemInstance) and instance.new_bundles:
-            self.bundles.update(instance.new_bundles)
+            for code_hash, bundle in instance.new_bundles:
+                whole = bundle if isinstance(bundle, bytes) else b"".join([self._part(archive, each) for each in bundle])
+                if bundle_hash(whole) == code_hash:
+                    self.bundles[code_hash] = whole
             instance.new_bundles.clear()
         if after is not None and (before is None or len(before.shards) != len(after.shards)):
             self.ranges = {each.shard: (each.start, each.end) for each in after.shards} | self.ranges
+
+    def _part(self, archive: Archive, part: bytes) -> bytes:
+        """A part of a bundle; empty if it cannot be read. One from before the base has an object of its own."""
+        if part in self.bundles:
+            return self.bundles[part]
+        ((_, stored),) = archive.bundles([code_name(part)])
+        return b"" if isinstance(stored, ArchiveDamaged) else stored
 
 
 def replay_decisions(archive: Archive, past: Past) -> SystemDocument:
@@ -107,7 +118,7 @@ def replay_decisions(archive: Archive, past: Past) -> SystemDocument:
     history = HistoryStore(engine, SYSTEM_SHARD)
     applier = Applier(SYSTEM_SHARD, cache, history, directory, _Unmarked(), lambda failure: None, AppliedDigest(past.point))
     found = SystemDocument(cache.get(SYSTEM_SPACE, SYSTEM_KEY))
-    found.note(None)
+    found.note(archive, None)
     for stretch in past.entries:
         for run in archive.entries(stretch):
             for place, payload in enumerate(run.payloads):
@@ -115,7 +126,7 @@ def replay_decisions(archive: Archive, past: Past) -> SystemDocument:
                 if payload:
                     before = found.decisions.shard_map
                     applier.apply(index, payload, None, turn, 0.0)
-                    found.note(before)
+                    found.note(archive, before)
                 else:
                     cache.pass_recoveries(past.lineage.until(index))
             engine.write(turn.take().batch)
