@@ -25,6 +25,7 @@ from cluster.archive.hints import Abandoned, NamedAgain, parse_hint
 from cluster.archive.history import parse_history_name
 from cluster.archive.logs import LogPart, decode_parts
 from cluster.archive.names import BASES, FILES, HINTS, HISTORY, LOGS, PACKS, BaseName, day_of, parse_base_name, parse_log_name
+from cluster.archive.objects import ObjectGone
 from cluster.archive.retention import Needed, needed_for
 from cluster.errors import ArchiveDamaged, ClusterError
 from cluster.ids import ShardId
@@ -187,8 +188,12 @@ def _logs_before(store: ObjectStore, day: str) -> Iterator[tuple[str, str]]:
 
 
 def _parts(store: ObjectStore, cluster: str, name: str) -> list[LogPart] | None:
-    """None if this release cannot tell. Such an object stays, for whoever verifies the archive to find."""
+    """None if this release cannot tell. Such an object stays, because a shard may need it."""
     for size in READ_BYTES:
         with suppress(ArchiveDamaged):
-            return decode_parts(name, store.start(name, size), cluster)
+            try:
+                return decode_parts(name, store.start(name, size), cluster)
+            except ObjectGone:  # another node has just deleted it
+                return None
+    _warn(ArchiveDamaged(f"{name} cannot be read, so it stays, with any erased commands in it", object=name))
     return None
