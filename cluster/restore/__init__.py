@@ -14,7 +14,7 @@ erased           what no restore may bring back
 dependencies     reads every object on which a plan depends: bases, logs, code, packs and large files
 stubs            checks that packs have the documents that are left to them
 fallback         excludes the bases that a plan cannot use, so that older ones take their place
-replayed         the heals and uploaded files in the entries that are replayed
+replayed         the heals, erasures and uploaded files in archived entries
 restore          writes records, logs, code and decisions
 survivors        what an archive has, and the survivors of a shard lack
 unreadable       which unreadable objects may have entries that a plan lacks

@@ -33,7 +33,7 @@ from cluster.raft.lineage import Lineage
 from cluster.raft.messages import Run
 from cluster.restore.abandoned import AbandonedRun, abandoned_runs, is_same_entry
 from cluster.restore.past import Base, Division, Lines, Past, Stretch, has_happened, lineage_at, past_of
-from cluster.restore.replayed import Heal, heals_in
+from cluster.restore.replayed import Heal, erasures_in, heals_in
 from cluster.shard.model.causes import causes_in, newest
 from cluster.shard.model.entries import SEMANTICS, SPLIT_MARK, Isolation, decode_split, entry_time_ms
 from cluster.storage.bundles import bundle_hash
@@ -434,7 +434,8 @@ def _note_log(catalog: Catalog, name: str, pieces: list[Piece]) -> None:
         line = catalog.lines.add(part.shard, part.lineage)
         time_ms = _time_ms(runs)
         causes = newest([cause for run in runs for payload in run.payloads for cause in causes_in(payload)])
-        line.stretches.append(Stretch(part.first, part.last, name, part.shard, part.line, time_ms, tuple(causes)))
+        erasures = tuple([each for run in runs for each in erasures_in(run)])
+        line.stretches.append(Stretch(part.first, part.last, name, part.shard, part.line, time_ms, tuple(causes), erasures))
         line.newest_ms = max(line.newest_ms, time_ms)
         for run in runs:
             first, last = line.terms.get(run.term, (run.first_index, run.last_index))

@@ -135,7 +135,7 @@ def _cut_after_erasures(archive: Archive, logs: list[Log]) -> Cut:
     floors: dict[ShardId, LogIndex] = {}
     for log in logs:
         end = cut.ends[log.shard]
-        if end < log.last and (index := last_history_erasure(archive, entries_after(log.entries, end))) is not None:
+        if end < log.last and (index := last_history_erasure(entries_after(log.entries, end))) is not None:
             for stretch in log.entries:
                 floors[stretch.shard] = max(floors.get(stretch.shard, end), min(stretch.last, index))
     if not floors:

@@ -1,4 +1,7 @@
-"""Leaves out of a restore what was erased after the moment that is restored."""
+"""Leaves out of a restore what was erased after the moment that is restored.
+
+Erasures are taken from the archived log and from their notes, because the archive can lack either one.
+"""
 
 from __future__ import annotations
 
@@ -11,12 +14,11 @@ from msgspec.structs import replace
 
 from cluster.archive.erased import ErasedName, decode_erased, hash_of, parse_erased_name
 from cluster.archive.names import ERASED
-from cluster.errors import ArchiveDamaged
 from cluster.ids import DocumentId, LogIndex
 from cluster.raft.messages import Run
 from cluster.restore.catalog import Archive, sound
 from cluster.restore.past import Lines, Past, Stretch
-from cluster.shard.apply.erasures import order_of
+from cluster.restore.replayed import Erasure
 from cluster.shard.apply.shelving import SHELVES
 from cluster.shard.model.entries import SPLIT_MARK, TIME_PRINCIPAL, Command, CommandKind, decode_entry, encode_entry
 from cluster.shardmap.hashing import key_hash
@@ -76,62 +78,48 @@ def _without(payload: bytes, omitted: Callable[[DocumentId], bool]) -> bytes:
 def erased_later(archive: Archive, lines: Lines, restored: Sequence[tuple[Shard, Past]]) -> Erased:
     """What was erased by commands that are not restored. The others erase it again when they are replayed.
 
-    restored: the shards in the order of their hashes. Raises ArchiveDamaged if a note cannot be read: it is unknown then what
-    must not come back.
+    restored: the shards in the order of their hashes. Raises ArchiveDamaged if a note cannot be read and the log lacks its
+    entry: it is unknown then what must not come back.
     """
     pasts = {shard.shard: past for shard, past in restored}
     oldest = min([past.lineage.line for past in pasts.values()], default=0)
-    later = lost_erasures(archive, lambda note: note.line < oldest or _is_restored(note, pasts.get(note.shard)))
+    later = lost_erasures(archive, lines, lambda note: note.line < oldest or _is_restored(note, pasts.get(note.shard)))
     newest = {hashed: note.line for note, hashed in sorted(later.items(), key=lambda each: each[0].line)}
-    whole = {hashed for note, hashed in later.items() if not _is_of_history(archive, _entries_with(lines, note), note)}
+    of_histories = {note for note, erasure in _logged(lines).items() if erasure.history}
+    whole = {hashed for note, hashed in later.items() if note not in of_histories}
     owners = [(shard.start, past.lineage.line) for shard, past in restored]
     return Erased(archive.cluster, newest, owners, len(newest.keys() - whole))
 
 
-def last_history_erasure(archive: Archive, entries: Iterable[Stretch]) -> LogIndex | None:
+def last_history_erasure(entries: Iterable[Stretch]) -> LogIndex | None:
     """The last of these entries that erased only the history of a document. A restore that ends before it must omit the whole
-    document, although the document still exists. Raises ArchiveDamaged.
+    document, although the document still exists.
     """
-    stretches = list(entries)
-    notes = [note for name in archive.names(ERASED) if (note := parse_erased_name(name)) is not None]
-    return max([note.entry for note in notes if _is_of_history(archive, stretches, note)], default=None)
+    found = [each.entry for part in entries for each in part.erasures if each.history and part.first <= each.entry <= part.last]
+    return max(found, default=None)
 
 
-def lost_erasures(archive: Archive, is_kept: Callable[[ErasedName], bool]) -> dict[ErasedName, bytes]:
-    """The erasures of which no note is kept, each with the hash of its document. Raises ArchiveDamaged.
+def lost_erasures(archive: Archive, lines: Lines, is_kept: Callable[[ErasedName], bool]) -> dict[ErasedName, bytes]:
+    """The erasures in notes or in the log that are not kept, each with the hash of its document. Raises ArchiveDamaged.
 
     After a recovery a shard ships entries again, in its new line. They may be those of its parent. So one erasure can have
-    several notes, which share the entry, the offset and the hash.
+    several names, which share the entry, the offset and the hash. It is kept if one of them is.
     """
-    named = {name: _note_of(name) for name in archive.names(ERASED)}
-    lost = {note for note in named.values() if not is_kept(note)}
+    hashes = {note: hash_of(archive.cluster, erasure.document) for note, erasure in _logged(lines).items()}
+    named = {name: note for name in archive.names(ERASED) if (note := parse_erased_name(name)) and note not in hashes}
+    lost = {note for note in (*hashes, *named.values()) if not is_kept(note)}
     places = {(note.entry, note.offset) for note in lost}
     wanted = [name for name, note in named.items() if (note.entry, note.offset) in places]
     read = sound(archive.each(wanted, lambda name, body: decode_erased(name, body, archive.cluster)))
-    hashes = {named[name]: hashed for name, hashed in read}
+    hashes |= {named[name]: hashed for name, hashed in read}
     kept = {(note.entry, note.offset, hashed) for note, hashed in hashes.items() if note not in lost}
     return {note: hashed for note, hashed in hashes.items() if (note.entry, note.offset, hashed) not in kept}
 
 
-def _note_of(name: str) -> ErasedName:
-    note = parse_erased_name(name)
-    if note is None:
-        raise ArchiveDamaged(f"{name} is no name that a node gives", object=name)
-    return note
-
-
-def _entries_with(lines: Lines, note: ErasedName) -> Sequence[Stretch]:
-    line = lines.get((note.shard, note.line))
-    return () if line is None else line.stretches
-
-
-def _is_of_history(archive: Archive, entries: Iterable[Stretch], note: ErasedName) -> bool:
-    """Whether an erasure is among these entries, and erased only a history. Raises ArchiveDamaged."""
-    for stretch in entries:
-        if (stretch.shard, stretch.line) == (note.shard, note.line) and stretch.first <= note.entry <= stretch.last:
-            (run,) = archive.entries(stretch._replace(first=note.entry, last=note.entry))
-            return order_of(decode_entry(run.payloads[0]).commands[note.offset].payload).history
-    return False
+def _logged(lines: Lines) -> dict[ErasedName, Erasure]:
+    """The erasures in the archived entries, by the names of their notes."""
+    stretches = [stretch for line in lines.values() for stretch in line.stretches]
+    return {ErasedName(part.shard, part.line, each.entry, each.offset): each for part in stretches for each in part.erasures}
 
 
 def _is_restored(erased: ErasedName, past: Past | None) -> bool:

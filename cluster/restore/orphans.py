@@ -38,7 +38,7 @@ def orphans_of(archive: Archive, catalog: Catalog, layout: Layout, forks: Forks)
         lineages = layout.pasts[parent.shard].lineage, layout.pasts[child.shard].lineage
         if (parent.shard, lineages[0].fork) in forks and _existed_at_recovery(child.shard, *lineages, forks):
             continue
-        has_erased = last_history_erasure(archive, _entries_since_split(catalog, layout, child.shard)) is not None
+        has_erased = last_history_erasure(_entries_since_split(catalog, layout, child.shard)) is not None
         (needed if has_erased else undone).add(child.shard)
     return undone, needed
 

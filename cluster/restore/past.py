@@ -27,6 +27,7 @@ from cluster.errors import ArchiveDamaged
 from cluster.ids import LogIndex, ShardId, Term
 from cluster.raft.lineage import Lineage
 from cluster.raft.messages import Run
+from cluster.restore.replayed import Erasure
 from cluster.session.operations import Cause
 from cluster.shardmap.hashing import Interval
 from cluster.shardmap.map import Split
@@ -52,6 +53,7 @@ class Stretch(NamedTuple):
     """Consecutive entries of a line of a shard, which are in the object `name`. time_ms: of the last one that has a time.
 
     causes: the newest in each shard of all these entries, also after the stretch is shortened (`cluster.shard.model.causes`).
+    erasures: likewise those of all entries.
     """
 
     first: LogIndex
@@ -61,6 +63,7 @@ class Stretch(NamedTuple):
     line: int
     time_ms: int = 0
     causes: tuple[Cause, ...] = ()
+    erasures: tuple[Erasure, ...] = ()
 
     def cut(self, pieces: list[Piece]) -> list[Run]:
         """These entries, out of everything that the object has."""

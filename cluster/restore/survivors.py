@@ -119,7 +119,7 @@ class ArchiveSource:
             return order.origin is Origin.NOTHING or (note.line, order.start, note.entry) <= order.recency
 
         try:
-            return list(lost_erasures(self.archive, is_kept))
+            return list(lost_erasures(self.archive, self._catalog.lines, is_kept))
         except ArchiveDamaged:  # a damaged note must not prevent a recovery, and its name is enough for a warning
             return [note for note in map(parse_erased_name, self.archive.names(ERASED)) if note and not is_kept(note)]
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from cluster.archive.erased import decode_erased
+from cluster.archive.erased import decode_erased, parse_erased_name
 from cluster.archive.hints import parse_hint
 from cluster.archive.history import decode_history, parse_history_name
 from cluster.archive.names import BASES, CODE, ERASED, FILES, HISTORY, KEY, LOGS, NODES, PACKS, RESTORES, is_pack_name
@@ -41,8 +41,8 @@ def verify_with_plan(archive: Archive) -> tuple[Catalog, Plan | None]:
     except ArchiveDamaged as error:
         catalog.problems.setdefault(error.details["object"], error.message)
     for name in archive.names(""):
-        known = name == KEY or name.startswith((LOGS, BASES, CODE, FILES, NODES, RESTORES, ERASED))
-        if not (known or is_pack_name(name) or parse_history_name(name) or parse_hint(name)):
+        known = name == KEY or name.startswith((LOGS, BASES, CODE, FILES, NODES, RESTORES))
+        if not (known or is_pack_name(name) or parse_history_name(name) or parse_hint(name) or parse_erased_name(name)):
             catalog.problems[name] = f"{name} is no name that a node gives"
     return catalog, plan
 

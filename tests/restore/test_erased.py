@@ -5,18 +5,20 @@ from __future__ import annotations
 import pytest
 
 from cluster.archive.erased import ErasedName, encode_erased
-from cluster.archive.names import ERASED
+from cluster.archive.names import BASES, ERASED, LOGS
 from cluster.ids import DocumentId, LogIndex, ShardId
 from cluster.pump.archiving.config import ArchiveConfig
 from cluster.raft.lineage import Lineage
 from cluster.restore.catalog import Archive
 from cluster.restore.erased import erased_later
 from cluster.restore.past import Lines, Past, Stretch
-from cluster.restore.verify import verify
+from cluster.restore.restore import plan_restore
+from cluster.restore.verify import verify, verify_with_plan
 from cluster.session.operations import Kind
 from cluster.shardmap.hashing import HASH_SPACE
 from cluster.shardmap.map import Shard
-from tests.pump.archiving.store import Store, started
+from tests.pump.archiving.store import SMALL, Store, add, started
+from tests.pump.archiving.test_identity import findings
 from tests.pump.tally import session_id
 from tests.pump.world import Client, World
 from tests.restore.restored import NODE, record, restored
@@ -123,3 +125,37 @@ def test_verify_reads_the_notes_that_only_earlier_moments_need() -> None:
     (note,) = store.names(ERASED)
     store.objects[note] = store.objects[note][:-1]
     assert list(verify(Archive(store, "")).problems) == [note]
+
+
+@pytest.mark.parametrize("lost", [ERASED, LOGS])
+def test_the_note_or_the_entry_of_an_erasure_is_enough(lost: str) -> None:
+    world, store, client = told(ArchiveConfig(every_ms=100))
+    before_ms, before = world.wall_ms, set(store.objects)
+    store.run(500)
+    assert client.insist(Kind.ERASE, "a", "", ORDER).failure is None
+    store.run(500)
+    for name in set(store.names(lost)) - before:
+        del store.objects[name]
+    plan = plan_restore(Archive(store, ""), before_ms)
+    assert [plan.omits(DocumentId("tally", key)) for key in "ab"] == [True, False]
+
+
+def test_a_stray_object_among_the_notes_is_reported_and_stops_no_restore() -> None:
+    _, store, _ = started()
+    store.run(500)
+    store.objects[f"{ERASED}.DS_Store"] = b""
+    catalog, plan = verify_with_plan(Archive(store, ""))
+    assert list(catalog.problems) == [f"{ERASED}.DS_Store"]
+    assert plan is not None
+
+
+@pytest.mark.slow
+def test_status_says_to_repeat_erasures_after_a_rollback_that_the_log_cannot_repair() -> None:
+    world, store, client = started(compaction=SMALL)
+    store.run(500)
+    backup = dict(store.objects)
+    add(client, store, 40)
+    store.run(500)
+    store.objects, store.refuses = backup, lambda name: name.startswith(BASES)
+    store.run(5_000)
+    assert any("the log was cut" in text for text in findings(world))

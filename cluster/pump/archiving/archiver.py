@@ -155,7 +155,9 @@ class Archiver:
             has_files = bool(replica.stored.named_files(b"", 1)[0]) or any(self._context.directory.files.store.hashes())
         before = hold.archived
         anew = Archived(before.line, marks=before.marks, archive=self.identity.id, files_checked=not has_files)
-        self._note(replica, hold, replace(anew, refills=before.refills + 1), math.inf)
+        # Entries that this archive has lost cannot be shipped again if the log is cut. Erasures may be among them.
+        gap = before.archive == self.identity.id and (before.gap or replica.raft.snapshot.index > 0)
+        self._note(replica, hold, replace(anew, refills=before.refills + 1, gap=gap), math.inf)
         self.files.look_again(replica.id)
 
     def _lost(self, replica: ShardReplica, now_ms: float) -> None:
