@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import Reach
 from chaos.sim.batch import SCRIPTED
+from cluster.archive import packs
 from cluster.errors import ApplyHalted, LossIncomplete
 from cluster.ids import LogIndex, ReplicaId, ShardId
 from cluster.node import retention
@@ -35,8 +36,9 @@ from cluster.pump.replicas.failures import ReplicaFailures
 from cluster.pump.replicas.lost_logs import LostLogs
 from cluster.pump.replicas.survivors import Survivors
 from cluster.raft.lineage import Lineage
-from cluster.restore import consistency, fallback, past, restore
+from cluster.restore import consistency, erased, fallback, past, restore
 from cluster.restore.cut import Cut
+from cluster.restore.decisions import SystemDocument
 from cluster.restore.survivors import ArchiveSource
 from cluster.shard import applying
 from cluster.shard.apply import heals
@@ -399,6 +401,25 @@ def slow_emptying_not_noticed(patch: Patch) -> None:
 @mutant("a pack counts as soon as the store lists it", _in("packs-torn"), checker="archives")
 def listed_pack_trusted(patch: Patch) -> None:
     patch.set(LostPacks, "_is_sound", lambda *_: True)
+
+
+@mutant("a pack counts if it decodes, whatever documents it has", _in("packs-of-another-history"), checker="archives")
+def foreign_pack_trusted(patch: Patch) -> None:
+    patch.set(packs, "digest_in", lambda name: None)
+
+
+@mutant("a restore takes code in parts for found without the parts", _in("code-in-parts-damaged"), checker="archives")
+def code_without_its_parts(patch: Patch) -> None:
+    def note(system: Any, *arguments: Any) -> None:
+        system.bundles.update(getattr(system.live.instance, "new_bundles", ()))
+        before(system, *arguments)
+
+    before = patch.set(SystemDocument, "note", note)
+
+
+@mutant("a restore knows of erasures only from their notes", _in("erasure-without-note"), checker="archives")
+def logged_erasure_overlooked(patch: Patch) -> None:
+    patch.set(erased, "_logged", lambda lines: {})
 
 
 @mutant("no node reads a base again after it has stored it", _in("idle-base-damaged"), checker="archives")
