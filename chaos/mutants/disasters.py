@@ -411,8 +411,9 @@ def foreign_pack_trusted(patch: Patch) -> None:
 @mutant("a restore takes code in parts for found without the parts", _in("code-in-parts-damaged"), checker="archives")
 def code_without_its_parts(patch: Patch) -> None:
     def note(system: Any, *arguments: Any) -> None:
-        system.bundles.update(getattr(system.live.instance, "new_bundles", ()))
+        listed = dict(getattr(system.live.instance, "new_bundles", ()))
         before(system, *arguments)
+        system.bundles |= listed
 
     before = patch.set(SystemDocument, "note", note)
 

@@ -55,7 +55,7 @@ GAUGES: Final[Mapping[str, str]] = {
     "moot_spaces_exhausted": "Spaces that have used up their balance, as far as this node has drawn from it.",
     "moot_archive_lag_seconds": "The age of the oldest command that the archive lacks, of the shards led here.",
     "moot_archive_failing": "1 while the archive's store takes nothing from this node.",
-    "moot_archive_shards_cut": "Shards whose log was cut here while the archive may lack some of it, until they have a new base.",
+    "moot_archive_shards_cut": "Shards whose log was cut here and may be missing in the archive, until they have a new base.",
     "moot_archive_shards_without_base": "Shards led here that cannot be restored to the present yet.",
 }
 COUNTERS: Final[Mapping[str, str]] = {

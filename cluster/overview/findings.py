@@ -244,9 +244,7 @@ def _incomplete_archive(rows: list[dict[str, Any]]) -> Iterator[Finding]:
         )
         yield _finding("warning", "archive", text, remedy)
     if cut:
-        text = (
-            f"{numbers(sorted(cut))}: the log was cut, and the archive may lack some of it, so some moments cannot be restored"
-        )
+        text = f"{numbers(sorted(cut))}: the log was cut, and the archive may lack a part, so some moments cannot be restored"
         remedy = "let the archive take objects again; a new base follows by itself. Then repeat recent erasures"
         yield _finding("warning", "archive", text, remedy)
     elif waiting := sorted(without_base - without_packs):

@@ -102,7 +102,7 @@ def _narrowed(archive: Archive, catalog: Catalog, arrange: Arrange, layout: Layo
     """
     undone: set[ShardId] = set()
     while True:
-        orphans, needed = orphans_of(archive, catalog, layout, forks)
+        orphans, needed = orphans_of(catalog, layout, forks)
         if orphans:
             undone |= orphans
             catalog.cuts |= {key: LogIndex(0) for key in catalog.lines if key[0] in orphans}  # undoes their own splits too

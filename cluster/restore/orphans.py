@@ -13,7 +13,7 @@ from itertools import pairwise
 
 from cluster.ids import LogIndex, ShardId
 from cluster.raft.lineage import Lineage
-from cluster.restore.catalog import Archive, Catalog
+from cluster.restore.catalog import Catalog
 from cluster.restore.erased import last_history_erasure
 from cluster.restore.layout import Layout
 from cluster.restore.past import Stretch
@@ -28,8 +28,8 @@ def recorded_forks(recoveries: Iterable[Recovery]) -> Forks:
     return {(row.shard, LogIndex(row.last_index + 1)) for recovery in recoveries for row in recovery.shards}
 
 
-def orphans_of(archive: Archive, catalog: Catalog, layout: Layout, forks: Forks) -> tuple[set[ShardId], set[ShardId]]:
-    """The shards whose splits are to be undone, and those that an erasure needs. Raises ArchiveDamaged."""
+def orphans_of(catalog: Catalog, layout: Layout, forks: Forks) -> tuple[set[ShardId], set[ShardId]]:
+    """The shards whose splits are to be undone, and those that an erasure needs."""
     undone: set[ShardId] = set()
     needed: set[ShardId] = set()
     for parent, child in pairwise(layout.shards):

@@ -204,7 +204,7 @@ async def test_the_archive_is_shown_with_what_it_lacks_and_what_is_wrong(tmp_pat
         assert (found.code, found.json["archive"]["lag_ms"]) == (Exit.DONE, 90_000)
         assert [(each["severity"], each["text"]) for each in found.json["findings"]] == [
             ("warning", "the archive takes nothing from n2: 403 Forbidden"),
-            ("warning", "shard 2: the log was cut, and the archive may lack some of it, so some moments cannot be restored"),
+            ("warning", "shard 2: the log was cut, and the archive may lack a part, so some moments cannot be restored"),
             ("warning", "the archive's store replaces objects, so a copied data directory can destroy the archive"),
             ("warning", "n3: no archive is set, so what is led there is not archived"),
             ("note", "the archive's bucket keeps deleted objects as old versions, also those of erased documents"),

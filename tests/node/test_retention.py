@@ -287,7 +287,9 @@ def test_what_is_deleted_while_somebody_reads_is_no_problem(written: Written, fo
     check_sound(verify(Archive(reader, CLUSTER)))
 
 
-def test_remains_of_a_base_go_and_what_cannot_be_read_stays(written: Written, folder: ObjectStore, tmp_path: Path) -> None:
+def test_remains_of_a_base_go_and_what_cannot_be_read_stays(
+    written: Written, folder: ObjectStore, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     names = outdated(written, folder)
     end = next(name for name in names if name.endswith("/end"))
     log, empty = [name for name in names if name.startswith(LOGS)][:2]
@@ -295,6 +297,7 @@ def test_remains_of_a_base_go_and_what_cannot_be_read_stays(written: Written, fo
     (tmp_path / CLUSTER / log).write_bytes(b"MOOT\1" + b"\xff" * 100)
     (tmp_path / CLUSTER / empty).write_bytes(b"")
     assert outdated(written, folder) == [name for name in names if name not in (end, log, empty)]
+    assert f"{log} cannot be read, so it stays" in caplog.text
 
 
 # -- whose turn it is ------------------------------------------------------------------------------------------------

@@ -17,7 +17,7 @@ from cluster.restore.verify import verify, verify_with_plan
 from cluster.session.operations import Kind
 from cluster.shardmap.hashing import HASH_SPACE
 from cluster.shardmap.map import Shard
-from tests.pump.archiving.store import SMALL, Store, add, started
+from tests.pump.archiving.store import Store, add, started
 from tests.pump.archiving.test_identity import findings
 from tests.pump.tally import session_id
 from tests.pump.world import Client, World
@@ -150,8 +150,8 @@ def test_a_stray_object_among_the_notes_is_reported_and_stops_no_restore() -> No
 
 
 @pytest.mark.slow
-def test_status_says_to_repeat_erasures_after_a_rollback_that_the_log_cannot_repair() -> None:
-    world, store, client = started(compaction=SMALL)
+def test_status_reports_a_gap_after_a_rollback_that_the_log_cannot_repair() -> None:
+    world, store, client = started()
     store.run(500)
     backup = dict(store.objects)
     add(client, store, 40)
