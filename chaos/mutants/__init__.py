@@ -45,7 +45,8 @@ settings.py        what owners set for their spaces
 clients.py         the client's half of the session protocol
 letting_in.py      who is let in
 tracing.py         steps of traced commands
-disasters.py       halts and replaced archives, in the seeds with disasters
+disasters.py       isolations, aborts and recoveries, in scripted disasters
+restores.py        restores, audits and retention, in scripted disasters
 
 Each bug was found in some other system, or is a known trap of Raft, or once was a bug of Moot. README.md beside this file says
 which is which, and which bugs cannot be planted.
@@ -79,6 +80,7 @@ from chaos.mutants import (
     passing,
     placement,
     privacy,
+    restores,
     sends,
     settings,
     shelving,
@@ -146,4 +148,5 @@ CATALOGUE: tuple[Mutant, ...] = (
     *letting_in.MUTANTS,
     *tracing.MUTANTS,
     *disasters.MUTANTS,
+    *restores.MUTANTS,
 )

@@ -1,49 +1,31 @@
-"""Planted bugs that only disasters show. Each names its episode, and the checker that must find it there."""
+"""Planted bugs in isolations, aborts and recoveries. Each names its episode, and the checker that must find it."""
 
 from __future__ import annotations
 
 import dataclasses
-import math
 from typing import Any
 
 from msgspec.structs import replace
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import Reach
-from chaos.sim.batch import SCRIPTED
-from cluster.archive import packs
+from chaos.mutants.reach import in_episode as _in
 from cluster.errors import ApplyHalted, LossIncomplete
 from cluster.ids import LogIndex, ReplicaId, ShardId
-from cluster.node import retention
-from cluster.node.base_checks import BaseChecks
 from cluster.overview import findings, recovery, recovery_messages
 from cluster.placement import recovery as planner
 from cluster.placement import recovery_ranges
 from cluster.placement.recovery_plan import ShardRecovery
 from cluster.placement.recovery_sources import Sources
-from cluster.pump.archiving.archiver import Archiver
-from cluster.pump.archiving.audit import Auditor
-from cluster.pump.archiving.files import FileShipper
-from cluster.pump.archiving.identity import ArchiveIdentity
-from cluster.pump.archiving.logs import LogObject
 from cluster.pump.archiving.lost_code import LostCode
-from cluster.pump.archiving.lost_packs import LostPacks
-from cluster.pump.archiving.ownership import Ownership
-from cluster.pump.archiving.scrub import Scrubber
 from cluster.pump.deploy import decisions
 from cluster.pump.replicas import aborts, halts, quorum_recovery
 from cluster.pump.replicas.failures import ReplicaFailures
 from cluster.pump.replicas.lost_logs import LostLogs
 from cluster.pump.replicas.survivors import Survivors
-from cluster.raft.lineage import Lineage
-from cluster.restore import consistency, erased, fallback, past, restore
-from cluster.restore.cut import Cut
-from cluster.restore.decisions import SystemDocument
 from cluster.restore.survivors import ArchiveSource
 from cluster.shard import applying
 from cluster.shard.apply import heals
 from cluster.shard.apply.applier import Applier
-from cluster.shard.archived import Archived, LogHold
 from cluster.shard.messages.halts import Progress
 from cluster.shard.messages.turn import Turn
 from cluster.shard.model.parked import Parked
@@ -53,10 +35,6 @@ from cluster.shard.system import recoveries
 from cluster.storage.records import RecordStore
 
 MUTANTS, mutant = collector()
-
-
-def _in(episode: str) -> Reach:
-    return Reach(f"episode {episode}", lambda scenario: True, SCRIPTED[episode])
 
 
 # -- halts -------------------------------------------------------------------------------------------------------------------
@@ -317,174 +295,3 @@ def orphaned_child_ignored(patch: Patch) -> None:
 @mutant("a replica forgets that it has refused a heal", _in("uninformed-survivor"), checker="archives")
 def refused_heal_forgotten(patch: Patch) -> None:
     patch.set(heals, "note_refusals", lambda *arguments: None)
-
-
-# -- restores and the archive ------------------------------------------------------------------------------------------------
-
-
-@mutant(
-    "new lines are numbered by counting, so a lost line's epochs are reused", _in("unarchived-recovery"), checker="meanings"
-)
-def lines_counted(patch: Patch) -> None:
-    def forked(lineage: Lineage, index: LogIndex, line: int = 0) -> Any:
-        return before(lineage, index)
-
-    before = patch.set(Lineage, "forked", forked)
-
-
-@mutant("a restore fills a gap with entries that a recovery abandoned", _in("gap-after-recovery"), checker="states")
-def abandoned_entries_restored(patch: Patch) -> None:
-    patch.set(past, "is_inherited", lambda lineage, index: bool(lineage.forks))
-
-
-@mutant("a restore believes a split that a recovery has overwritten in a gap", _in("overwritten-split"), checker="losses")
-def overwritten_split_restored(patch: Patch) -> None:
-    patch.set(past, "_is_refuted", lambda *arguments: False)
-
-
-@mutant("a restore insists on the newest base although it is damaged", _in("damaged-newest-bases"), checker="archives")
-def damaged_base_kept(patch: Patch) -> None:
-    patch.set(restore, "fall_back", lambda *arguments: False)
-
-
-@mutant("a restore insists on a base whose pack is damaged", _in("damaged-pack-of-base"), checker="archives")
-def base_without_its_pack_kept(patch: Patch) -> None:
-    patch.set(fallback, "_worse_bases", lambda *arguments: [])
-
-
-@mutant("a restore silently ends before damaged log objects", _in("damaged-end-of-log"), checker="losses")
-def damaged_end_of_log_ignored(patch: Patch) -> None:
-    patch.set(restore, "hidden_from_restore", lambda *arguments: {})
-
-
-@mutant("a restore ends each shard at its newest archived entry", _in("payment-in-flight"), checker="states")
-def restore_without_a_cut(patch: Patch) -> None:
-    patch.set(consistency, "newest_cut", lambda logs, read: Cut({log.shard: log.last for log in logs}, {}))
-
-
-@mutant("a shard assumes that a new archive has what it shipped to the old one", _in("archive-replaced"), checker="archives")
-def new_archive_counts_as_complete(patch: Patch) -> None:
-    def start_over(archiver: Archiver, replica: ShardReplica, hold: LogHold, now_ms: float) -> None:
-        archiver._note(replica, hold, replace(hold.archived, archive=archiver.identity.id), math.inf)
-
-    patch.set(Archiver, "_start_over", start_over)
-    _audit_nothing(patch)
-
-
-@mutant("a running node never checks whether its archive was emptied", _in("archive-emptied"), checker="archives")
-def emptied_archive_not_noticed(patch: Patch) -> None:
-    def answered(identity: ArchiveIdentity, found: bytes | Exception, now_ms: float) -> None:
-        before(identity, found, now_ms)
-        if identity.id:
-            identity.deadline_ms = math.inf
-
-    before = patch.set(ArchiveIdentity, "_answered", answered)
-
-
-def _audit_nothing(patch: Patch) -> None:
-    patch.set(Auditor, "_ask", lambda *_: None)
-    patch.set(Auditor, "_log_answered", lambda *_: None)
-    patch.set(Scrubber, "begin_round", lambda *_: None)
-
-
-@mutant("a leader takes an equal id as proof that the store has its objects", _in("archive-copied"), checker="archives")
-def copied_archive_trusted(patch: Patch) -> None:
-    _audit_nothing(patch)
-
-
-@mutant("a running node never audits the store", _in("archive-emptied-slowly"), checker="archives")
-def slow_emptying_not_noticed(patch: Patch) -> None:
-    patch.set(Auditor, "begin_round", lambda auditor: None)
-    patch.set(Scrubber, "begin_round", lambda *_: None)
-
-
-@mutant("a pack counts as soon as the store lists it", _in("packs-torn"), checker="archives")
-def listed_pack_trusted(patch: Patch) -> None:
-    patch.set(LostPacks, "_is_sound", lambda *_: True)
-
-
-@mutant("a pack counts if it decodes, whatever documents it has", _in("packs-of-another-history"), checker="archives")
-def foreign_pack_trusted(patch: Patch) -> None:
-    patch.set(packs, "digest_in", lambda name: None)
-
-
-@mutant("a restore takes code in parts for found without the parts", _in("code-in-parts-damaged"), checker="archives")
-def code_without_its_parts(patch: Patch) -> None:
-    def note(system: Any, *arguments: Any) -> None:
-        listed = dict(getattr(system.live.instance, "new_bundles", ()))
-        before(system, *arguments)
-        system.bundles |= listed
-
-    before = patch.set(SystemDocument, "note", note)
-
-
-@mutant("a restore knows of erasures only from their notes", _in("erasure-without-note"), checker="archives")
-def logged_erasure_overlooked(patch: Patch) -> None:
-    patch.set(erased, "_logged", lambda lines: {})
-
-
-@mutant("no node reads a base again after it has stored it", _in("idle-base-damaged"), checker="archives")
-def damaged_base_not_noticed(patch: Patch) -> None:
-    patch.set(Scrubber, "begin_round", lambda *_: None)
-
-
-@mutant("audits look only for the newest log objects", _in("oldest-logs-deleted"), checker="archives")
-def oldest_logs_not_audited(patch: Patch) -> None:
-    patch.set(Archived, "audited_logs", property(lambda archived: archived.logs))
-
-
-@mutant("a node forgets a log object when the next one arrives", _in("rollback-before-restart"), checker="archives")
-def rollback_forgotten(patch: Patch) -> None:
-    patch.set(Auditor, "log_stored", lambda auditor, name: None)
-
-
-@mutant("a file that is named again still counts as archived", _in("file-named-again"), checker="archives")
-def stale_file_note_trusted(patch: Patch) -> None:
-    patch.set(FileShipper, "_named", FileShipper._note)
-    _audit_nothing(patch)
-
-
-@mutant("a shard forgets log objects that were never checked", _in("rollback-while-unreadable"), checker="archives")
-def unchecked_logs_forgotten(patch: Patch) -> None:
-    def with_log(*arguments: Any) -> Any:
-        return replace(before(*arguments), logs_dropped=False)
-
-    before = patch.set(Auditor, "with_log", with_log)
-
-
-@mutant("retention does not know that an old file was named again", _in("old-file-named-again"), checker="archives")
-def file_named_again_deleted(patch: Patch) -> None:
-    patch.set(retention, "parse_hint", lambda name: None)
-
-
-@mutant("retention lets a base from an abandoned run replace older ones", _in("abandoned-base-retained"), checker="archives")
-def abandoned_base_replaces_others(patch: Patch) -> None:
-    patch.set(retention, "parse_hint", lambda name: None)
-
-
-@mutant("retention lets a base that it has not read replace older ones", _in("damaged-base-retained"), checker="archives")
-def unread_base_replaces_others(patch: Patch) -> None:
-    patch.set(BaseChecks, "read", lambda *_: iter(()))
-
-
-@mutant("a node does not compare the archive's newest entries with its log", _in("old-directories"), checker="archives")
-def second_history_archived(patch: Patch) -> None:
-    patch.set(Ownership, "_is_open", lambda *_: False)
-
-
-@mutant("a node ignores archived shards that its map lacks", _in("directories-before-split"), checker="archives")
-def unknown_shard_ignored(patch: Patch) -> None:
-    patch.set(Ownership, "_keep_unknown", lambda *_: None)
-
-
-@mutant("a node checks only its own introduction in the archive", _in("second-cluster"), checker="archives")
-def earlier_cluster_overlooked(patch: Patch) -> None:
-    patch.set(Ownership, "_is_of_earlier_cluster", lambda *_: False)
-
-
-@mutant("a base from before a heal still counts", _in("restore-after-heal"), checker="archives")
-def heal_without_a_base(patch: Patch) -> None:
-    def arrived(archiver: Archiver, shipped: LogObject, now_ms: float) -> None:
-        before(archiver, shipped._replace(healed={}), now_ms)
-
-    before = patch.set(Archiver, "_arrived", arrived)

@@ -59,4 +59,5 @@ MEANT: Final[dict[str, tuple[str, ...]]] = {
     "letting_in": ("access",),
     "tracing": ("traces",),
     "disasters": ("owners", "states", "meanings", "losses", "repairs", "archives"),
+    "restores": ("states", "meanings", "losses", "archives"),
 }

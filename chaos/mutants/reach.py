@@ -15,7 +15,7 @@ from dataclasses import dataclass
 
 from chaos.checkers import own_writes
 from chaos.sim import faults, remains
-from chaos.sim.batch import ORDINARY, Suite
+from chaos.sim.batch import ORDINARY, SCRIPTED, Suite
 from chaos.sim.days import Story
 from chaos.sim.fault_plan import COSTLY
 from chaos.sim.faults import Fault
@@ -220,3 +220,8 @@ FAILED_READS = _faulty("failed reads", faults.ReadsFail)
 WIPES = _faulty("wiped nodes", faults.Wipe)
 POWER_CUTS = _faulty("power cuts", faults.PowerLoss)
 TORN_LOGS = _faulty("torn logs", faults.TornCrash)
+
+
+def in_episode(episode: str) -> Reach:
+    """The seeds of one scripted disaster."""
+    return Reach(f"episode {episode}", lambda scenario: True, SCRIPTED[episode])

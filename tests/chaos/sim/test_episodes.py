@@ -8,7 +8,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from chaos.mutants.disasters import MUTANTS
+from chaos.mutants import disasters, restores
 from chaos.mutants.meant import MEANT
 from chaos.sim.batch import DISASTERS, SCRIPTED
 from chaos.sim.disasters.plan import Scripted
@@ -53,7 +53,7 @@ RARER = (
     "oldest_logs_not_audited",
 )
 """Variants of the other planted bugs. A gating run has no time for them, nor for most episodes without a planted bug."""
-BUGS = {mutant.name: mutant for mutant in MUTANTS}
+BUGS = {mutant.name: mutant for mutant in (*disasters.MUTANTS, *restores.MUTANTS)}
 PLANTED = share(sorted(BUGS, key=RARER.__contains__), len(BUGS) - len(RARER))
 WITH_BUG = [episode for episode, suite in SCRIPTED.items() if any(BUGS[name].reach.suite is suite for name in PLANTED)]
 PLAYED = [*WITH_BUG, *share([episode for episode in SCRIPTED if episode not in WITH_BUG], 1)]
@@ -87,7 +87,7 @@ def test_the_intended_checker_finds_a_planted_bug(name):
 
 
 def test_every_checker_has_a_planted_bug():
-    assert {mutant.checker for mutant in MUTANTS} == set(MEANT["disasters"])
+    assert {mutant.checker for mutant in BUGS.values()} == set(MEANT["disasters"])
 
 
 def test_random_seeds_reach_every_episode():
