@@ -199,8 +199,8 @@ class ObjectStore:
             self._client().get_range(self._path(name), start=0, length=1)
         except FileNotFoundError:
             return False
-        except self._errors as error:
-            raise self._unavailable(error) from error
+        except self._errors:
+            return self._stored(name) is not None  # an empty object has no first byte; any other error comes again
         return True
 
     def delete(self, name: str) -> None:
@@ -228,13 +228,16 @@ class ObjectStore:
             raise self._unavailable(error) from error
 
     def _find(self, name: str) -> bytes | None:
+        stored = self._stored(name)
+        return None if stored is None else self._keys.decrypt(name, stored)
+
+    def _stored(self, name: str) -> bytes | None:
         try:
-            stored = bytes(self._client().get(self._path(name)).bytes())
+            return bytes(self._client().get(self._path(name)).bytes())
         except FileNotFoundError:
             return None
         except self._errors as error:
             raise self._unavailable(error) from error
-        return self._keys.decrypt(name, stored)
 
     def _path(self, name: str) -> str:
         return f"{self._cluster}/{name}"

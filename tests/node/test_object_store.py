@@ -119,7 +119,7 @@ def test_an_object_is_read_in_part_and_deleted(url):
     store.create("log/1/empty", b"")
     assert [store.start("log/1/a", size) for size in (2, 100)] == [b"fi", b"first"]
     assert store.start("log/1/empty", 2) == b""
-    assert (store.has("log/1/a"), store.has("log/1/b")) == (True, False)
+    assert [store.has(f"log/1/{name}") for name in ("a", "empty", "b")] == [True, True, False]
     for _ in range(2):
         store.delete("log/1/a")
         with pytest.raises(ObjectGone):
