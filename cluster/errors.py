@@ -441,6 +441,13 @@ class NothingSurvives(RejectedError):
     """
 
 
+class ForeignArchive(RejectedError):
+    """A recovery was given an archive that holds another history than the survivors, or may do so.
+
+    node: a survivor that contradicts the archive; empty if none does, and none can confirm it.
+    """
+
+
 class InvalidSetting(RejectedError):
     """A space has no such setting, or not with this value.
 

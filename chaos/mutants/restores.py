@@ -13,6 +13,7 @@ from cluster.archive import packs
 from cluster.ids import LogIndex
 from cluster.node import retention
 from cluster.node.base_checks import BaseChecks
+from cluster.overview import recovery
 from cluster.pump.archiving.archiver import Archiver
 from cluster.pump.archiving.audit import Auditor
 from cluster.pump.archiving.files import FileShipper
@@ -25,6 +26,7 @@ from cluster.raft.lineage import Lineage
 from cluster.restore import consistency, erased, fallback, past, restore
 from cluster.restore.cut import Cut
 from cluster.restore.decisions import SystemDocument
+from cluster.restore.provenance import Provenance
 from cluster.shard.archived import Archived, LogHold
 from cluster.shard.replica import ShardReplica
 
@@ -189,6 +191,17 @@ def unknown_shard_ignored(patch: Patch) -> None:
 @mutant("a node checks only its own introduction in the archive", _in("second-cluster"), checker="archives")
 def earlier_cluster_overlooked(patch: Patch) -> None:
     patch.set(Ownership, "_is_of_earlier_cluster", lambda *_: False)
+
+
+@mutant("a recovery uses any archive that has the cluster's id", _in("foreign-archive"), checker="losses")
+def foreign_archive_recovered(patch: Patch) -> None:
+    patch.set(recovery, "check_objections", lambda objections: None)
+    patch.set(Provenance, "check", lambda *_: None)
+
+
+@mutant("a recovery trusts an archive to which no node objects", _in("unread-foreign-archive"), checker="losses")
+def unread_archive_recovered(patch: Patch) -> None:
+    patch.set(Provenance, "check", lambda *_: None)
 
 
 @mutant("a base from before a heal still counts", _in("restore-after-heal"), checker="archives")

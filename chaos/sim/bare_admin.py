@@ -64,7 +64,7 @@ class BareWay(Way):
     async def _answer(self, node: BareNode, method: str, request: Row) -> Row:
         pump = node.pump
         if method == "GetStatus":
-            archive: Row | None = None if pump.archiver is None else {}
+            archive: Row | None = None if pump.archiver is None else {"ended": pump.archiver.ended}
             return {"node_id": pump.node, "cluster_id": pump.directory.cluster_id.hex(), "archive": archive}
         if method == "ListNodes":
             return {"nodes": [{"node_id": name, "gateway_address": name} for name in self.nodes]}

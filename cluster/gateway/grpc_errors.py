@@ -106,6 +106,7 @@ CODES: Final[dict[type[ClusterError], StatusCode]] = {
     errors.QuorumStands: StatusCode.FAILED_PRECONDITION,
     errors.LossIncomplete: StatusCode.FAILED_PRECONDITION,
     errors.NothingSurvives: StatusCode.FAILED_PRECONDITION,
+    errors.ForeignArchive: StatusCode.FAILED_PRECONDITION,
     errors.NodeHolds: StatusCode.FAILED_PRECONDITION,
     errors.UnderMaintenance: StatusCode.FAILED_PRECONDITION,
     errors.InvalidBundle: StatusCode.INVALID_ARGUMENT,

@@ -62,6 +62,7 @@ NEXT_STEPS: Final = {
     "RELEASE_MISMATCH": "start a release that is nearer to that of the cluster: moot nodes shows it",
     "LOG_LOST": "its shard's leader replaces that replica; moot shards list --halted shows how far that is",
     "ARCHIVE_DAMAGED": "moot backup verify STORE names everything that is wrong",
+    "FOREIGN_ARCHIVE": "repeat the command without --archive; keep the archive, it can still be restored",
     "STORAGE_DAMAGED": "keep the directory for repair; the other nodes have everything that was acknowledged",
     "LEADER_OUT_OF_REACH": "send the same to one of `gateways`",
     "STALE_CONFIGURATION": "read the shard's configuration again, then decide",

@@ -18,7 +18,15 @@ from cluster.errors import ClusterError, InvalidRequest, StaleConfiguration
 from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
 from cluster.overview.calls import Place, ask_all, ask_one
 from cluster.overview.gateways import gateways
-from cluster.overview.recovery_messages import continuation_fields, fields_of, loading_calls, record_fields, survey_of
+from cluster.overview.recovery_messages import (
+    continuation_fields,
+    evidence_of,
+    fields_of,
+    loading_calls,
+    question_fields,
+    record_fields,
+    survey_of,
+)
 from cluster.overview.words import numbers
 from cluster.placement.recovery import plan_recovery
 from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
@@ -26,6 +34,7 @@ from cluster.placement.surveys import Survey
 from cluster.restore.catalog import Archive
 from cluster.restore.dependencies import Lacks, Load, find_lacks, listed_files
 from cluster.restore.past import Past
+from cluster.restore.provenance import Provenance, check_objections
 from cluster.restore.recovery_checks import cautioned, check_code, endangered_documents, loads_of, refuse_unreadable
 from cluster.restore.survivors import ArchiveSource
 
@@ -54,7 +63,7 @@ class Recovery:
     """One run of the command.
 
     only: the shards to recover; empty for all that need it. open_archive: returns the archive of a cluster, by its id; None if
-    the archive is not to be used. archives: whether the cluster has an archive, once there is a plan.
+    the archive is not to be used. archives: whether the cluster has an archive and no survivor objects to it, after `plan`.
     lost_erasures: those that the archive has notes of and the plan does not keep. problems: what is wrong with
     objects of the archive, by their names. files_unarchived: see `Lacks`.
     """
@@ -92,16 +101,21 @@ class Recovery:
 
         skip_unreadable: give up the entries and documents that unreadable objects may have. read_files: whether large files
         are read, or only listed.
-        Raises what `plan_recovery` raises, ArchiveDamaged and Unavailable.
+        Raises what `plan_recovery` raises, ArchiveDamaged, ForeignArchive and Unavailable.
         """
         surveys = await self._survey()
         if not self._survivors:
             return plan_recovery(surveys, self._lost)  # it raises the error that applies
-        status = await ask_one(next(iter(self._survivors.values())), "GetStatus")
-        self.archives = status.HasField("archive")
+        statuses = await asyncio.gather(*[ask_one(place, "GetStatus") for place in self._survivors.values()])
+        status = statuses[0]
+        objections = {each.node_id: each.archive.ended for each in statuses if each.archive.ended}
+        self.archives = status.HasField("archive") and not objections
         if self._open_archive is not None:
+            check_objections(objections)
             starts = {each.shard: each.start for survey in surveys for each in survey.starts}
             self._source = ArchiveSource(self._open_archive(status.cluster_id), starts)
+            # Before the planner, whose refusals may advise giving up a survivor for the archive.
+            await self._check_provenance(self._source.provenance, surveys)
         plan, source = await self._settled_plan(surveys), self._source
         if source is None:
             return plan
@@ -120,6 +134,14 @@ class Recovery:
         self._checked, self._given_up = _identities(plan, loads), frozenset(stub.document for stub in lacks.stubs)
         self.lost_erasures = source.lost_erasures(plan)
         return cautioned(source.name_unplaced(plan), loads, lacks)
+
+    async def _check_provenance(self, provenance: Provenance, surveys: Sequence[Survey]) -> None:
+        """Raise ForeignArchive unless the archive holds the history of the survivors."""
+        asked = [each for each in surveys if each.node in self._survivors and each.ceilings is not None]
+        ask = partial(ask_one, method="SurveyReplicas", timeout_s=SURVEY_TIMEOUT_S, lost=sorted(self._lost))
+        questions = {each.node: question_fields(provenance.archive_id, provenance.ends(each.replicas)) for each in asked}
+        answers = await asyncio.gather(*[ask(self._survivors[node], archive=each) for node, each in questions.items()])
+        provenance.check({each.node_id: evidence_of(each.evidence) for each in answers})
 
     async def _check_new_loads(self, source: ArchiveSource, plan: RecoveryPlan) -> bool:
         """Read what a later plan loads and no earlier one did. Returns False if that calls for another plan.

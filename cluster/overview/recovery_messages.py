@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict
 from typing import Any
 
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.placement.recovery_plan import RecoveryPlan, ShardRecovery
 from cluster.placement.surveys import Ceilings, DocumentEntry, LoggedSplit, ShardStart, Survey, SurvivingReplica
+from cluster.pump.archiving.evidence import Evidence, LogEvidence
+from cluster.pump.archiving.survey import Fingerprint
 from cluster.raft.lineage import UNFORKED, Lineage
 from cluster.restore.abandoned import carrying
 from cluster.restore.catalog import Archive
@@ -68,6 +70,22 @@ def _replica(each: Any) -> SurvivingReplica:
         LogIndex(each.damaged_through),
         each.loaded,
     )
+
+
+def question_fields(archive_id: bytes, ends: Mapping[ShardId, LogIndex]) -> Fields:
+    """The message ArchiveQuestion."""
+    return {"archive_id": archive_id, "ends": [{"shard_id": shard, "index": index} for shard, index in ends.items()]}
+
+
+def evidence_of(told: Any) -> Evidence:
+    """The evidence in a message ArchiveEvidence."""
+    directories = {NodeId(each.node_id): each.directory_id for each in told.directories}
+    return Evidence(told.shipped, told.refuted, told.knows_other_history, directories, tuple(map(_log_evidence, told.logs)))
+
+
+def _log_evidence(log: Any) -> LogEvidence:
+    entries = {LogIndex(each.index): Fingerprint(Term(each.term), each.at_ms) for each in log.entries}
+    return LogEvidence(ShardId(log.shard_id), log.line, LogIndex(log.committed_index), entries)
 
 
 def fields_of(each: ShardRecovery) -> Fields:

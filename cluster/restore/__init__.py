@@ -17,6 +17,7 @@ fallback         excludes the bases that a plan cannot use, so that older ones t
 replayed         the heals, erasures and uploaded files in archived entries
 restore          writes records, logs, code and decisions
 survivors        what an archive has, and the survivors of a shard lack
+provenance       whether an archive holds the history of the survivors
 unreadable       which unreadable objects may have entries that a plan lacks
 recovery_checks  refuses a recovery that an unreadable object would make worse, and reports the rest
 history          old commands of a document, for nodes that have deleted them

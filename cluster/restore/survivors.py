@@ -21,6 +21,7 @@ from cluster.restore.dependencies import Lacks, Load
 from cluster.restore.erased import lost_erasures
 from cluster.restore.fallback import fall_back
 from cluster.restore.past import Base, Past, Stretch
+from cluster.restore.provenance import Provenance
 from cluster.restore.sources import ArchivedRanges
 from cluster.restore.unreadable import Unreadable, hiding_objects
 from cluster.shard.model.entries import SPLIT_MARK, CommandKind, Isolation, decode_entry
@@ -43,6 +44,7 @@ class ArchiveSource:
         # A survivor that has been away, or a shard that has been idle, needs objects of older days.
         self._catalog = catalog = read_catalog(archive, whole=True)
         self.problems = catalog.problems
+        self.provenance = Provenance(archive, catalog)
         self._known = frozenset(starts)
         ends = dict(pairwise([*sorted(set(starts.values())), HASH_SPACE]))
         known = {shard: (start, ends[start]) for shard, start in starts.items()}
@@ -182,8 +184,9 @@ def _last_term(archive: Archive, bases: Iterable[Base], end: Stretch) -> Term:
 
 
 def _common(archive: Archive, there: list[Stretch], survivor: ShardRecovery) -> LogIndex:
-    """Where to begin. The last entry of the survivor's log comes again if the archive has it too: that proves that the two are
-    equal up to there. Otherwise only what the survivor knows to be committed is. After a restart that is little.
+    """Where to begin. The last entry of the survivor's log comes again if the archive has it too: within one history
+    (`cluster.restore.provenance`) that proves that the two are equal up to there. Otherwise only what the survivor knows to be
+    committed is. After a restart that is little.
     """
     last = survivor.last_index
     for stretch in there:

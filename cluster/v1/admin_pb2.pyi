@@ -5133,6 +5133,7 @@ class SurveyReplicasRequest(_message.Message):
 
     LOST_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
+    ARCHIVE_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def lost(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The nodes that are said to be lost."""
@@ -5141,19 +5142,212 @@ class SurveyReplicasRequest(_message.Message):
     def codes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
         """The hashes of bundles that the recovery needs and the archive lacks."""
 
+    @_builtins.property
+    def archive(self) -> Global___ArchiveQuestion:
+        """The archive that the recovery is to use. If it is set, the response has `evidence`."""
+
     def __init__(
         self,
         *,
         lost: _abc.Iterable[_builtins.str] | None = ...,
         codes: _abc.Iterable[_builtins.bytes] | None = ...,
+        archive: Global___ArchiveQuestion | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["archive", b"archive"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "lost", b"lost"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["archive", b"archive", "codes", b"codes", "lost", b"lost"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___SurveyReplicasRequest: _TypeAlias = SurveyReplicasRequest  # noqa: Y015
+
+@_typing.final
+class ArchiveQuestion(_message.Message):
+    """Asks a node whether an archive holds its history."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ARCHIVE_ID_FIELD_NUMBER: _builtins.int
+    ENDS_FIELD_NUMBER: _builtins.int
+    archive_id: _builtins.bytes
+    """The id that is stored in the archive; empty if there is none."""
+    @_builtins.property
+    def ends(self) -> _containers.RepeatedCompositeFieldContainer[Global___ArchivedEnd]:
+        """By shard, the last archived entry in the line of the node's replica."""
+
+    def __init__(
+        self,
+        *,
+        archive_id: _builtins.bytes = ...,
+        ends: _abc.Iterable[Global___ArchivedEnd] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["archive_id", b"archive_id", "ends", b"ends"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ArchiveQuestion: _TypeAlias = ArchiveQuestion  # noqa: Y015
+
+@_typing.final
+class ArchivedEnd(_message.Message):
+    """The last entry that an archive has of a shard."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SHARD_ID_FIELD_NUMBER: _builtins.int
+    INDEX_FIELD_NUMBER: _builtins.int
+    shard_id: _builtins.int
+    """The shard."""
+    index: _builtins.int
+    """The index of the entry; 0 if there is none."""
+    def __init__(
+        self,
+        *,
+        shard_id: _builtins.int = ...,
+        index: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["index", b"index", "shard_id", b"shard_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ArchivedEnd: _TypeAlias = ArchivedEnd  # noqa: Y015
+
+@_typing.final
+class ArchiveEvidence(_message.Message):
+    """What a node knows for and against an archive."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SHIPPED_FIELD_NUMBER: _builtins.int
+    REFUTED_FIELD_NUMBER: _builtins.int
+    KNOWS_OTHER_HISTORY_FIELD_NUMBER: _builtins.int
+    DIRECTORIES_FIELD_NUMBER: _builtins.int
+    LOGS_FIELD_NUMBER: _builtins.int
+    shipped: _builtins.bool
+    """Whether a replica has noted that it is archived there."""
+    refuted: _builtins.bool
+    """Whether a replica has found another history there."""
+    knows_other_history: _builtins.bool
+    """Whether a replica has found another history in any archive."""
+    @_builtins.property
+    def directories(self) -> _containers.RepeatedCompositeFieldContainer[Global___NodeDirectory]:
+        """The data directories of the nodes that it knows."""
+
+    @_builtins.property
+    def logs(self) -> _containers.RepeatedCompositeFieldContainer[Global___LogEvidence]:
+        """Entries of the shards in the question."""
+
+    def __init__(
+        self,
+        *,
+        shipped: _builtins.bool = ...,
+        refuted: _builtins.bool = ...,
+        knows_other_history: _builtins.bool = ...,
+        directories: _abc.Iterable[Global___NodeDirectory] | None = ...,
+        logs: _abc.Iterable[Global___LogEvidence] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["directories", b"directories", "knows_other_history", b"knows_other_history", "logs", b"logs", "refuted", b"refuted", "shipped", b"shipped"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ArchiveEvidence: _TypeAlias = ArchiveEvidence  # noqa: Y015
+
+@_typing.final
+class NodeDirectory(_message.Message):
+    """The data directory of a node."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NODE_ID_FIELD_NUMBER: _builtins.int
+    DIRECTORY_ID_FIELD_NUMBER: _builtins.int
+    node_id: _builtins.str
+    """The node."""
+    directory_id: _builtins.bytes
+    """The random id of the directory."""
+    def __init__(
+        self,
+        *,
+        node_id: _builtins.str = ...,
+        directory_id: _builtins.bytes = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["directory_id", b"directory_id", "node_id", b"node_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___NodeDirectory: _TypeAlias = NodeDirectory  # noqa: Y015
+
+@_typing.final
+class LogEvidence(_message.Message):
+    """Some entries in the log of a replica."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SHARD_ID_FIELD_NUMBER: _builtins.int
+    LINE_FIELD_NUMBER: _builtins.int
+    COMMITTED_INDEX_FIELD_NUMBER: _builtins.int
+    ENTRIES_FIELD_NUMBER: _builtins.int
+    shard_id: _builtins.int
+    """The shard."""
+    line: _builtins.int
+    """The line that the log is in."""
+    committed_index: _builtins.int
+    """The last entry that is known to be committed."""
+    @_builtins.property
+    def entries(self) -> _containers.RepeatedCompositeFieldContainer[Global___EntryFingerprint]:
+        """The entries."""
+
+    def __init__(
+        self,
+        *,
+        shard_id: _builtins.int = ...,
+        line: _builtins.int = ...,
+        committed_index: _builtins.int = ...,
+        entries: _abc.Iterable[Global___EntryFingerprint] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["committed_index", b"committed_index", "entries", b"entries", "line", b"line", "shard_id", b"shard_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___LogEvidence: _TypeAlias = LogEvidence  # noqa: Y015
+
+@_typing.final
+class EntryFingerprint(_message.Message):
+    """Tells apart the entries that two histories have at one index."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    INDEX_FIELD_NUMBER: _builtins.int
+    TERM_FIELD_NUMBER: _builtins.int
+    AT_MS_FIELD_NUMBER: _builtins.int
+    index: _builtins.int
+    """The index of the entry."""
+    term: _builtins.int
+    """Its term."""
+    at_ms: _builtins.int
+    """Its time in Unix milliseconds; 0 if it has none."""
+    def __init__(
+        self,
+        *,
+        index: _builtins.int = ...,
+        term: _builtins.int = ...,
+        at_ms: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["at_ms", b"at_ms", "index", b"index", "term", b"term"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___EntryFingerprint: _TypeAlias = EntryFingerprint  # noqa: Y015
 
 @_typing.final
 class SurveyReplicasResponse(_message.Message):
@@ -5174,6 +5368,7 @@ class SurveyReplicasResponse(_message.Message):
     CEILINGS_FIELD_NUMBER: _builtins.int
     PEERS_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
+    EVIDENCE_FIELD_NUMBER: _builtins.int
     node_id: _builtins.str
     """The node that answered."""
     shard_map_version: _builtins.int
@@ -5220,6 +5415,10 @@ class SurveyReplicasResponse(_message.Message):
     def codes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
         """Those of the requested bundles that this node has. Empty before release 0.4."""
 
+    @_builtins.property
+    def evidence(self) -> Global___ArchiveEvidence:
+        """The answer to the request's `archive`. Not set before release 0.4."""
+
     def __init__(
         self,
         *,
@@ -5236,10 +5435,11 @@ class SurveyReplicasResponse(_message.Message):
         ceilings: Global___Ceilings | None = ...,
         peers: _abc.Iterable[_builtins.str] | None = ...,
         codes: _abc.Iterable[_builtins.bytes] | None = ...,
+        evidence: Global___ArchiveEvidence | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["ceilings", b"ceilings"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["ceilings", b"ceilings", "evidence", b"evidence"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["barred", b"barred", "ceilings", b"ceilings", "codes", b"codes", "heard", b"heard", "known", b"known", "node_id", b"node_id", "peers", b"peers", "recorded", b"recorded", "removed", b"removed", "replicas", b"replicas", "shard_map_version", b"shard_map_version", "shards", b"shards", "starts", b"starts"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["barred", b"barred", "ceilings", b"ceilings", "codes", b"codes", "evidence", b"evidence", "heard", b"heard", "known", b"known", "node_id", b"node_id", "peers", b"peers", "recorded", b"recorded", "removed", b"removed", "replicas", b"replicas", "shard_map_version", b"shard_map_version", "shards", b"shards", "starts", b"starts"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from chaos.checkers.violation import Violation
 from cluster.archive.names import CODE, PACKS
-from cluster.errors import ArchiveDamaged
+from cluster.errors import ArchiveDamaged, ForeignArchive
 from cluster.ids import NodeId
 from cluster.restore.catalog import Archive, Catalog
 from cluster.restore.restore import Plan, Restore, plan_restore
@@ -27,14 +27,14 @@ class Archives:
     """Restores the archive into memory when `moot status` begins to call it complete, and at intervals while it does.
 
     complete_cluster: the newest cluster whose archive in the configured bucket was called complete; empty if there is none.
-    exchanging: whether the nodes are being given another archive.
+    exchanging: whether the nodes are being given another archive. is_foreign: whether the bucket holds another history.
     has_gap: whether `moot status` has reported since it was last called complete that a log was cut before the archive had it.
     """
 
     def __init__(self, world: DisasterWorld) -> None:
         self._world = world
         self.complete_cluster = b""
-        self.exchanging = False
+        self.exchanging = self.is_foreign = False
         self.has_gap = False
         self._trusted_from_ms = 0.0
         self._checked_ms = -math.inf
@@ -47,9 +47,15 @@ class Archives:
     def exchanged(self, *, emptied: bool) -> None:
         """The configured bucket is another one, or was emptied."""
         self.exchanging, self.complete_cluster, self._checked_ms = False, b"", -math.inf
+        self.is_foreign = False
         archive = self._world.scenario.archive
         assert archive is not None, "only an archive is exchanged"
         self._trusted_from_ms = self._world.now_ms + (archive.config.check_every_ms + NOTICE_MS if emptied else 0.0)
+
+    def refused(self, error: ForeignArchive) -> None:
+        """A recovery has refused the archive. A survivor may lack evidence for the cluster's own, but cannot contradict it."""
+        if error.details["node"] and not self.is_foreign:
+            raise Violation("archives", f"a recovery refuses the cluster's own archive: {error.message}")
 
     def reported(self, status: dict[str, Any], began_ms: float) -> None:
         """The operator has run `moot status`, which began at `began_ms`."""

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 
 N1, N2, N3, N4 = (NodeId(f"n{number}") for number in range(1, 5))
 FIRST = ShardId(1)
+LOST_COMMANDS = 40
 REMEDY = "set another `archive`"
 
 
@@ -54,6 +55,42 @@ async def directories_before_split(stage: Stage) -> None:
     await _check_and_follow_remedy(stage, await _go_back(stage, snapshots))
 
 
+async def foreign_archive(stage: Stage) -> None:
+    """The data directories are put back. The nodes report that, and lose their majority before the operator acts."""
+    await _lose_majority_of_second_history(stage, unreadable=())
+
+
+async def unread_foreign_archive(stage: Stage) -> None:
+    """As `foreign_archive`, but only the operator can read the archive, so no node has a verdict."""
+    await _lose_majority_of_second_history(stage, unreadable=(LOGS,))
+
+
+async def _lose_majority_of_second_history(stage: Stage, unreadable: tuple[str, ...]) -> None:
+    """The archive was refilled, so its log begins after the end of the survivor's. unreadable: see `Stores`."""
+    world = stage.world
+    await stage.traffic.deploy_space(divergence.SPACE, divergence.BUNDLE)
+    await stage.complete_archive()
+    snapshots = [(node.disk.copied(), node.generation) for node in world.machines.existing]
+    for number in range(LOST_COMMANDS):
+        await stage.traffic.insist(Operation(0, Kind.CREATE, divergence.SPACE, f"lost{number}", CLIENT, "", b"{}"))
+    stage.restart(N1, N2, N3)  # the first history reaches at least the term of the second
+    await stage.elect(FIRST, N2)
+    await stage.elect(FIRST, N3)
+    await stage.elect(FIRST, N1)
+    world.stores.bucket.objects.clear()
+    world.archives.exchanged(emptied=True)
+    await stage.complete_archive()
+    world.stores.unreadable = unreadable
+    await _go_back(stage, snapshots)
+    await stage.write([stage.key_in(FIRST)], times=2)
+    stage.expect_no_loss()
+    await stage.ship()
+    stage.destroy(N2, N3)
+    await stage.recover()
+    world.stores.unreadable = ()
+    await _replace_archive(stage)
+
+
 async def _go_back(stage: Stage, snapshots: list[tuple[Any, int]]) -> set[str]:
     """Restart all nodes from these disks and generations. Returns the history that the archive had before."""
     nodes = stage.world.machines.existing
@@ -63,6 +100,7 @@ async def _go_back(stage: Stage, snapshots: list[tuple[Any, int]]) -> set[str]:
     before = _history(stage)
     for node, snapshot in zip(nodes, snapshots, strict=True):
         node.disk, node.generation = snapshot
+    stage.world.archives.is_foreign = True
     stage.restart(N1, N2, N3)
     return before
 
@@ -79,6 +117,7 @@ async def second_cluster(stage: Stage) -> None:
     for name in (N1, N2, N3):
         store.delete(node_name(name))
         store.create(node_name(name), seal(cluster, 0, f"earlier {name}".encode(), []))
+    world.archives.is_foreign = True
     before = _history(stage)
     stage.restart(N1, N2, N3)
     await stage.write(["a"])
@@ -98,6 +137,11 @@ async def _check_and_follow_remedy(stage: Stage, before: set[str]) -> None:
     status = await overview_data(world.machines.places)
     if not any(REMEDY in each["text"] for each in status["findings"]):
         raise Violation("repairs", "`moot status` does not say that the archive holds another history")
+    await _replace_archive(stage)
+
+
+async def _replace_archive(stage: Stage) -> None:
+    world = stage.world
     world.stores.replace()
     stage.restart(*[node.name for node in world.machines.existing])
     world.archives.exchanged(emptied=False)

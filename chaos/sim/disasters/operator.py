@@ -16,6 +16,7 @@ from chaos.checkers.violation import Violation
 from cluster.errors import (
     ArchiveDamaged,
     ClusterError,
+    ForeignArchive,
     IsolationUnsafe,
     LossIncomplete,
     NodeAlive,
@@ -33,6 +34,7 @@ from cluster.restore.restore import Plan, plan_restore
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.world import DisasterWorld
+    from chaos.sim.store import Bucket
 
 LOOK_S = 0.4
 JOIN_S = 3.0
@@ -56,6 +58,8 @@ class DisasterOperator:
         self._machines = world.machines
         self._source = world.streams.named("disasters/operator")
         self._lacks_copies = False
+        self._refused_bucket: Bucket | None = None
+        """The bucket that a recovery has refused, with the advice to omit `--archive`."""
         self.present = True
         self.impatience = world.plan.impatience
         self.repairs = 0
@@ -137,10 +141,15 @@ class DisasterOperator:
             return False  # a node that is only down comes back
         world = self._world
         uses_archive = world.plan.uses_archive or self._lacks_copies
-        open_archive = (lambda cluster: world.stores.archive_of(bytes.fromhex(cluster))) if uses_archive else None
-        work = Recovery(self._machines.places, lost, only, open_archive if world.scenario.archive else None)
+        opens = uses_archive and world.scenario.archive and world.stores.bucket is not self._refused_bucket
+        open_archive = (lambda cluster: world.stores.archive_of(bytes.fromhex(cluster))) if opens else None
+        work = Recovery(self._machines.places, lost, only, open_archive)
         try:
             plan = await work.plan(skip_unreadable=skip)
+        except ForeignArchive as error:
+            world.archives.refused(error)
+            self._refused_bucket = world.stores.bucket
+            return await self.recover(names, only, skip=skip)
         except LossIncomplete as error:
             missing = error.details["missing"]
             return bool(missing) and await self.recover(",".join([*sorted(lost), *missing.split(", ")]), only, skip=skip)

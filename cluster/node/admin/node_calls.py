@@ -68,6 +68,7 @@ ADDED: Final = {
         "starts": 2,
         "ceilings": 3,
         "peers": 3,
+        "evidence": 3,
         "replicas.line": 3,
         "replicas.silent": 3,
         "replicas.halted_at": 3,

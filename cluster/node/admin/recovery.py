@@ -15,6 +15,7 @@ from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.node.admin.context import AdminContext, Row, make_durable, wait_until
 from cluster.placement.recovery_plan import Cession, Continuation, RecoveryPlan, ShardRecovery
 from cluster.placement.surveys import Extent, ShardStart, Survey, SurvivingReplica
+from cluster.pump.archiving.evidence import LogEvidence, gather_evidence
 from cluster.pump.replicas.archived_replicas import BasePoint
 from cluster.raft.lineage import Lineage
 from cluster.raft.messages import Run
@@ -43,7 +44,28 @@ async def survey_replicas(context: AdminContext, request: Row) -> Row:
         "ceilings": {"replica_id": ceilings.replica, "term": ceilings.term, "version": ceilings.version},
         "peers": sorted(survey.peers),
         "codes": [code_hash for code_hash in request.get("codes", ()) if _has_bundle(context, code_hash)],
+        "evidence": None if request.get("archive") is None else _evidence_row(context, request["archive"]),
     }
+
+
+def _evidence_row(context: AdminContext, question: Row) -> Row:
+    pump, stored = context.pump, question["archive_id"]
+    archive = pump.archiver.identity.locate(stored) if stored and pump.archiver is not None else b""
+    directories = {each.node: each.directory for each in pump.directory.decisions.nodes if each.directory}
+    ends = {ShardId(row["shard_id"]): LogIndex(row["index"]) for row in question["ends"]}
+    evidence = gather_evidence(pump.replicas, directories | {pump.node: pump.liveness.store_id}, archive, ends)
+    return {
+        "shipped": evidence.shipped,
+        "refuted": evidence.refuted,
+        "knows_other_history": evidence.knows_other_history,
+        "directories": [{"node_id": node, "directory_id": each} for node, each in evidence.directories.items()],
+        "logs": [_log_row(each) for each in evidence.logs],
+    }
+
+
+def _log_row(log: LogEvidence) -> Row:
+    entries = [{"index": index, "term": each.term, "at_ms": each.at_ms} for index, each in log.entries.items()]
+    return {"shard_id": log.shard, "line": log.line, "committed_index": log.committed, "entries": entries}
 
 
 def _has_bundle(context: AdminContext, code_hash: bytes) -> bool:

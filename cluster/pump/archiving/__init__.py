@@ -5,6 +5,7 @@ identity   which archive the store is
 ownership  whether it holds this cluster's history
 survey     who has written to it, and what they shipped last
 known      the shards and lines that this cluster can explain
+evidence   what a recovery needs to answer the same question
 audit      whether it still has what it has acknowledged
 scrub      whether that can still be read
 decisions  whether it has the decisions that a restore needs

@@ -64,6 +64,10 @@ class ArchiveIdentity:
         self._reading = False
         self._begin()
 
+    def locate(self, stored: bytes) -> bytes:
+        """The id by which this node knows an archive that has this id in the store."""
+        return located(stored, self._address)
+
     def doubt(self, now_ms: float) -> None:
         """Another node has found another id. Read it now."""
         if self.id:
@@ -93,7 +97,7 @@ class ArchiveIdentity:
         self._downloads.add(Download(IDENTITY, self._decode), self._answered)
 
     def _decode(self, body: bytes) -> bytes:
-        return located(decode_identity(self._cluster, body), self._address)
+        return self.locate(decode_identity(self._cluster, body))
 
     def _answered(self, found: bytes | Exception, now_ms: float) -> None:
         self._reading, self.trouble = False, ""

@@ -46,6 +46,7 @@ RARER = (
     "base_without_its_pack_kept",
     "damaged_end_of_log_ignored",
     "earlier_cluster_overlooked",
+    "foreign_archive_recovered",
     "unread_base_replaces_others",
     "unknown_shard_ignored",
     "listed_pack_trusted",
