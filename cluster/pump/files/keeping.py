@@ -7,6 +7,9 @@ the leader appends an entry without any. It may not have the same promise, so a 
 What a replica named that left this node stays for an hour: the one that replaces it may still be fetching it. Nobody notes
 which replica that was. So while more of them leave, a file goes when two looks, an hour apart, have found no name for it.
 
+Only running replicas are asked for names. So nothing is erased while the disk has documents or entries that they do not show,
+such as those of a replica that waits for a recovery. The hour begins again when that ends.
+
 A node can have thousands of replicas. So a look takes several turns, and goes on where it was.
 
 Invariants: names and promises are looked up only after the batches were written that may have changed them. A file that gets a
@@ -33,9 +36,12 @@ ROWS_AT_ONCE: Final = 256
 
 
 class Keeping:
-    """Of all files of this node."""
+    """Of all files of this node. has_unsettled: see `HeldReplicas.has_unsettled`."""
 
-    def __init__(self, context: PumpContext, now_ms: float) -> None:
+    def __init__(self, context: PumpContext, has_unsettled: Callable[[], bool], now_ms: float) -> None:
+        self._has_unsettled = has_unsettled
+        self._postponed = False
+        """Whether erasures are postponed, because a file without a name may still be needed."""
         self._connected = context.connected
         self._replicas = context.replicas
         self._router = context.router
@@ -66,7 +72,7 @@ class Keeping:
     def deadline_ms(self) -> float:
         """When the next look is due."""
         waits = self._files.doubtful or self._doubted or self._files.holds or self._files.replica_left
-        return min(self._look_ms if waits else math.inf, self._all_ms)
+        return min(self._look_ms if waits or self._postponed else math.inf, self._all_ms)
 
     def tick(self, now_ms: float) -> None:
         """Look at what is due, for one slice of time."""
@@ -81,7 +87,7 @@ class Keeping:
             self._look_ms = now_ms + LOOK_MS
             doubted, self._doubted = self._doubted, self._files.doubtful
             self._files.doubtful = {}
-            self._looks += [self._look_at(doubted), self._look_at_promises(self._clocks.wall_ms(now_ms))]
+            self._looks += [self._look_at_doubted(doubted), self._look_at_promises(self._clocks.wall_ms(now_ms))]
         if now_ms >= self._all_ms:
             spares = now_ms < self._spared_ms
             self._all_ms = self._spared_ms if spares else math.inf
@@ -89,6 +95,8 @@ class Keeping:
             self._files.doubtful |= dict.fromkeys([*self._files.lacking, *self._files.away])  # or they are sought for ever
         if self._files.store.has_orphans and not self._looks:
             self._looks.append(self._erase_orphans())
+        if self._looks:
+            self._postpone_if_unsettled()
         if self._files.size_lost and not self._files.unread:
             self._files.size_lost, self._files.unread = False, dict.fromkeys(self._replicas)
         while self._files.unread:  # before anything is erased
@@ -116,15 +124,31 @@ class Keeping:
         if time_ms >= item.until_ms:  # the clock of the follower may be ahead
             replica.intake.propose_time(now_ms, time_ms, self._turn)
 
+    def _postpone_if_unsettled(self) -> None:
+        """Called in every turn of a look, because a replica may stop between two of them."""
+        self._postponed = self._has_unsettled()
+        if self._postponed:
+            self._files.judged = ""
+            self._files.replica_left = True
+            self._files.left_over.clear()
+
     def _erase_orphans(self) -> Iterator[None]:
         """Erase the parts of files whose notes were damaged."""
         with suppress(StorageDamaged):  # the next start searches again
             receipts = yield from self._files.store.find_orphans()
             self._files.store.erase_orphans(self._turn.batch, receipts)
 
+    def _look_at_doubted(self, doubted: dict[str, None]) -> Iterator[None]:
+        """Erase those of these files that nobody needs, or leave them to a later look."""
+        yield from self._look_at(doubted)
+        if self._postponed:
+            self._files.doubtful |= doubted
+
     def _look_at(self, hashes: Iterable[str], sparing_ms: float | None = None) -> Iterator[None]:
         """Erase those of these files that nobody needs. sparing_ms: the time, if they go only after an hour without a name."""
         for hash in hashes:
+            if self._postponed:
+                return
             self._files.judged = hash
             named = hash in self._files.held or (yield from self._names(hash))
             unneeded = not named and self._files.judged == hash and hash not in self._files.held
@@ -165,6 +189,8 @@ class Keeping:
         self._files.release(hold, self._turn.batch, doubted=not stays)
 
     def _is_over(self, hold: Hold, replica: ShardReplica | None, wall_ms: float) -> bool:
+        if self._postponed and (replica is None or replica.health.failed):  # entries on the disk may name the file
+            return False
         if replica is None:  # it has left this node, and others have promised the same
             return wall_ms >= hold.until_ms + self._files.hold_ms
         return replica.applied_ms >= hold.until_ms

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 
 from cluster.pump.context import PumpContext
 from cluster.pump.files.keeping import Keeping
@@ -14,14 +15,14 @@ from cluster.pump.files.receipts import Receipts
 class FilesPart:
     """See `cluster.pump.files`. A node without large files does nothing here."""
 
-    def __init__(self, context: PumpContext, bytes_per_second: int, now_ms: float) -> None:
+    def __init__(self, context: PumpContext, has_unsettled: Callable[[], bool], bytes_per_second: int, now_ms: float) -> None:
         self._files = context.directory.files
         self._uploads = context.directory.uploads
         self._turn = context.turn
         self.receipts = Receipts(context, bytes_per_second, now_ms)
         self.promises = Promises(context, self.receipts)
         self.newcomers = Newcomers(context)
-        self.keeping = Keeping(context, now_ms)
+        self.keeping = Keeping(context, has_unsettled, now_ms)
 
     @property
     def busy(self) -> bool:

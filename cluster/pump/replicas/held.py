@@ -78,6 +78,12 @@ class HeldReplicas:
             self.lost.pop(shard, None)
         node_metadata.remember_held(self._turn.batch, record)
 
+    def has_unsettled(self) -> bool:
+        """Whether this disk may have documents or entries that the records of the running replicas do not show."""
+        if self.lost or any(record.replica and shard not in self._replicas for shard, record in self.records.items()):
+            return True
+        return any(map(_is_unsettled, self._replicas.values()))
+
     def split_will_create(self, shard: Shard) -> bool:
         """Whether a replica of another shard here still owns the beginning of this one. That shard's log then has the entry
         that splits it, and applying the entry creates the replica.
@@ -143,3 +149,10 @@ class HeldReplicas:
             if child not in self.records:
                 forget_staged(child, self._turn.batch)
         self.erased_at[shard] = self._outbox.written
+
+
+def _is_unsettled(replica: ShardReplica) -> bool:
+    """Whether a replica's records cannot be trusted, or a recovery has given it entries that it has not applied yet."""
+    health, configuration = replica.health, replica.raft.configuration
+    awaits_entries = configuration.loaded or max(replica.applied, replica.raft.snapshot.index) < configuration.lineage.fork
+    return bool(health.failed or health.damaged) or awaits_entries
