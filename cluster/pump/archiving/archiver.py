@@ -109,10 +109,10 @@ class Archiver:
             context, self.uploads, self.downloads, config.file_bytes_per_second, config.kept_ms, self._files_checked
         )
         self._lost_files = LostFiles(context, self.downloads, config.file_bytes_per_second)
-        self._archiving: set[NodeId] = set()
-        """The other nodes that have said that they have an archive, since they connected."""
+        self._archiving: dict[NodeId, bytes] = {}
+        """The id of the archive that each other node has last reported, since it connected."""
         self._fetcher = Fetcher(context, self.downloads, self._pack_lost)
-        self._packer = Packer(context, config, boot, self.uploads, self.downloads, self._archiving, self.tell)
+        self._packer = Packer(context, config, boot, self.uploads, self.downloads, self._shares_archive, self.tell)
 
     # -- the turn ----------------------------------------------------------------------------------------------------
 
@@ -286,16 +286,20 @@ class Archiver:
 
     def disconnected(self, node: NodeId) -> None:
         """A node may come back without an archive."""
-        self._archiving.discard(node)
+        self._archiving.pop(node, None)
+
+    def _shares_archive(self, node: NodeId) -> bool:
+        """Whether another node has reported the same archive as this one's."""
+        return bool(self.identity.id) and self._archiving.get(node) == self.identity.id
 
     def on_item(self, node: NodeId, item: ArchivedItem, now_ms: float) -> None:
         """The leader of some shards tells how far the archive is.
 
         Where documents may leave the disks, it gets an answer. So it knows that this node could bring them back.
         """
-        self._archiving.add(node)
+        self._archiving[node] = item.archive
         if self._config.cold_after_ms and any(self._is_led_by(node, shard) for shard, _ in item.shards):
-            self._context.turn.send_now(node, ArchivedItem([]))
+            self._context.turn.send_now(node, ArchivedItem([], self.identity.id))
         for shard, archived in item.shards:
             replica = self._context.replicas.get(shard)
             if replica is None or replica.archive is None or replica.leader_node != node:
@@ -450,7 +454,7 @@ class Archiver:
                 if node != self._context.node and node in self._context.connected and self.knows_archive(node):
                     told.setdefault(node, []).append((replica.id, replica.archive.archived))
         for node, shards in told.items():
-            self._context.turn.send_now(node, ArchivedItem(shards))
+            self._context.turn.send_now(node, ArchivedItem(shards, self.identity.id))
 
     def _note(self, replica: ShardReplica, hold: LogHold, archived: Archived, at_ms: float) -> None:
         # An earlier base may contain an abandoned run (`cluster.restore.abandoned`). Or it may contain the state that a heal

@@ -79,8 +79,8 @@ class _Search:
 
 
 class Packer:
-    """boot: how often this node has started. archiving: the other nodes that have an archive. ask: has those of some shards say
-    whether they have one.
+    """boot: how often this node has started. shares_archive: whether another node has reported the same archive. ask: has the
+    nodes of some shards report theirs.
     """
 
     def __init__(
@@ -90,7 +90,7 @@ class Packer:
         boot: int,
         uploads: Uploads,
         downloads: Downloads,
-        archiving: set[NodeId],
+        shares_archive: Callable[[NodeId], bool],
         ask: Callable[[list[ShardReplica]], None],
     ) -> None:
         self._context = context
@@ -98,7 +98,7 @@ class Packer:
         self._cluster = context.directory.cluster_id.hex()
         self._uploads = uploads
         self._downloads = downloads
-        self._archiving = archiving
+        self._shares_archive = shares_archive
         self._ask = ask
         self._cold_ms = config.cold_after_ms
         self._bytes_min = config.cold_bytes_min
@@ -124,8 +124,10 @@ class Packer:
             self._search, self._due_ms = None, now_ms
 
     def _lacks(self, replica: ShardReplica) -> bool:
-        """Whether some node of a shard has not said that it has an archive."""
-        return any(node != self._context.node and node not in self._archiving for _, node in replica.raft.configuration.places)
+        """Whether some node of a shard has not reported this archive, so that it may be unable to read a pack."""
+        return any(
+            node != self._context.node and not self._shares_archive(node) for _, node in replica.raft.configuration.places
+        )
 
     def tick(self, now_ms: float, expired: Callable[[], bool]) -> None:
         """Go on with the present search, or begin the next one, for one slice of time."""

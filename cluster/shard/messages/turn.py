@@ -194,10 +194,13 @@ class ReachReply(Struct, frozen=True, array_like=True, tag=51):
 
 class ArchivedItem(Struct, frozen=True, array_like=True, tag=52):
     """The sender leads these shards and tells what the archive has of them, so that their logs may be cut there. Without any
-    it only says that it has an archive.
+    it only says which archive it has.
+
+    archive: the id of the sender's archive; empty while that is unknown, and from releases before 0.4.
     """
 
     shards: list[tuple[ShardId, Archived]]
+    archive: bytes = b""
 
 
 class BundleRequest(Struct, frozen=True, array_like=True, tag=6):
