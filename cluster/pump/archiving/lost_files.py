@@ -27,6 +27,8 @@ PATIENCE_MS: Final = 180_000.0
 """For one object. The client of a store answers or fails sooner, unless a disk hangs."""
 RETRY_MS: Final = 10_000.0
 """After the store did not answer."""
+RECHECK_MS: Final = 600_000.0
+"""After the archive did not have a file. An operator may copy it there."""
 
 
 class _Fetch:
@@ -62,10 +64,16 @@ class LostFiles:
         """When the next file may come that nobody waits for."""
         self._again_ms = 0.0
         """When the store is asked again, after it did not answer."""
+        self._recheck_ms = math.inf
+        """When the files that the archive did not have may be asked for again."""
 
     @property
     def deadline_ms(self) -> float:
         """When `tick` has something to do."""
+        return min(self._fetch_ms, self._recheck_ms)
+
+    @property
+    def _fetch_ms(self) -> float:
         if self._fetch is not None:
             return -math.inf if self._fetch.parts else self._fetch.until_ms
         if not self._files.away or self._files.no_room:
@@ -74,7 +82,10 @@ class LostFiles:
 
     def tick(self, now_ms: float, expired: Callable[[], bool]) -> None:
         """Store what has come, and ask for the next file, for one slice of time."""
-        if now_ms < self.deadline_ms:
+        if now_ms >= self._recheck_ms:
+            self._recheck_ms = math.inf
+            self._files.not_archived.clear()
+        if now_ms < self._fetch_ms:
             return
         fetch = self._fetch
         if fetch is None:
@@ -124,7 +135,7 @@ class LostFiles:
         else:
             self._end(fetch)
             if fetch.hash in self._files.away:
-                self._files.found_unarchived(fetch.hash)
+                self._missed(fetch, now_ms)
 
     def _store(self, fetch: _Fetch, now_ms: float, expired: Callable[[], bool]) -> None:
         """Store parts that have come."""
@@ -146,7 +157,12 @@ class LostFiles:
             self._files.complete(fetch.hash, file, self._turn.batch)
         else:
             self._end(fetch)
-            self._files.found_unarchived(fetch.hash)
+            self._missed(fetch, now_ms)
+
+    def _missed(self, fetch: _Fetch, now_ms: float) -> None:
+        """No archive has an intact copy of a file."""
+        self._files.found_unarchived(fetch.hash)
+        self._recheck_ms = min(self._recheck_ms, now_ms + RECHECK_MS)
 
     def _end(self, fetch: _Fetch) -> None:
         """Give up what has come of a file."""

@@ -188,6 +188,21 @@ def test_a_file_that_is_uploaded_while_others_are_asked_for_it_is_not_missed() -
     assert hash not in files.away.keys() | files.gone
 
 
+def test_a_restored_cluster_finds_a_file_that_is_copied_to_the_archive_later(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.pump.archiving.lost_files.RECHECK_MS", 15_000.0)
+    _, store, client = archived()
+    hash, _ = hung(client)
+    store.run(1_000)
+    again = started_again(store)
+    hidden = {name: store.objects.pop(name) for name in names(store, hash)}
+    shared, node = Shared(again, store), again.nodes["n1"]
+    shared.run(15_000)
+    assert hash in node.directory.files.gone
+    store.objects |= hidden
+    shared.run(15_000)
+    assert has(node, hash)
+
+
 def test_a_file_that_is_nowhere_is_gone_and_holds_up_nobody() -> None:
     _, store, client = archived()
     hash, _ = hung(client)
