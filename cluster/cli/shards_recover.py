@@ -242,6 +242,7 @@ def _show(plan: RecoveryPlan, erasures: list[ErasedName], *, offer: bool) -> Non
     if plan.dead:
         say(f"no copy of {numbers(plan.dead)} survives: all documents there are lost", "red")
     say("\nlater entries are lost, even if their commands were acknowledged; what they erased comes back")
+    say("files of more than 256 KiB that only the lost nodes had are lost too, even if a surviving document names them")
     if unconfirmed := [each.shard for each in plan.shards if each.keeps_unconfirmed]:
         say(f"the last entries of {numbers(unconfirmed)} may be uncommitted: a later leader's entries there are lost too")
     say("documents in these shards and in others may then disagree about the last messages that they exchanged")
