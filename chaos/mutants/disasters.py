@@ -18,7 +18,7 @@ from cluster.placement.recovery_plan import ShardRecovery
 from cluster.placement.recovery_sources import Sources
 from cluster.pump.archiving.lost_code import LostCode
 from cluster.pump.deploy import decisions
-from cluster.pump.replicas import aborts, halts, quorum_recovery
+from cluster.pump.replicas import aborts, halts, held, quorum_recovery
 from cluster.pump.replicas.failures import ReplicaFailures
 from cluster.pump.replicas.lost_logs import LostLogs
 from cluster.pump.replicas.survivors import Survivors
@@ -177,6 +177,16 @@ def _trust_the_plan(patch: Patch) -> None:
 @mutant("a recovery overlooks a replica that has lost its log", _in("survivor-without-log"), checker="losses")
 def lost_log_overlooked(patch: Patch) -> None:
     patch.set(LostLogs, "salvage", lambda lost_logs, shard: None)
+
+
+@mutant("a node erases the files of a replica that waits for a recovery", _in("file-of-lost-log"), checker="losses")
+def files_of_lost_log_erased(patch: Patch) -> None:
+    patch.set(held.HeldReplicas, "has_unsettled", lambda replicas: False)
+
+
+@mutant("a node erases the files that entries after a loaded base name", _in("file-after-loaded-base"), checker="losses")
+def files_after_loaded_base_erased(patch: Patch) -> None:
+    patch.set(held, "_is_unsettled", lambda replica: False)
 
 
 @mutant("a recovered replica is given up for one damaged entry", _in("damage-found-by-recovery"), checker="losses")

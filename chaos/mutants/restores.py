@@ -149,6 +149,11 @@ def rollback_forgotten(patch: Patch) -> None:
     patch.set(Auditor, "log_stored", lambda auditor, name: None)
 
 
+@mutant("a leader shelves documents into a store that only it uses", _in("leader-with-own-archive"), checker="losses")
+def shelved_into_own_archive(patch: Patch) -> None:
+    patch.set(Archiver, "_shares_archive", lambda archiver, node: node in archiver._archiving)
+
+
 @mutant("a file that is named again still counts as archived", _in("file-named-again"), checker="archives")
 def stale_file_note_trusted(patch: Patch) -> None:
     patch.set(FileShipper, "_named", FileShipper._note)

@@ -267,11 +267,11 @@ async def file_named_again(stage: Stage) -> None:
     """The archive loses a large file while no document names it. Then a client uploads the same bytes again."""
     world = stage.world
     await stage.traffic.deploy_space(uploading.SPACE, SPACES[uploading.SPACE])
-    await _hang_picture(stage)
+    await hang_picture(stage)
     await stage.complete_archive()
     await _send(stage, uploading.SPACE, "take_down", name="picture")
     _delete(stage, FILES)
-    await _hang_picture(stage)
+    await hang_picture(stage)
     await stage.ship()
     world.archives.exchanged(emptied=False)
     await stage.complete_archive()
@@ -284,14 +284,14 @@ async def old_file_named_again(stage: Stage) -> None:
     world, store = stage.world, _store(stage)
     await stage.traffic.deploy_space(uploading.SPACE, SPACES[uploading.SPACE])
     await stage.complete_archive()
-    await _hang_picture(stage)
+    await hang_picture(stage)
     await until(lambda: bool(store.names(FILES)))
     await stage.ship()
     await _send(stage, uploading.SPACE, "take_down", name="picture")
     for piece in filter(None, map(parse_file_name, store.names(FILES))):
         store.create(str(piece._replace(day=day_of(world.true_wall_ms - 10 * DAY_MS))), store.read(str(piece)))
         store.delete(str(piece))
-    await _hang_picture(stage)
+    await hang_picture(stage)
     world.archives.exchanged(emptied=False)
     await stage.complete_archive()
     await stage.ship()
@@ -459,7 +459,8 @@ async def _send(stage: Stage, space: str, channel: str, **arguments: object) -> 
     await stage.traffic.insist(Operation(0, Kind.SEND, space, KEY, CLIENT, channel, msgspec.json.encode(arguments)))
 
 
-async def _hang_picture(stage: Stage) -> None:
+async def hang_picture(stage: Stage) -> None:
+    """Upload a large file, and have a document name it."""
     upload = f"{stage.traffic.next_number():032x}"
     for offset in (-1, 0, PART_BYTES, len(PICTURE)):
         part = PICTURE[offset : offset + PART_BYTES] if offset >= 0 else b""

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters import (
     archive_episodes,
+    file_episodes,
     identity_episodes,
     isolation_episodes,
     plan_episodes,
@@ -289,6 +290,8 @@ async def unwell_voter_replaced(stage: Stage) -> None:
 _episode(archive=PROMPT)(survivor_episodes.survivor_without_log)
 _episode(archive=PROMPT)(survivor_episodes.damage_found_by_recovery)
 _episode(archive=PROMPT)(survivor_episodes.halted_before_split)
+_episode()(file_episodes.file_of_lost_log)
+_episode(archive=PROMPT)(file_episodes.file_after_loaded_base)
 
 
 @_episode(archive=PROMPT)
@@ -502,6 +505,7 @@ _episode(archive=PROMPT, quiet=True)(archive_episodes.erasure_without_note)
 _episode(archive=PROMPT, quiet=True)(archive_episodes.idle_base_damaged)
 _episode(archive=PROMPT, quiet=True)(archive_episodes.oldest_logs_deleted)
 _episode(archive=PROMPT)(archive_episodes.archive_emptied_slowly)
+_episode(archive=COLD, quiet=True)(identity_episodes.leader_with_own_archive)
 _episode(archive=PROMPT)(archive_episodes.file_named_again)
 _episode(archive=PROMPT)(archive_episodes.old_file_named_again)
 _episode(archive=FREQUENT_BASES)(archive_episodes.abandoned_base_retained)

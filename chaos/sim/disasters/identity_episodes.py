@@ -1,4 +1,4 @@
-"""Episodes in which the archive holds another history than the cluster's. `episodes.py` registers them."""
+"""Episodes in which the archive is not the cluster's, or holds another history. `episodes.py` registers them."""
 
 from __future__ import annotations
 
@@ -6,12 +6,14 @@ from typing import TYPE_CHECKING, Any
 
 from chaos.checkers.violation import Violation
 from chaos.sim import divergence
-from chaos.sim.disasters.traffic import CLIENT
-from cluster.archive.names import BASES, LOGS, node_name
+from chaos.sim.disasters.strikes import until
+from chaos.sim.disasters.traffic import CLIENT, KEYS
+from cluster.archive.names import BASES, LOGS, PACKS, node_name
 from cluster.archive.objects import seal
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.overview.status import overview_data
 from cluster.session.operations import Kind, Operation
+from cluster.shard.model.document import packs_of
 from cluster.shardmap.hashing import key_hash
 
 if TYPE_CHECKING:
@@ -20,6 +22,7 @@ if TYPE_CHECKING:
 N1, N2, N3, N4 = (NodeId(f"n{number}") for number in range(1, 5))
 FIRST = ShardId(1)
 LOST_COMMANDS = 40
+SHELVING_ROUNDS = 5
 REMEDY = "set another `archive`"
 
 
@@ -53,6 +56,30 @@ async def directories_before_split(stage: Stage) -> None:
     await stage.traffic.insist(Operation(0, Kind.CREATE, divergence.SPACE, "a", CLIENT, "", b"{}"))
     await stage.ship()
     await _check_and_follow_remedy(stage, await _go_back(stage, snapshots))
+
+
+async def leader_with_own_archive(stage: Stage) -> None:
+    """The leader is restarted with a store that the other nodes do not use, while documents become cold."""
+    stores = stage.world.stores
+    stage.stall_uploads(N1, N2, N3, prefix=PACKS)  # nothing is shelved into the shared store
+    await stage.write()
+    shared = stores.bucket, stores.store
+    stores.replace()
+    own = stores.bucket.objects
+    stage.restart(N1)
+    await until(lambda: stage.world.nodes[N1].up)
+    stores.bucket, stores.store = shared
+    stage.resume_uploads(N1)
+    for _ in range(SHELVING_ROUNDS):
+        await stage.elect(FIRST, N1)
+        await stage.write(KEYS[:1])  # a document is cold once a later base is old enough
+        await stage.housekeep()
+    replica = stage.world.nodes[N2].pump.replicas[FIRST]
+    needed = packs_of([body for _, body in replica.stored.read(replica.cache.generation, b"", 1 << 30)])
+    if hidden := needed.intersection(path.partition("/")[2] for path in own):
+        raise Violation("losses", f"{N2} has replaced a document by a stub, and only the store of {N1} has {min(hidden)}")
+    stage.resume_uploads(N2, N3)
+    stage.restart(N1)
 
 
 async def foreign_archive(stage: Stage) -> None:

@@ -33,6 +33,7 @@ RARER = (
     "orphaned_child_ignored",
     "split_guessed",
     "learner_taken_for_loaded",
+    "files_after_loaded_base_erased",
     "lost_tail_not_noticed",
     "refused_heal_forgotten",
     "overwritten_split_restored",
