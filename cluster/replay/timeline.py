@@ -180,7 +180,7 @@ def repaired(exported: dict[str, Any], order: bytes, who: Principal) -> tuple[Po
     before = instance.state()
     instance.check_repair(invocation)
     instance.repair(invocation)
-    return live.position, diff(before, instance.state())
+    return live.position, diff(before, instance.state(), ordered=False)
 
 
 def shown(instance: DocumentInstance, who: Principal | None, arguments: bytes = b"") -> dict[str, Any]:
@@ -217,7 +217,7 @@ def difference(
             old = (position, shown(instance, who))
     if old is None or reached is None or (last and reached[0].index != last):
         raise _no_position(exported, wanted, first if old is None else last)
-    return old[0], reached[0], diff(old[1], shown(_existing(exported, *reached), who))
+    return old[0], reached[0], diff(old[1], shown(_existing(exported, *reached), who), ordered=False)
 
 
 def causes(exported: dict[str, Any], pointer: str) -> list[Cause]:

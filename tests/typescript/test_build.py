@@ -70,7 +70,7 @@ def test_every_kind_of_part_and_value_passes_through_the_node(installed: Path) -
     ann.correct(line=line, text="hi")
     assert screen.view["lines"] == {line: {"by": "ann@acme", "text": "hi"}}
     assert ann.pay(amount=str(2**60)) == str(2**60)
-    assert ann.likes(by=3) == 4
+    assert (ann.likes(by=3), club.state["likes"]) == (None, 4), "the sum of a private tally is hidden"
     ann.ask(of="bob@acme")
     (asked,) = bob.asks()
     assert asked.request == {"founded": "2030-01-31"}

@@ -31,12 +31,12 @@ MEMBERS_PER_MOVE: Final = 8
 """A member moves to the end by a removal and an addition. If more than one in so many must move, the patch lists the order."""
 
 
-def diff(old: Any, new: Any) -> Patch:
-    """The patch from one view to another."""
-    return diff_at((), old, new)
+def diff(old: Any, new: Any, *, ordered: bool = True) -> Patch:
+    """The patch from one view to another. Unless `ordered`, it ignores the order of members, so an operator can apply it."""
+    return diff_at((), old, new, ordered=ordered)
 
 
-def diff_at(path: Path, old: Any, new: Any, kind: StateType | None = None) -> Patch:
+def diff_at(path: Path, old: Any, new: Any, kind: StateType | None = None, *, ordered: bool = True) -> Patch:
     """The patch between two values at a place of a view. With their type, immutable values are replaced as a whole."""
     if type(old) is not type(new):
         return replacement(path, new)
@@ -45,15 +45,21 @@ def diff_at(path: Path, old: Any, new: Any, kind: StateType | None = None) -> Pa
     if kind is not None and kind.leaf:
         return replacement(path, new)
     if isinstance(old, dict):
+        if not ordered:
+            new = {name: new[name] for name in old if name in new} | new
 
         def inner(name: str, at: Path) -> Patch:
-            return diff_at(at, old[name], new[name], kind and part_type(kind, name))
+            return diff_at(at, old[name], new[name], kind and part_type(kind, name), ordered=ordered)
 
         return ObjectChange(new, str, new.__getitem__, inner, list(old), list(new)).patch(path, new)
     if isinstance(old, list):
         item = kind and part_type(kind, "")
         hunks = Alignment(_sliced(list(map(encode, old))), len(old), _sliced(list(map(encode, new))), len(new)).hunks()
-        return array_patch(path, hunks, len(new), _sliced(new), lambda was, at: diff_at((*path, at), old[was], new[at], item))
+
+        def element(was: int, at: int) -> Patch:
+            return diff_at((*path, at), old[was], new[at], item, ordered=ordered)
+
+        return array_patch(path, hunks, len(new), _sliced(new), element)
     if isinstance(old, str) and (kind is not None or len(old) >= SPLICE_TEXT_MIN):
         patch = text_patch(path, Alignment(_sliced(old), len(old), _sliced(new), len(new), is_text=True))
         if kind is not None or 2 * sum(operation["delete"] for operation in patch) <= len(old):

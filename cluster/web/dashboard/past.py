@@ -74,7 +74,7 @@ class Past:
             before = None
         self._cursor.go_to(step)
         after = self._shown(who)
-        changed = [] if before is None or after is None else [each["path"] for each in diff(before, after)]
+        changed = [] if before is None or after is None else [each["path"] for each in diff(before, after, ordered=False)]
         return {"step": step, "value": after, "changed": changed}
 
     def _shown(self, who: Principal | None) -> Row | None:

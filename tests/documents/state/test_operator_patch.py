@@ -310,7 +310,7 @@ def test_the_difference_of_two_states_leads_from_one_to_the_other(one: dict[str,
     repair(root, *[replace(f"/{name}", value) for name, value in one.items()])
     assert {name: shown(root)[name] for name in one} == one
     before = shown(root)
-    told = repair(root, *diff(one, other))
+    told = repair(root, *diff(one, other, ordered=False))
     assert {name: shown(root)[name] for name in other} == other
     assert apply_patch(before, told) == shown(root)
     loaded = make()
