@@ -172,6 +172,8 @@ class _ClassReader:
         self._tell_of_links()
         if declaration.links:
             declaration.fields |= link_fields(told=any(link.handler for link in declaration.links))
+            if declaration.semantics < 4:
+                declaration.exposures.append("a link that returns to an earlier key has the value from back then")
         declaration.blobs = BlobFields(declaration.fields)
         if declaration.blobs.fields:
             declaration.fields |= hidden_store()

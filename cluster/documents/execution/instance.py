@@ -64,6 +64,7 @@ from cluster.documents.runtime import (
     LINK_CHANNEL,
     MISSING_CHANNEL,
     SENT_CHANNEL,
+    UPGRADE_CHANNEL,
     Code,
     Invocation,
     ItemId,
@@ -359,7 +360,10 @@ class DocumentInstance:
         assert changes is not None, "what is kept is told"
         if self._caches_reads:
             self._evaluator.invalidate(changes)
-        return Outcome(Code.OK, b"null", changes.writes, changes, changes.size)
+        outcome = Outcome(Code.OK, b"null", changes.writes, changes, changes.size)
+        if self.links is not None:
+            self._drop_unlinked(self.links, outcome, invocation.index)
+        return outcome
 
     def _write_repair(self, invocation: Invocation, *, keep: bool) -> Changes | None:
         semantics = self._program.declaration.semantics
@@ -599,6 +603,8 @@ class DocumentInstance:
                 if self._caches_reads:
                     self._evaluator.invalidate(changes)
                 outcome = Outcome(_OK, answer, changes.writes, changes, changes.size, meter.end())
+            if self.links is not None and (changes is not None or invocation.channel == UPGRADE_CHANNEL):
+                self._drop_unlinked(self.links, outcome, invocation.index)
             if meter.emitted:
                 outcome.emitted = events.take(self._evaluator)
             return outcome
@@ -610,6 +616,26 @@ class DocumentInstance:
             if isinstance(error, FAULTS):
                 raise halt_for(error, f"{self._id} at {invocation.index}") from error
             raise
+
+    def _drop_unlinked(self, links: DocumentLinks, outcome: Outcome, index: int) -> None:
+        """Drop the values of the sources that a committed command has unlinked, and add these writes to its outcome.
+
+        The keys are computed after the commit and with their own budget, so that a key that fails does not fail the command.
+        """
+        if self._program.declaration.semantics < 4:
+            return
+        printed = METER.printed
+        unlinked = links.unlinked()
+        METER.printed = printed
+        if not unlinked:
+            return
+        self._journal.begin(index=index)
+        links.drop(unlinked)
+        changes = self._journal.commit()
+        self._evaluator.invalidate(changes)
+        if (own := outcome.changes) is not None:
+            changes = Changes(index, own.operations + changes.operations, own.writes + changes.writes, own.size + changes.size)
+        outcome.writes, outcome.changes, outcome.change_bytes = changes.writes, changes, changes.size
 
     def _settings_of(self, invocation: Invocation) -> Settings:
         """The settings under which a command runs."""

@@ -7,7 +7,8 @@ and it must be newer than what is there. So no leader can do harm by an update t
 
 A source is named `space.export/key`. Without a space it is in that of the document itself.
 
-Invariant: for each source, positions only rise.
+Invariant: while a source is linked to, its positions only rise. Since rules 4, the command that unlinks a source also drops its
+value: nobody follows it any more, so it could be arbitrarily old when the source is linked again.
 """
 
 from __future__ import annotations
@@ -175,6 +176,18 @@ class DocumentLinks:
             return False
         held = self._received.get(update.link)
         return held is None or held.value != _value_of(update)
+
+    def unlinked(self) -> list[str]:
+        """The sources that have a value, but are no longer linked to. Call it between commands. Raises Runaway."""
+        if not self._received:
+            return []
+        linked = self._linked()
+        return [source for source in self._received if source not in linked]
+
+    def drop(self, sources: list[str]) -> None:
+        """Forget the values of these sources."""
+        for source in sources:
+            del self._received[source]
 
     def take(self, update: Update, index: int) -> None:
         """Keep an update that `expect` let pass. There is never more than one value for each source that is linked to."""

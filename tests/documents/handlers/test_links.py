@@ -219,6 +219,19 @@ def test_a_value_of_a_former_key_is_never_shown(room: Linked) -> None:
     assert room.view()["shown"] is None
 
 
+@pytest.mark.parametrize(("format", "name"), [(3, "Ann"), (4, "nobody")])
+def test_a_value_is_dropped_with_its_key_except_by_code_that_must_replay(format: int, name: str) -> None:
+    room = Linked("Room")
+    room.program = loaded(SOURCE, entry="document:Room", format=format)
+    room.instance = room.program.new(DocumentId("room", "one"))
+    room.create()
+    seated(room).update("people.card/ann", 1, 5, {"name": "Ann", "age": 4, "secret": ""})
+    unlinking = room.run("sit", host="", members=[])
+    assert (b"people.card/ann" in unlinking.writes) == (format == 4), "replicas compare it"
+    assert seated(room).answer("ask") == [name]
+    assert bool(room.program.declaration.exposures) == (format == 3)
+
+
 def test_there_is_never_more_than_one_value_for_each_source(room: Linked) -> None:
     for number in range(20):
         room.answer("sit", host=f"p{number}", members=[])
