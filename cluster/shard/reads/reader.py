@@ -152,7 +152,10 @@ class Reader:
                     return
                 reply = counted
             elif operation.kind == Kind.WATCH and operation.principal == SUBSCRIBER:
-                reply = self._follow(stream, operation, turn)
+                followed = self._follow(stream, operation, turn, unanswered)
+                if followed is None:
+                    return
+                reply = followed
             elif operation.kind == Kind.UPLOAD:
                 reply = self._upload(operation, turn, now_ms, unanswered)
             elif operation.principal == FILES:
@@ -336,10 +339,15 @@ class Reader:
             doorkeeper.opened(live, stream, operation.id, who)
         return Reply(operation.id, live.epoch, live.index)
 
-    def _follow(self, stream: StreamKey, operation: Operation, turn: Turn) -> Reply:
-        """A document follows an export. It may wait for a document that does not exist yet."""
+    def _follow(self, stream: StreamKey, operation: Operation, turn: Turn, unanswered: Unanswered) -> Reply | None:
+        """A document follows an export, also of one that does not exist yet. None if it must wait until that is upgraded."""
         if (operation.space, operation.key) in self._cache.held:
             raise compared()
+        live = self._cache.find(operation.space, operation.key)
+        if live is not None and live.instance is not None:
+            self._cache.read(live)
+            if self._awaits_upgrade(live, stream, operation, unanswered):
+                return None
         if self._fanout.subscribers is None:
             self._fanout.subscribers = Subscribers(self._cache, self._on_read)
         self._fanout.subscribers.open(stream, operation, turn)
