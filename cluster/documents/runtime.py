@@ -425,11 +425,6 @@ class Aggregated(Protocol):
         """Whether its gate admits a principal. A gate that fails refuses."""
         ...
 
-    @property
-    def lists_all(self) -> bool:
-        """Whether one of its indexes shows all documents to everybody whom its gate admits."""
-        ...
-
     def steps_read(self) -> int:
         """The steps that the gate has used since the last call."""
         ...

@@ -52,6 +52,7 @@ class Diary(Document):
 class Diaries(Aggregate, source=Diary.pages):
     gate = anyone
     number = measure.count()
+    by_pages = measure.index()
 """
 RULES = {
     "closed": "",

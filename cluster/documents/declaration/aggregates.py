@@ -40,7 +40,7 @@ from cluster.documents.state.scalars import (
 )
 from cluster.documents.state.sets import OrderedSetType
 from cluster.documents.state.tuples import TupleType
-from cluster.documents.state.types import MembersType, OptionalType
+from cluster.documents.state.types import MembersType
 from cluster.documents.views.indexes import Index, MergedPage, Order, Show, whole
 from cluster.documents.views.measures import AggregateTotal, Amount, DecimalAmount, Extreme, Group, Measure, Sum, Top
 from cluster.documents.views.record_redaction import is_public, public_part
@@ -188,12 +188,6 @@ class AggregateDeclaration:
     def admits(self, who: Principal) -> bool:
         """See runtime.Aggregated."""
         return self.gate.admits(who)
-
-    @property
-    def lists_all(self) -> bool:
-        """See runtime.Aggregated."""
-        everybodys = (order for order in self.indexes.values() if not order.people)
-        return any(not any(isinstance(self.kinds[by], OptionalType) for by in order.fields) for order in everybodys)
 
     def steps_read(self) -> int:
         """See runtime.Aggregated."""
