@@ -433,6 +433,10 @@ class Aggregated(Protocol):
         """A document's export as people may see it, as JSON. None if it takes no part. shown: as in `Total.change`."""
         ...
 
+    def tells_more(self, other: Self, shown: bytes) -> bool:
+        """Whether it would tell people more about a document than `other`, its namesake in the code that made `shown`."""
+        ...
+
     def total(self) -> Total:
         """A new total without documents."""
         ...

@@ -12,7 +12,7 @@ An aggregate is in the bundle of its documents. It has no state: leaders add up 
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Literal
@@ -174,7 +174,7 @@ class AggregateDeclaration:
     """An aggregate as it was read. See runtime.Aggregated.
 
     export: the name of its source. kinds: the types of its fields that are used. measures: make a new measure each. indexes:
-    what they are ordered by.
+    what they are ordered by. outlets: the ways in which it tells of single documents, see `_outlets`.
     """
 
     name: str
@@ -184,6 +184,7 @@ class AggregateDeclaration:
     measures: dict[str, Callable[[], Measure]]
     indexes: dict[str, Order]
     show: Show
+    outlets: frozenset[object]
 
     def admits(self, who: Principal) -> bool:
         """See runtime.Aggregated."""
@@ -200,6 +201,12 @@ class AggregateDeclaration:
             return None if value is None else canonical_json.encode(self.show(value))
         except (LookupError, TypeError, ValueError, InvalidName):  # older code has made it
             return None
+
+    def tells_more(self, other: AggregateDeclaration, shown: bytes) -> bool:
+        """See runtime.Aggregated."""
+        if self.export != other.export or not self.outlets <= other.outlets:
+            return True
+        return self.given(shown) not in (None, other.given(shown))
 
     def total(self) -> AggregateTotal:
         """See runtime.Aggregated."""
@@ -222,6 +229,7 @@ def read_aggregates(
     exports: tuple[Export, ...],
     refuse: Callable[[object, str, str, str], None],
     semantics: int,
+    listing: StatelessGate | None,
 ) -> dict[str, AggregateDeclaration]:
     """Those of the bundle's aggregates that add up what `cls` exports. refuse: is told of each thing that does not fit."""
     found = {}
@@ -253,10 +261,24 @@ def read_aggregates(
                 refuse((each, measured), "aggregate", f"{name}.{measured}: {error}", "name a field that the export has for it")
         if gate is not None and export is not None:
             asked, show = StatelessGate(gate, each(), semantics), partial(public_part, export.type, viewing=True)
-            found[name] = AggregateDeclaration(name, export.name, asked, kinds, measures, indexes, show)
+            outlets = _outlets(declared.values(), asked, listing)
+            found[name] = AggregateDeclaration(name, export.name, asked, kinds, measures, indexes, show, outlets)
     if len(found) > AGGREGATES_MAX:
         refuse(cls, "aggregate", f"there are more than {AGGREGATES_MAX} aggregates", "put several measures into one")
     return found
+
+
+def _outlets(
+    declared: Iterable[Declared | DeclaredIndex], gate: StatelessGate, listing: StatelessGate | None
+) -> frozenset[object]:
+    """What an aggregate tells of single documents, and to whom. Counts and sums of public fields single out none."""
+    measures = [one for one in declared if isinstance(one, DeclaredIndex) or one.kind not in ("count", "sum") or one.disclose]
+    audiences = {
+        "anyone asks": gate.is_open,
+        "some follow": listing is not None,
+        "anyone follows": listing is not None and listing.is_open,
+    }
+    return frozenset([*measures, *(name for name, holds in audiences.items() if holds)])
 
 
 def _gate_of(

@@ -205,7 +205,9 @@ class _ClassReader:
     def read_aggregates(self, classes: tuple[type[Aggregate], ...]) -> None:
         """Read those of the bundle's aggregates that are about this class."""
         declaration = self.declaration
-        found = read_aggregates(self._cls, classes, declaration.exports, self._refuse, declaration.semantics)
+        found = read_aggregates(
+            self._cls, classes, declaration.exports, self._refuse, declaration.semantics, declaration.listing
+        )
         names = {each.export for each in found.values()}
         declaration.aggregates = found
         declaration.counted = tuple(export for export in declaration.exports if export.name in names)

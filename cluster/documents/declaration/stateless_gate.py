@@ -27,9 +27,14 @@ class StatelessGate:
         self._semantics = semantics
         self._steps = 0
 
+    @property
+    def is_open(self) -> bool:
+        """Whether it is `anyone`."""
+        return self._function is anyone
+
     def admits(self, who: Principal) -> bool:
         """Whether it admits a principal. A gate that fails refuses. Raises ApplyHalted if that is not the author's fault."""
-        if self._function is anyone:
+        if self.is_open:
             return True
         owner = type(self._owner)
         try:

@@ -9,7 +9,8 @@ Nodes whose clients watch one have questions that wait here (`cluster.shard.read
 looked at without being asked for, for a bounded part of the time.
 
 A new aggregate comes with new code, which documents get when they are used. The leader has those upgraded that nobody uses,
-some in each housekeeping.
+some in each housekeeping. Until then, an aggregate leaves out a document if it would tell more than that document's own code
+declares: the new code may mask a value that the old code exports.
 
 Invariant: a total contains of each document that is counted: what `changed` has of it, or else `shown` of the document in
 memory, or else that of its record.
@@ -26,9 +27,9 @@ from typing import Final
 import msgspec
 from msgspec import Raw, Struct
 
-from cluster.documents.runtime import Total
+from cluster.documents.runtime import Aggregated, Total
 from cluster.documents.views.indexes import EVERYWHERE
-from cluster.errors import InvalidRequest, Overloaded, Unavailable
+from cluster.errors import CodeMissing, InvalidRequest, Overloaded, Unavailable
 from cluster.ids import DocumentId
 from cluster.session.operations import Operation
 from cluster.shard.apply.upgrades import next_code
@@ -80,6 +81,11 @@ def mark_of(part: bytes) -> int:
     return int.from_bytes(blake2b(part, digest_size=6).digest()) or 1
 
 
+def _unless(withheld: tuple[str, ...], aggregate: str, shown: bytes | None) -> bytes | None:
+    """What a document gives to an aggregate. A withheld value is like an export that has failed."""
+    return b"" if aggregate in withheld else shown
+
+
 class _Count:
     """The documents of one space.
 
@@ -88,12 +94,14 @@ class _Count:
     since, in this order, each with the log entry of that change and what it gave before. wanted: somebody waits until changes
     up to this entry are looked at. outdated: documents that need newer code. more: whether there are others. unasked:
     housekeepings since the last question. standing: who waits for another answer. rests_until_ms: when changed documents are
-    looked at for these.
+    looked at for these. withheld: the aggregates that leave out a document with other code. declared: the aggregates of each
+    code that was met.
     """
 
     __slots__ = (
         "after",
         "changed",
+        "declared",
         "deployments",
         "followed",
         "more",
@@ -103,6 +111,7 @@ class _Count:
         "totals",
         "unasked",
         "wanted",
+        "withheld",
     )
 
     def __init__(self, deployments: int, totals: Mapping[str, Total], followed: dict[str, Changes]) -> None:
@@ -117,6 +126,8 @@ class _Count:
         self.unasked = 0
         self.standing = StandingQuestions()
         self.rests_until_ms = 0.0
+        self.withheld: dict[str, tuple[str, ...]] = {}
+        self.declared: dict[bytes, Mapping[str, Aggregated]] = {}
 
     def lacks(self, index: int) -> bool:
         """Whether some changes up to this entry are not looked at."""
@@ -258,6 +269,7 @@ class Totals:
             {name: each.total() for name, each in aggregates.items()},
             {name: Changes(each) for name, each in aggregates.items() if name in followed},
         )
+        count.declared[space.code_hash] = aggregates
         self._counts[space.name] = count
         return count
 
@@ -311,12 +323,14 @@ class Totals:
         for key in list(islice(count.changed, CHANGED_AT_ONCE)):
             index, before = count.changed.pop(key)
             was_outdated = count.more or key in count.outdated
+            was_withheld = count.withheld.get(key, ())
             shown = self._look_at(space, count, key, before, self._stands(space, key))
+            withheld = count.withheld.get(key, ())
             # Those who follow have what older code has read of it, so nothing here says whether that has changed.
             upgraded = was_outdated and key not in count.outdated
-            for changes in count.followed.values() if upgraded or shown != before else ():
-                given = changes.aggregate.given(shown)
-                if upgraded or given != changes.aggregate.given(before):
+            for name, changes in count.followed.items() if upgraded or (shown, withheld) != (before, was_withheld) else ():
+                given = changes.aggregate.given(_unless(withheld, name, shown))
+                if upgraded or given != changes.aggregate.given(_unless(was_withheld, name, before)):
                     changes.place(key, index, takes_part=given is not None)
         if count.lacking != lacked:  # all answers say so
             self.due += count.standing.take_all()
@@ -342,9 +356,13 @@ class Totals:
         else:
             shown = stands.show()
             self._cache.exported(stands)
-        if shown != before:
+        was_withheld = count.withheld.pop(key, ())
+        withheld = self._withheld(space, count, stands.code_hash, shown) if stands is not None and shown else ()
+        if withheld:
+            count.withheld[key] = withheld
+        if shown != before or withheld != was_withheld:
             for name, total in count.totals.items():
-                moved = total.replace(key, before, shown)
+                moved = total.replace(key, _unless(was_withheld, name, before), _unless(withheld, name, shown))
                 for index, row in moved if len(count.standing) else ():
                     self.due += count.standing.take_met(f"{name}.{index}" if index else name, row)
         count.outdated.pop(key, None)
@@ -354,6 +372,18 @@ class Totals:
             else:
                 count.more = True
         return shown
+
+    def _withheld(self, space: Space, count: _Count, code_hash: bytes, shown: bytes) -> tuple[str, ...]:
+        """The aggregates that would tell more about a document than the code that made `shown` declares."""
+        if code_hash == space.code_hash:
+            return ()
+        if code_hash not in count.declared:
+            try:
+                count.declared[code_hash] = self._directory.program(code_hash).aggregates
+            except CodeMissing:  # it is being fetched, so count again later
+                count.declared[code_hash], count.more = {}, True
+        own, newest = count.declared[code_hash], count.declared[space.code_hash]
+        return tuple([name for name, each in newest.items() if name not in own or each.tells_more(own[name], shown)])
 
     # -- the leader's own work ---------------------------------------------------------------------------------------
 
@@ -383,9 +413,10 @@ class Totals:
                 for key, body in found:
                     stands = self._cache.peek_with_stubs(space.name, key) or decode_record(body)
                     shown = self._look_at(space, count, key, None, stands)
-                    for changes in count.followed.values():
+                    for name, changes in count.followed.items():
                         index = max(stands.applied_through, self._cache.lineage.fork)
-                        changes.place(key, index, takes_part=changes.aggregate.given(shown) is not None)
+                        given = changes.aggregate.given(_unless(count.withheld.get(key, ()), name, shown))
+                        changes.place(key, index, takes_part=given is not None)
                 count.after = found[-1][0] if found else None
             if self._counts[space.name].busy:
                 self._counts[space.name] = self._counts.pop(space.name)  # the others are first the next time
