@@ -18,6 +18,7 @@ from cluster.placement.recovery_plan import ShardRecovery
 from cluster.placement.recovery_sources import Sources
 from cluster.pump.archiving.lost_code import LostCode
 from cluster.pump.deploy import decisions
+from cluster.pump.deploy.bundles import BundleFetch
 from cluster.pump.replicas import aborts, halts, held, quorum_recovery
 from cluster.pump.replicas.failures import ReplicaFailures
 from cluster.pump.replicas.lost_logs import LostLogs
@@ -155,9 +156,14 @@ def shard_id_reused(patch: Patch) -> None:
     before = patch.set(recoveries, "_above", above)
 
 
-@mutant("code that only lost nodes had is not fetched from the archive", _in("lost-code"), checker="repairs")
+@mutant("code that only lost nodes had is not fetched from the archive", _in("survivor-without-code"), checker="repairs")
 def lost_code_not_fetched(patch: Patch) -> None:
     patch.set(LostCode, "tick", lambda part, now_ms: None)
+
+
+@mutant("a recovery leaves the code of its entries in the archive", _in("archive-lost-with-code"), checker="repairs")
+def archived_code_not_sent(patch: Patch) -> None:
+    patch.set(BundleFetch, "install", lambda fetch, part, earlier, batch: None)
 
 
 @mutant("a recovery ignores survivors that cannot serve, however much they have", _in("unwell-survivor"), checker="losses")

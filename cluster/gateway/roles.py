@@ -46,6 +46,7 @@ NEEDS: Final = {
     "SurveyReplicas": Needs.OBSERVER,
     "BarNodes": Needs.OPERATOR,
     "RecordRecovery": Needs.OPERATOR,
+    "InstallCode": Needs.OPERATOR,
     "InstallArchived": Needs.OPERATOR,
     "AppendArchived": Needs.OPERATOR,
     "RecoverShard": Needs.OPERATOR,

@@ -14,11 +14,13 @@ from functools import partial
 from typing import Any, Final
 
 from cluster.archive.erased import ErasedName
+from cluster.archive.names import code_name
 from cluster.errors import ClusterError, InvalidRequest, StaleConfiguration
 from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
 from cluster.overview.calls import Place, ask_all, ask_one
 from cluster.overview.gateways import gateways
 from cluster.overview.recovery_messages import (
+    code_fields,
     continuation_fields,
     evidence_of,
     fields_of,
@@ -31,7 +33,7 @@ from cluster.overview.words import numbers
 from cluster.placement.recovery import plan_recovery
 from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
 from cluster.placement.surveys import Survey
-from cluster.restore.catalog import Archive
+from cluster.restore.catalog import Archive, sound
 from cluster.restore.dependencies import Lacks, Load, find_lacks, listed_files
 from cluster.restore.past import Past
 from cluster.restore.provenance import Provenance, check_objections
@@ -88,6 +90,10 @@ class Recovery:
         self._source: ArchiveSource | None = None
         self._checked: dict[ShardId, object] = {}
         """By shard, the load whose objects were read last (`_identities`)."""
+        self._bundles: frozenset[bytes] = frozenset()
+        """The code that the archive has."""
+        self._installed: dict[str, frozenset[bytes]] = {}
+        """By node, the archived code that it is known to have. Nodes before release 0.4 cannot be sent any, and are absent."""
         self._given_up: frozenset[DocumentId] = frozenset()
         """The documents whose unreadable packs the first plan has named."""
         self._on_step: Callable[[str], None] = lambda step: None
@@ -161,6 +167,7 @@ class Recovery:
         return True
 
     async def _check_code(self, lacks: Lacks) -> None:
+        self._bundles = lacks.bundles
         if lacks.code:
             answers = await ask_all(self._survivors, "SurveyReplicas", lost=sorted(self._lost), codes=sorted(lacks.code))
             check_code(lacks, {code for each in answers.values() if not isinstance(each, ClusterError) for code in each.codes})
@@ -175,6 +182,7 @@ class Recovery:
                 surveys += await self._surveys_of(more)
         barred = self._lost.union(*[survey.barred for survey in surveys])
         self._survivors = {survey.node: places[survey.node] for survey in surveys if survey.node not in barred}
+        self._installed = {each.node: self._installed.get(each.node, frozenset()) for each in surveys if each.ceilings}
         return surveys
 
     async def _surveys_of(self, places: dict[str, Place]) -> list[Survey]:
@@ -255,6 +263,9 @@ class Recovery:
         if self._source is not None and not await self._check_new_loads(self._source, plan):
             return ()
         shards = plan.next_shards
+        if self._source is not None:
+            for node in sorted({each.source for each in shards}.intersection(self._installed)):
+                await self._send_code(self._source.archive, node)
         if loaded := [each for each in shards if each.needs_loading and each.origin is not Origin.PARENT]:
             # A base that replaces a survivor deletes the ranges of its children, which have higher hashes.
             for each in sorted(loaded, key=lambda each: -each.start):
@@ -268,6 +279,16 @@ class Recovery:
                 return ()
         await self._recover(shards)
         return shards
+
+    async def _send_code(self, archive: Archive, node: str) -> None:
+        """Give a node the archived code that it lacks. Its shards could never continue if the archive were lost before that."""
+        if unsure := self._bundles - self._installed[node]:
+            ask = partial(ask_one, self._survivors[node], timeout_s=STEP_TIMEOUT_S)
+            held = (await ask("SurveyReplicas", lost=sorted(self._lost), codes=sorted(unsure))).codes
+            for _, bundle in sound(archive.bundles(map(code_name, sorted(unsure.difference(held))))):
+                for fields in code_fields(bundle):
+                    await ask("InstallCode", **fields)
+            self._installed[node] |= unsure
 
     async def _load(self, order: ShardRecovery) -> None:
         archive = None if self._source is None else self._source.archive

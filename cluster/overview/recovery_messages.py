@@ -15,8 +15,9 @@ from cluster.raft.lineage import UNFORKED, Lineage
 from cluster.restore.abandoned import carrying
 from cluster.restore.catalog import Archive
 from cluster.restore.past import Past, Stretch
-from cluster.restore.survivors import portions, record_portions
+from cluster.restore.survivors import PORTION_BYTES, portions, record_portions
 from cluster.shard.model.entries import Isolation
+from cluster.storage.bundles import bundle_hash
 
 Fields = dict[str, Any]
 
@@ -129,6 +130,13 @@ def record_fields(plan: RecoveryPlan, reason: str) -> Fields:
         "next_shard_id": plan.next_shard,
         "version": plan.version,
     }
+
+
+def code_fields(bundle: bytes) -> Iterator[Fields]:
+    """The requests of AdminService.InstallCode that give a node this bundle."""
+    *earlier, last = [bundle[at : at + PORTION_BYTES] for at in range(0, len(bundle), PORTION_BYTES)]
+    yield from ({"part": part} for part in earlier)
+    yield {"part": last, "earlier_parts": [bundle_hash(part) for part in earlier]}
 
 
 def loading_calls(

@@ -5972,6 +5972,51 @@ class RecordRecoveryResponse(_message.Message):
 Global___RecordRecoveryResponse: _TypeAlias = RecordRecoveryResponse  # noqa: Y015
 
 @_typing.final
+class InstallCodeRequest(_message.Message):
+    """Request of AdminService.InstallCode. A large bundle takes several calls, one for each part."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PART_FIELD_NUMBER: _builtins.int
+    EARLIER_PARTS_FIELD_NUMBER: _builtins.int
+    part: _builtins.bytes
+    """A bundle or its next part. The node stores it under its hash."""
+    @_builtins.property
+    def earlier_parts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
+        """In the last call for a bundle of several parts: the hashes of the earlier ones, in order."""
+
+    def __init__(
+        self,
+        *,
+        part: _builtins.bytes = ...,
+        earlier_parts: _abc.Iterable[_builtins.bytes] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["earlier_parts", b"earlier_parts", "part", b"part"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___InstallCodeRequest: _TypeAlias = InstallCodeRequest  # noqa: Y015
+
+@_typing.final
+class InstallCodeResponse(_message.Message):
+    """Response of AdminService.InstallCode."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___InstallCodeResponse: _TypeAlias = InstallCodeResponse  # noqa: Y015
+
+@_typing.final
 class InstallArchivedRequest(_message.Message):
     """Request of AdminService.InstallArchived. A base takes several calls; the replica keeps its state until the last one."""
 

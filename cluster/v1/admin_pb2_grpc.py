@@ -110,6 +110,11 @@ class AdminServiceStub:
                 request_serializer=cluster_dot_v1_dot_admin__pb2.RecordRecoveryRequest.SerializeToString,
                 response_deserializer=cluster_dot_v1_dot_admin__pb2.RecordRecoveryResponse.FromString,
                 _registered_method=True)
+        self.InstallCode = channel.unary_unary(
+                '/cluster.v1.AdminService/InstallCode',
+                request_serializer=cluster_dot_v1_dot_admin__pb2.InstallCodeRequest.SerializeToString,
+                response_deserializer=cluster_dot_v1_dot_admin__pb2.InstallCodeResponse.FromString,
+                _registered_method=True)
         self.InstallArchived = channel.unary_unary(
                 '/cluster.v1.AdminService/InstallArchived',
                 request_serializer=cluster_dot_v1_dot_admin__pb2.InstallArchivedRequest.SerializeToString,
@@ -443,6 +448,14 @@ class AdminServiceServicer:
 
     def RecordRecovery(self, request, context):
         """Has the system shard remove lost nodes for ever, and keep who recovered what, from which replicas, and why.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def InstallCode(self, request, context):
+        """Stores code from the cluster's archive on this node, before a recovery gives it documents or entries that need that code.
+        Answered when it is durable. Refused unless nodes are barred here.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -844,6 +857,11 @@ def add_AdminServiceServicer_to_server(servicer, server):
                     servicer.RecordRecovery,
                     request_deserializer=cluster_dot_v1_dot_admin__pb2.RecordRecoveryRequest.FromString,
                     response_serializer=cluster_dot_v1_dot_admin__pb2.RecordRecoveryResponse.SerializeToString,
+            ),
+            'InstallCode': grpc.unary_unary_rpc_method_handler(
+                    servicer.InstallCode,
+                    request_deserializer=cluster_dot_v1_dot_admin__pb2.InstallCodeRequest.FromString,
+                    response_serializer=cluster_dot_v1_dot_admin__pb2.InstallCodeResponse.SerializeToString,
             ),
             'InstallArchived': grpc.unary_unary_rpc_method_handler(
                     servicer.InstallArchived,
@@ -1462,6 +1480,33 @@ class AdminService:
             '/cluster.v1.AdminService/RecordRecovery',
             cluster_dot_v1_dot_admin__pb2.RecordRecoveryRequest.SerializeToString,
             cluster_dot_v1_dot_admin__pb2.RecordRecoveryResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def InstallCode(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/cluster.v1.AdminService/InstallCode',
+            cluster_dot_v1_dot_admin__pb2.InstallCodeRequest.SerializeToString,
+            cluster_dot_v1_dot_admin__pb2.InstallCodeResponse.FromString,
             options,
             channel_credentials,
             insecure,

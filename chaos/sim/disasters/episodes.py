@@ -27,6 +27,7 @@ from cluster.errors import QuorumStands
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.pump.archiving.config import ArchiveConfig
 from cluster.shardmap.hashing import HASH_SPACE
+from cluster.storage.engine import Family
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage
@@ -212,6 +213,31 @@ async def lost_code(stage: Stage) -> None:
     stage.expect_no_loss()
     await stage.ship()
     stage.destroy(N2, N3)
+
+
+@_episode(archive=PROMPT)
+async def archive_lost_with_code(stage: Stage) -> None:
+    """Like `lost_code`, and the archive is lost as soon as the recovery has ended."""
+    await lost_code(stage)
+    await stage.recover()
+    stage.world.stores.bucket.objects.clear()
+    stage.world.archives.exchanged(emptied=True)
+
+
+@_episode(archive=PROMPT, uses_archive=False, quiet=True)
+async def survivor_without_code(stage: Stage) -> None:
+    """The only survivor's copy of the code is damaged after a recovery without `--archive`."""
+    await stage.write()
+    await stage.complete_archive()
+    stage.destroy(N2, N3)
+    await stage.recover()
+    survivor = stage.world.nodes[N1]
+    survivor.pump.save_records(SYSTEM_SHARD)  # a replay of the deployment would store the code again
+    await stage.housekeep()
+    for code_hash in sorted(survivor.pump.directory.codes):
+        survivor.disk.flip_bit(Family.BUNDLES, stage.world.streams.named("rot/code"), [code_hash])
+    stage.restart(N1)
+    await stage.write()  # before new nodes get the code from the log
 
 
 @_episode(nodes=4, archive=PROMPT)

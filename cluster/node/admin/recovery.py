@@ -120,6 +120,15 @@ async def record_recovery(context: AdminContext, request: Row, principal: str) -
     return {}
 
 
+async def install_code(context: AdminContext, request: Row) -> Row:
+    """AdminService.InstallCode: a bundle from the archive, or a part of one. Raises InvalidRequest."""
+    if not context.pump.barred:
+        raise InvalidRequest("no node is barred here, so no shard has lost its majority")
+    context.pump.install_code(request["part"], request["earlier_parts"])
+    await make_durable(context)
+    return {}
+
+
 async def install_archived(context: AdminContext, request: Row) -> Row:
     """AdminService.InstallArchived: a base from the archive, in several calls. Raises InvalidRequest."""
     pump, base = context.pump, request["base"]

@@ -64,6 +64,7 @@ METHODS: Final[dict[str, Callable[[AdminContext, Row], Awaitable[Row]]]] = {
     "SetDocumentSpeed": document_time.set_document_speed,
     "SurveyReplicas": recovery.survey_replicas,
     "BarNodes": recovery.bar_nodes,
+    "InstallCode": recovery.install_code,
     "InstallArchived": recovery.install_archived,
     "AppendArchived": recovery.append_archived,
     "RecoverShard": recovery.recover_shard,

@@ -9,7 +9,7 @@ entries that it has not applied, and a snapshot brings no code.
 
 from __future__ import annotations
 
-from collections.abc import Set
+from collections.abc import Sequence, Set
 from dataclasses import dataclass, field
 
 from cluster.errors import InvalidRequest, StorageDamaged
@@ -106,10 +106,25 @@ class BundleFetch:
             return False
         if bundle_hash(bundle) != code_hash:
             raise InvalidRequest("a peer sent other bytes than the bundle that was asked for")
-        self._storage.put(batch, code_hash, bundle)
+        self._store(code_hash, bundle, batch)
+        return True
+
+    def install(self, part: bytes, earlier: Sequence[bytes], batch: Batch) -> None:
+        """Store a bundle that nobody has asked for, or a part of one.
+
+        earlier: the hashes of the stored parts that this one completes. Raises InvalidRequest if a part is lacking.
+        """
+        parts = [body for each in earlier if (body := self.get(each)) is not None]
+        if not part or len(parts) < len(earlier):
+            raise InvalidRequest("a part of the bundle is empty, or not on this node")
+        self._store(bundle_hash(part), part, batch)
+        if earlier:
+            self._store(bundle_hash(b"".join([*parts, part])), (*earlier, bundle_hash(part)), batch)
+
+    def _store(self, code_hash: bytes, body: bytes | tuple[bytes, ...], batch: Batch) -> None:
+        self._storage.put(batch, code_hash, body)
         self._directory.missing.discard(code_hash)
         self._found(code_hash)
-        return True
 
     def _want(self, codes: Set[bytes]) -> None:
         for code_hash in sorted(codes - self._there):

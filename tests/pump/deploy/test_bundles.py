@@ -6,9 +6,14 @@ import base64
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
+
+from cluster.errors import InvalidRequest
 from cluster.ids import SYSTEM_SHARD, NodeId
+from cluster.overview.recovery_messages import code_fields
 from cluster.pump.config import PumpConfig
 from cluster.pump.deploy.bundles import COLLECT_AGAIN_MS, BundleFetch
+from cluster.restore.survivors import PORTION_BYTES
 from cluster.session.operations import Kind
 from cluster.shard.messages.turn import BundleReply, Turn
 from cluster.storage.bundles import BundleStore, bundle_hash
@@ -34,6 +39,27 @@ def test_bundles_that_take_longer_than_a_peer_is_waited_for_are_taken_all_the_sa
         on_their_way += [request.code_hash for requests in turn.bulk.values() for request in requests]
         engine.write(turn.batch)
     assert {code_hash: fetch.get(code_hash) for code_hash in CODE} == CODE
+
+
+@pytest.mark.parametrize("size", [1, PORTION_BYTES, 2 * PORTION_BYTES + 1])
+def test_a_node_has_the_bundle_that_a_recovery_sends_in_parts(size: int) -> None:
+    engine, bundle = MemoryEngine(), (b"abc" * size)[:size]
+    directory: Any = SimpleNamespace(missing={bundle_hash(bundle)})
+    fetch = BundleFetch(BundleStore(engine), directory)
+    for fields in code_fields(bundle):
+        assert fetch.get(bundle_hash(bundle)) is None
+        assert len(fields["part"]) <= PORTION_BYTES
+        turn = Turn()
+        fetch.install(fields["part"], fields.get("earlier_parts", ()), turn.batch)
+        engine.write(turn.batch)
+    assert fetch.get(bundle_hash(bundle)) == bundle
+    assert not directory.missing
+
+
+def test_the_last_part_of_a_bundle_is_refused_without_the_earlier_ones() -> None:
+    directory: Any = SimpleNamespace(missing=set())
+    with pytest.raises(InvalidRequest, match="not on this node"):
+        BundleFetch(BundleStore(MemoryEngine()), directory).install(b"two", [bundle_hash(b"one")], Turn().batch)
 
 
 def test_code_outlives_the_only_node_that_has_applied_its_deployment() -> None:
