@@ -13,6 +13,7 @@ from cluster.documents.declaration import aggregates, class_reader, refusals
 from cluster.documents.declaration.policies import Resolved
 from cluster.documents.deploy import privacy_check
 from cluster.documents.execution import program
+from cluster.documents.handlers.links import DocumentLinks
 from cluster.documents.state import trace
 from cluster.documents.state.journal import ADD, REPLACE
 from cluster.documents.state.patch import pointer
@@ -20,7 +21,9 @@ from cluster.documents.state.trace import Trace
 from cluster.documents.views.evaluator import Evaluator
 from cluster.documents.views.interval import Interval
 from cluster.shard.apply.events import EventBuffer
+from cluster.shard.model.entries import SUBSCRIBER
 from cluster.shard.reads import fanout
+from cluster.shard.reads.reader import Reader
 from cluster.shard.reads.viewers import Viewer
 from cluster.shard.reads.watched import WatchedDocument
 
@@ -188,3 +191,21 @@ def upgrade_ignores_order(patch: Patch) -> None:
         return original(before, json.encode(new))
 
     original = patch.set(fanout, "_difference", difference)
+
+
+@mutant("a link keeps the value of a source that it has left", case="field/field policy/plain/read/hidden write/linked again")
+def unlinked_value_kept(patch: Patch) -> None:
+    patch.set(DocumentLinks, "unlinked", lambda links: [])
+
+
+@mutant("old code serves a new link", case="field/field policy/plain/export/hidden write/late link")
+def new_link_served_by_old_code(patch: Patch) -> None:
+    def awaits(reader: Reader, live: Any, stream: Any, operation: Any, unanswered: Any) -> bool:
+        return operation.principal != SUBSCRIBER and bool(original(reader, live, stream, operation, unanswered))
+
+    original = patch.set(Reader, "_awaits_upgrade", awaits)
+
+
+@mutant("a new measure shows what old code exported", case="field/field policy/plain/aggregate/hidden write/opened aggregate")
+def old_export_in_new_measure(patch: Patch) -> None:
+    patch.set(aggregates.AggregateDeclaration, "tells_more", lambda aggregate, other, shown: False)

@@ -6,6 +6,7 @@ typescript.py  the one class in TypeScript, which has all its places and rules a
 actions.py     the scripts of episodes
 model.py       decides which values of a script are hidden, without the product's policies
 circumstances.py  what happens to the viewer during a script
+variants.py    other versions of a class, which circumstances deploy
 watcher.py     a watch whose credit and resumption an episode controls
 world.py       one run of one episode
 cases.py       a class with an episode, and sets of them that cover all pairs

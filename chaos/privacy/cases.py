@@ -58,7 +58,7 @@ def episodes_of(shape: Shape) -> list[Case]:
     """All episodes that a class can have."""
     actions = [name for name, action in ACTIONS.items() if action.fits(shape)]
     circumstances = [name for name, circumstance in CIRCUMSTANCES.items() if circumstance.fits(shape)]
-    return [Case(shape, *names) for names in product(actions, circumstances)]
+    return [Case(shape, *names) for names in product(actions, circumstances) if CIRCUMSTANCES[names[1]].takes(names[0])]
 
 
 @cache
@@ -69,7 +69,8 @@ def all_shapes() -> Sequence[Shape]:
 
 def required_pairs() -> set[Pair]:
     """What a run must reach: all pairs of place, rule, spelling and exit, and all pairs of action and circumstance."""
-    episodes = set(product(product(EPISODE[:1], ACTIONS), product(EPISODE[1:], CIRCUMSTANCES)))
+    pairs = product(product(EPISODE[:1], ACTIONS), product(EPISODE[1:], CIRCUMSTANCES))
+    episodes = {(action, circumstance) for action, circumstance in pairs if CIRCUMSTANCES[circumstance[1]].takes(action[1])}
     return episodes.union(*map(pairs_of_class, all_shapes()))
 
 

@@ -6,24 +6,33 @@ that, and so can a class whose viewers never form a crowd.
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
-from chaos.privacy.classes import OWNER, VIEWER, Shape
+from chaos.privacy.classes import IS_MEMBER, OWNER, RULES, VIEWER, Level, Shape
 from chaos.privacy.model import Script
 from chaos.privacy.watcher import NOWHERE, Watcher
 from chaos.privacy.world import World
+from cluster.documents.declaration.document import Document
 from cluster.shard.reads.viewers import USUAL_CROWDS
 
 
 @dataclass(frozen=True, slots=True)
 class Circumstance:
-    """play: runs the script. fits: whether a class has what it needs."""
+    """play: runs the script. fits: whether a class has what it needs. only: the one action that it is paired with, if
+    it acts after the script and needs a value that is still hidden then.
+    """
 
     play: Callable[[World, Script], bool]
     fits: Callable[[Shape], bool] = lambda shape: True
+    only: str = ""
+
+    def takes(self, action: str) -> bool:
+        """Whether it is paired with an action."""
+        return self.only in ("", action)
 
 
 def _live(world: World, script: Script) -> bool:
@@ -117,6 +126,58 @@ def _has_versions(shape: Shape) -> bool:
     return shape.in_python
 
 
+def _variant(world: World, name: str) -> Any:
+    """The module of a variant of the class."""
+    assert world.code.varied is not None, "only generated classes fit"
+    return sys.modules[world.code.varied(name).__module__]
+
+
+def _deploy_while_dormant(world: World, code: type[Document]) -> None:
+    world.owner.drop()
+    world.viewer.drop()
+    world.subject.restart()
+    world.subject.deploy(code)
+
+
+def _linked_again(world: World, script: Script) -> bool:
+    """A team lets the viewer in. The viewer leaves it while the document does not link to it."""
+    variant, owner = _variant(world, "shared with a team"), world.subject.visitor(OWNER)
+    world.subject.deploy(variant.Subject)
+    team = world.subject.beside(variant.Team).visitor(OWNER)
+    team.send("staff", {"people": [VIEWER]})
+    owner.send("share", {"shared": True})
+    owner.send("share", {"shared": False})
+    team.send("staff", {"people": []})
+    world.run_each(script)
+    owner.send("share", {"shared": True})
+    return True
+
+
+def _late_link(world: World, script: Script) -> bool:
+    """A document links to the export after a deployment has excluded it, and shows the viewer all that it ever got."""
+    variant = _variant(world, "exported to a latecomer")
+    world.subject.deploy(variant.Subject)
+    world.run_each(script)
+    _deploy_while_dormant(world, world.code.subject)
+    world.subject.beside(variant.Latecomer).visitor(VIEWER).view()
+    return True
+
+
+def _opened_aggregate(world: World, script: Script) -> bool:
+    """One deployment masks the export, adds a measure and lets the viewer ask."""
+    world.run_each(script)
+    _deploy_while_dormant(world, _variant(world, "masked and opened").Subject)
+    return not world.subject.aggregate("Totals", by=VIEWER).complete
+
+
+def _asks_members(shape: Shape) -> bool:
+    return shape.in_python and RULES[shape.rule].condition == IS_MEMBER
+
+
+def _guards(exit: str, shape: Shape) -> bool:
+    return shape.in_python and shape.exit == exit and RULES[shape.rule].level is not Level.RECORD
+
+
 CIRCUMSTANCES: Final = {
     "live": Circumstance(_live),
     "one batch": Circumstance(_one_batch),
@@ -130,4 +191,7 @@ CIRCUMSTANCES: Final = {
     "changes arguments": Circumstance(_changes_arguments, _takes_arguments),
     "upgrade": Circumstance(_upgrade, _has_versions),
     "resumes after upgrade": Circumstance(partial(_resumes, together=False, upgrade=True), _has_versions),
+    "linked again": Circumstance(_linked_again, _asks_members, only="hidden write"),
+    "late link": Circumstance(_late_link, partial(_guards, "export"), only="hidden write"),
+    "opened aggregate": Circumstance(_opened_aggregate, partial(_guards, "aggregate"), only="hidden write"),
 }

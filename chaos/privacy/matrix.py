@@ -8,7 +8,7 @@ import tempfile
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -31,6 +31,7 @@ from chaos.privacy.circumstances import CIRCUMSTANCES
 from chaos.privacy.classes import EXITS, RULES, VIEWER, Level, Shape
 from chaos.privacy.model import Script, filled
 from chaos.privacy.source import source_of
+from chaos.privacy.variants import varied
 from chaos.privacy.world import Code, World, turned_away
 from cluster.documents.declaration.document import Document
 from cluster.errors import InvalidBundle
@@ -116,7 +117,7 @@ class Matrix:
                 self.reached |= pairs_of_class(shape) if shape.doubtful else set()
                 return
             reader = getattr(sys.modules[subject.__module__], "Reader", None)
-            self.run_episodes(Code(subject, lambda: loaded(True), reader=reader), cases)
+            self.run_episodes(Code(subject, lambda: loaded(True), reader=reader, varied=partial(loaded, False)), cases)
 
     def run_episodes(self, code: Code, cases: Iterable[Case]) -> None:
         """Run episodes of a loaded class. The first one also has the controls."""
@@ -171,16 +172,17 @@ def _shows(shape: Shape, one: Recording, other: Recording) -> bool:
 
 
 @contextmanager
-def _loader(shape: Shape) -> Iterator[Callable[[bool], type[Document]]]:
-    """A function that loads a class or its next version. Their files exist for the length of a `with` block."""
+def _loader(shape: Shape) -> Iterator[Callable[..., type[Document]]]:
+    """A function that loads a class, its next version or a variant. Their files exist for the length of a `with` block."""
     with tempfile.TemporaryDirectory(prefix="moot-privacy-") as folder:
 
         @cache
-        def loaded(upgraded: bool) -> type[Document]:
-            file = Path(folder, "next" if upgraded else "first", "subject.py")
+        def loaded(upgraded: bool, variant: str = "") -> type[Document]:
+            file = Path(folder, variant or ("next" if upgraded else "first"), "subject.py")
             file.parent.mkdir()
+            source = source_of(shape, upgraded=upgraded)
             # The loader keeps classes by their source, and one of an earlier run has lost its file or has another planted bug.
-            file.write_text(f"{source_of(shape, upgraded=upgraded)}# {Path(folder).name}\n", encoding="utf-8")
+            file.write_text(f"{varied(source, variant) if variant else source}# {Path(folder).name}\n", encoding="utf-8")
             return load(f"{file}:Subject")
 
         yield loaded

@@ -26,12 +26,15 @@ SESSION_BYTES: Final = 16
 
 @dataclass(frozen=True, slots=True)
 class Code:
-    """A loaded class. upgraded: loads its next version. slot: the field with the secrets. reader: a class that links to it."""
+    """A loaded class. upgraded: loads its next version. slot: the field with the secrets. reader: a class that links to it.
+    varied: loads one of its `VARIANTS`.
+    """
 
     subject: type[Document]
     upgraded: Callable[[], type[Document]] | None = None
     slot: str = "slot"
     reader: type[Document] | None = None
+    varied: Callable[[str], type[Document]] | None = None
 
 
 class World:

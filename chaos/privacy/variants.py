@@ -1,0 +1,72 @@
+"""Other versions of a generated class, which a circumstance deploys. None of them shows the viewer more than the class does."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from chaos.privacy.classes import IS_MEMBER, OWNER
+
+_METHOD: Final = "    def copied(self)"
+_TEAM: Final = """class Team(Document):
+    gate = anyone
+    people: list[Principal] = field.private()
+
+    @on.message
+    def staff(self, ctx: Command, people: list[Principal]) -> None:
+        self.people = people
+
+    @read.export
+    def listed(self) -> list[Principal]:
+        return self.people
+
+"""
+_SHARES: Final = """    team = link(Team.listed, key=lambda self: "document" * (Principal("team", "acme") in self.members))
+
+    @on.message
+    def share(self, ctx: Command, shared: bool) -> None:
+        self.members.discard(Principal("team", "acme"))
+        if shared:
+            self.members.add(Principal("team", "acme"))
+
+"""
+_IS_LATE: Final = """    @read.policy
+    def is_late(self, who: Principal) -> bool:
+        return who.agent == "document:latecomer/document"
+
+"""
+_LATECOMER: Final = """class Latecomer(Document):
+    gate = anyone
+    kept: list[Note] = field.public()
+    source = link(Subject.exported, key=lambda self: "document")
+
+    @on.link(source)
+    def keep(self, ctx: Command) -> None:
+        if self.source.present:
+            self.kept.append(deepcopy(self.source.value))
+
+"""
+VARIANTS: Final = {
+    "shared with a team": {
+        "class Step(": f"{_TEAM}class Step(",
+        _METHOD: _SHARES + _METHOD,
+        IS_MEMBER: f"{IS_MEMBER} or who in self.team.get([])",
+    },
+    "exported to a latecomer": {
+        "@read.export(to=may_see)": f"{_IS_LATE.lstrip()}    @read.export(to=is_late)",
+        "class Reader(": f"{_LATECOMER}class Reader(",
+    },
+    "masked and opened": {
+        "-> Note:\n        return self.copied()": '-> Note:\n        return self.made("")',
+        f'return who == "{OWNER}"\n\n    best': "return True\n\n    best",
+        '    listed = measure.index("name")': '    listed = measure.index("name")\n    last = measure.max("rank")',
+    },
+}
+"""What each variant replaces in the source."""
+
+
+def varied(source: str, variant: str) -> str:
+    """The source of a variant."""
+    for old, new in VARIANTS[variant].items():
+        assert old in source, f"{variant} does not fit a class without {old!r}"
+        source = source.replace(old, new)
+    return source
