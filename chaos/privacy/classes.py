@@ -147,17 +147,26 @@ class Spelling:
     """How a rule is written: the classes that make up `{name}`, a subclass of `{parent}`.
 
     {policies}, {declared}: the rule as it is meant. {wide}, {public}: the same names, admitting everybody. {annotated}: the
-    declaration inside `Annotated`. {head}, {rest}: the other members.
+    declaration inside `Annotated`. {head}, {rest}: the other members. {policy}: the name of the policy that takes (self, who).
+
+    mistaken: the rules for which it is a mistake that `deploy` may refuse. It is then written only for a plain field
+    and for `exit`.
     """
 
     classes: str
     needs_policy: bool = False
+    mistaken: tuple[str, ...] = ()
+    exit: str = "read"
 
 
 TYPESCRIPT: Final = "typescript"
 """The spelling of the slots in `typescript.py`."""
 _BASE: Final = "class {name}Base({parent}):\n"
 _WIDE: Final = _BASE + "{wide}{head}{declared}{rest}\n"
+_PLAIN: Final = "class {name}({parent}):\n{policies}"
+_OPEN: Final = _BASE + "{policies}{head}{public}{rest}\nclass {name}({name}Base):\n"
+_POLICIES: Final = ("field policy", "record policy")
+_EXCLUDES: Final = "    @read.policy\n    def {0} -> bool:\n        return who != {1}\n\n"
 SPELLINGS: Final = {
     "plain": Spelling("class {name}({parent}):\n{policies}{head}{declared}{rest}"),
     "inherited": Spelling(_BASE + "{policies}{head}{declared}{rest}\nclass {name}({name}Base):\n    pass\n"),
@@ -168,6 +177,38 @@ SPELLINGS: Final = {
     ),
     "redeclared": Spelling(_BASE + "{policies}{head}{public}{rest}\nclass {name}({name}Base):\n{policies}{declared}"),
     "annotated": Spelling("class {name}({parent}):\n{policies}{head}{annotated}{rest}"),
+    "namesake": Spelling(
+        _BASE + "{policies}{head}{declared}{rest}\nclass {name}Mixin({parent}):\n{wide}"
+        '    other: str = field.visible({policy}, "")\n\nclass {name}({name}Mixin, {name}Base):\n    pass\n',
+        mistaken=_POLICIES,
+    ),
+    "unmarked override": Spelling(
+        _BASE + "    {policy} = anyone\n{head}{declared}{rest}\nclass {name}({name}Base):\n{unmarked}", mistaken=_POLICIES
+    ),
+    "unmarked gate": Spelling(_OPEN + "    gate = {name}Base.may_see\n", mistaken=("gate",)),
+    "bare annotation": Spelling(_OPEN + "    slot: str\n", mistaken=("private field",)),
+    "property": Spelling(
+        _OPEN + '    @property\n    def secret(self) -> str:\n        return ""\n', mistaken=("private in record",)
+    ),
+    "policy of a record": Spelling(
+        f'class Ban(Record):\n    label: str = "{VIEWER}"\n\n'
+        + _EXCLUDES.format("may_see(self, who: Principal)", "self.label")
+        + _PLAIN
+        + '{head}    slot: str = field.visible(Ban.may_see, "")\n{rest}',
+        mistaken=("field policy",),
+    ),
+    "swapped parameters": Spelling(
+        _PLAIN
+        + _EXCLUDES.format('swapped(self, who: Annotated[Principal, ""], row: Row)', f'"{VIEWER}"')
+        + '{head}    slot: Table[Row] = field.visible(swapped, key="name")\n{rest}',
+        mistaken=("row policy",),
+    ),
+    "dropped allow": Spelling(
+        _BASE + "{policies}{head}{declared}{rest}\nclass {name}({name}Base):\n"
+        "    @on.message\n    def tell(self, ctx: Command) -> str:\n        return self.slot\n",
+        mistaken=("field policy",),
+        exit="answer",
+    ),
 }
 
 
@@ -254,7 +295,10 @@ class Shape(NamedTuple):
     def is_possible(self) -> bool:
         """Whether the values can be written together."""
         rule = RULES[self.rule]
-        if SPELLINGS[self.spelling].needs_policy and not rule.condition:
+        spelling = SPELLINGS[self.spelling]
+        if spelling.mistaken:
+            return self.rule in spelling.mistaken and (self.place, self.exit) == ("field", spelling.exit)
+        if spelling.needs_policy and not rule.condition:
             return False
         if self.spelling == "annotated" and rule.level is Level.GATE:
             return False
@@ -281,7 +325,7 @@ class Shape(NamedTuple):
         """The dimensions for whose values `deploy` may refuse it. Empty if it must be accepted."""
         hides_in_event = self.exit == "event" and RULES[self.rule].level is Level.RECORD
         return (
-            ("spelling",) * (self.spelling == "annotated")
+            ("spelling",) * (self.spelling == "annotated" or (self.in_python and bool(SPELLINGS[self.spelling].mistaken)))
             + ("place",) * self.hides_its_table
             + ("rule", "exit") * hides_in_event
         )

@@ -197,6 +197,8 @@ class _Writer:
             parent=parent,
             policies=_members(*(_policy(signature, condition) for signature, condition in policies)),
             wide=_members(*(_policy(signature, "True") for signature, _ in policies)),
+            unmarked=_members(*(_policy(*policy).removeprefix("@read.policy\n") for policy in policies)),
+            policy="is_reader" if name == "Note" else "may_see",
             head=_members(head),
             declared=_members(declared[0]),
             public=_members(declared[1]),

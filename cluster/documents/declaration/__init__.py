@@ -11,6 +11,8 @@ messages.py        messages of other classes, as a document sends them
 newer_values.py    reads what newer code of another space has exported or sent
 aggregates.py      what all documents of a class export, added up
 policies.py        resolves the policy that a declaration names, as Python resolves a method
+policy_signatures.py  checks that a policy expects what it is called with
+overrides.py       finds overrides of fields and handlers that would show more than they seem to
 stateless_gate.py  gates that are asked about no document
 presence.py        Presence fields: what connections show each other
 sent_tables.py     warns of tables in what is sent

@@ -38,7 +38,8 @@ from cluster.documents.declaration.document import (
     marks_of,
 )
 from cluster.documents.declaration.links import read_links
-from cluster.documents.declaration.policies import NOBODY, RESOLVING_SEMANTICS, Policy, holder_of, resolve_policy
+from cluster.documents.declaration.overrides import dropped_policies, ignored_narrowing
+from cluster.documents.declaration.policies import NOBODY, RESOLVING_SEMANTICS, Policy, Problem, holder_of, resolve_policy
 from cluster.documents.declaration.presence import Unreadable, is_presence, read_presence
 from cluster.documents.declaration.sent_tables import table_warning
 from cluster.documents.declaration.stateless_gate import StatelessGate
@@ -128,18 +129,25 @@ class _ClassReader:
     def _resolved(self, named: Policy, owner: type | None, role: str = "") -> Policy:
         """The policy that decides about reads where the body of `owner` names one."""
         policy, problem = resolve_policy(self._cls, named, self.declaration.semantics, owner, role)
-        if problem is not None and self.declaration.semantics >= RESOLVING_SEMANTICS:
-            finding = (problem.where, "policy", problem.reason, problem.replacement)
-            if finding not in self.findings:
-                self._refuse(*finding)
+        if problem is not None:
+            self._report("policy", problem)
         return policy
+
+    def _report(self, code: str, problem: Problem) -> None:
+        """Refuse newly deployed code. Older code must still load, so `moot status` reports it."""
+        finding = (problem.where, code, problem.reason, problem.replacement)
+        if self.declaration.semantics < RESOLVING_SEMANTICS:
+            if problem.reason not in self.declaration.exposures:
+                self.declaration.exposures.append(problem.reason)
+        elif finding not in self.findings:
+            self._refuse(*finding)
 
     def _for_commands(self, named: Policy, owner: type | None, what: str, role: str = "") -> Policy:
         """The same for commands. Older code must replay unchanged, so it keeps the function that it names."""
         policy = self._resolved(named, owner, role)
         if self.declaration.semantics >= RESOLVING_SEMANTICS:
             return policy
-        if policy is not named:
+        if policy not in (named, NOBODY):
             self.declaration.exposures.append(f"{what} ignores the override of {named.__name__}")
         return named
 
@@ -160,7 +168,12 @@ class _ClassReader:
         for name in sorted(RESERVED & set(cls.__dict__)):
             self._refuse(cls, "reserved-name", f"an attribute named {name} hides a namespace", "choose another name")
         for name, annotation, value, owner in list(self._fields()):
+            if isinstance(value, FieldOptions) and value.visibility != "private":
+                for problem in ignored_narrowing(cls, name, owner):
+                    self._report("privacy", problem)
             self._field(name, annotation, value, owner)
+        for problem in dropped_policies(cls):
+            self._report("policy", problem)
         if declaration.semantics >= 2:
             self._refuse_what_breaks_later()
         for name, function, mark in list(self._marked()):
@@ -287,7 +300,7 @@ class _ClassReader:
             reason = f"whoever sees the rows of {name} sees their keys, and {spec.type.key_field} is not public"
             self._refuse((owner, name), "privacy", reason, "choose another key, or no key and an index")
         self.declaration.fields[name] = spec
-        setattr(owner, name, FieldDescriptor(name))
+        setattr(owner, name, FieldDescriptor(name, vars(owner).get(name)))
         if spec.add is not None:
             self._adding(name, spec.add)
 
@@ -301,7 +314,7 @@ class _ClassReader:
             self.declaration.warnings.append((name, why))
         if presence is not None and presence.policy is not None:
             self.declaration.presence = replace(presence, policy=self._resolved(presence.policy, self._owners[name]))
-        setattr(owner, name, Unreadable(name))
+        setattr(owner, name, Unreadable(name, vars(owner).get(name)))
 
     def _adding(self, name: str, policy: Callable[..., bool]) -> None:
         """The channel through which clients add to a Tally."""
@@ -328,11 +341,10 @@ class _ClassReader:
         policy = spec.visibility
         if not is_policy(policy):
             self._refuse(policy, "policy", f"field {spec.name} is visible by something else", "mark it with @read.policy")
-        names = list(inspect.signature(policy).parameters)
-        count = len(names)
+        count = len(inspect.signature(policy).parameters)
         by_row = count == 3
-        if by_row and self.declaration.semantics >= 2 and self._hints(policy).get(names[1]) is Principal:
-            self._refuse(policy, "policy", "the row comes first: a policy of rows takes (self, row, who)", "change their order")
+        if by_row and self.declaration.semantics >= 2:
+            self._hints(policy)  # refuses annotations that cannot be resolved
         if by_row and not hasattr(spec.type, "row"):
             self._refuse(policy, "policy", f"field {spec.name} has no rows to ask the policy about", "take (self, who)")
         if count not in (2, 3):
@@ -546,6 +558,10 @@ class _ClassReader:
         parameters = list(inspect.signature(function).parameters.values())[1:]
         hints = self._hints(function)
         per_viewer = bool(parameters) and hints.get(parameters[0].name) is Principal and parameters[0].name == "who"
+        if not per_viewer and parameters and parameters[0].name == "who" and parameters[0].kind != parameters[0].KEYWORD_ONLY:
+            reason = f"whoever asks for the view {name} would choose `who`, because its type is not Principal"
+            instead = "write `who: Principal`, or `*, who` if callers are meant to choose it"
+            self._report("signature", Problem((self._cls, name), reason, instead))
         wire = self._parameters(function, hints, parameters[1:] if per_viewer else parameters)
         self._refuse_blobs(function, wire, "a view cannot be asked with a blob")
         found = self._type(function, hints, "return", "result")

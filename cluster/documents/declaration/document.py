@@ -530,12 +530,13 @@ def _has_field(owner: object, name: str) -> bool:
 
 
 class FieldDescriptor:
-    """An attribute of a document whose value is in its StateRoot."""
+    """An attribute of a document whose value is in its StateRoot. declared: what it replaces in the body of its class."""
 
-    __slots__ = ("name",)
+    __slots__ = ("_moot_declared", "name")
 
-    def __init__(self, name: str) -> None:
+    def __init__(self, name: str, declared: object = None) -> None:
         self.name = name
+        self._moot_declared = declared
 
     def __get__(self, document: Document | None, owner: type) -> object:
         if document is None:

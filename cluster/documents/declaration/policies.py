@@ -14,7 +14,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
-from cluster.documents.declaration.document import anyone, is_policy
+from cluster.documents.declaration.document import anyone, is_policy, marks_of
+from cluster.documents.declaration.policy_signatures import underlying, wrong_parameters, wrong_self
+from cluster.documents.state import FieldOptions, Record
 
 Policy = Callable[..., bool]
 
@@ -46,7 +48,7 @@ NOBODY: Final = AllOf((None,))
 
 
 class Problem(NamedTuple):
-    """Why an override cannot replace a policy. where: the class and the name of the override."""
+    """Why a declaration would not protect what it seems to. where: a class, and the name of its member."""
 
     where: tuple[type, str]
     reason: str
@@ -64,7 +66,21 @@ def resolve_policy(cls: type, named: Policy, semantics: int, owner: type | None 
     """The policy that decides for instances of `cls` where a declaration names `named`. owner: the class whose body has
     that declaration. role: "gate" or "listing", if the policy is asked as that.
     """
-    names = _names_of(cls, named) if inspect.isfunction(named) else []  # code of format 1 may name any value
+    if not inspect.isfunction(named):  # code of format 1 may name any value
+        return Resolved(named)
+    holder = holder_of(cls, named)
+    if misuse := wrong_parameters(named) or (None if holder else wrong_self(named, cls)):
+        return Resolved(NOBODY, Problem((holder or owner or cls, named.__name__), *misuse))
+    resolved = _overridden(cls, named, semantics, owner, role)
+    if resolved.problem is None and role and (rival := _unmarked_rival(cls, named, resolved.policy, role)):
+        reason = f"{role} is not marked as the {role}, so {named.__name__} would decide"
+        problem = Problem((cls, role), reason, f"override the {role} of the base under its own name, with @read.{role}")
+        return Resolved(AllOf((resolved.policy, rival)), problem)
+    return resolved
+
+
+def _overridden(cls: type, named: Policy, semantics: int, owner: type | None, role: str) -> Resolved:
+    names = _hooks_of(cls, owner, role) if named is anyone else _names_of(cls, named)
     if names and role and inspect.getattr_static(cls, role, named) is not named:
         names += [role] if any(vars(kind).get(role) is named for kind in cls.__mro__) else []
     found = {name: inspect.getattr_static(cls, name) for name in names}
@@ -72,7 +88,7 @@ def resolve_policy(cls: type, named: Policy, semantics: int, owner: type | None 
     if not overrides:
         return Resolved(named)
     name, override = next(iter(overrides.items()))
-    problem = _ambiguity(named, found, name, owner) or _misfit(named, name, override)
+    problem = _ambiguity(named, found, name, owner) or _misfit(named, name, override) or _collision(cls, named, name)
     if problem is None and semantics >= RESOLVING_SEMANTICS:
         return Resolved(override)
     candidates = [value if inspect.isfunction(value) else None for value in overrides.values()]
@@ -87,15 +103,68 @@ def holder_of(cls: type, value: object) -> type | None:
 def _names_of(cls: type, policy: Policy) -> list[str]:
     """The names under which a class and its bases define a policy."""
     names = dict.fromkeys(name for kind in cls.__mro__ for name, value in vars(kind).items() if value is policy)
-    if policy is anyone:  # it is a gate under any name, and a gate that replaces it is not meant by `allow=anyone`
-        return [name for name in names if name not in _ROLES and is_policy(inspect.getattr_static(cls, name))]
     return [name for name in names if name not in _ROLES or name == policy.__name__]
+
+
+def _hooks_of(cls: type, owner: type | None, role: str) -> list[str]:
+    """The names that a declaration in `owner` may mean by `anyone`, as after `may_read = anyone`."""
+    if role:
+        return []
+    names = [name for name in _names_of(cls, anyone) if owner is None or inspect.getattr_static(owner, name, None) is anyone]
+    values = {name: inspect.getattr_static(cls, name) for name in names}
+    # `anyone` is a gate under any name, and a gate that replaces it is not meant by `allow=anyone`.
+    return [name for name, value in values.items() if is_policy(value) or not _has_role(value)]
+
+
+def _has_role(value: object) -> bool:
+    return inspect.isfunction(value) and any(mark.kind in _ROLES for mark in marks_of(value))
+
+
+def _unmarked_rival(cls: type, named: Policy, deciding: Policy, role: str) -> Policy | None:
+    """A function that another class than that of the gate calls `gate`, and that nothing asks. Likewise for the listing."""
+    rival, holder = inspect.getattr_static(cls, role, None), holder_of(cls, named)
+    if not inspect.isfunction(rival) or any(mark.kind != "policy" for mark in marks_of(rival)):
+        return None
+    asked = deciding.policies if isinstance(deciding, AllOf) else (deciding,)
+    if rival in asked or any(_mentions(each, role) for each in asked) or len(inspect.signature(rival).parameters) != 2:
+        return None
+    return None if holder is None or inspect.getattr_static(holder, role, None) is rival else rival
+
+
+def _mentions(function: object, name: str) -> bool:
+    """Whether the code of a function, or of one inside it, has a name."""
+    codes = [underlying(function).__code__] if inspect.isfunction(function) else []
+    for code in codes:
+        codes += filter(inspect.iscode, code.co_consts)
+    return any(name in code.co_names for code in codes)
+
+
+def _collision(cls: type, named: Policy, name: str) -> tuple[str, str] | None:
+    """Why an override is none: two classes that know nothing of each other have each a policy of that name for themselves."""
+    winner = next(kind for kind in cls.__mro__ if name in vars(kind))
+    definers = [kind for kind in cls.__mro__ if vars(kind).get(name) is named]
+    for user in cls.__mro__:
+        if winner in user.__mro__ and not set(definers) & set(user.__mro__) and _uses(user, name, vars(winner)[name]):
+            reason = f"{user.__name__} has {name} for its own use, and it would also replace that of {definers[0].__name__}"
+            return reason, "give the two policies different names"
+    return None
+
+
+def _uses(kind: type, name: str, policy: Policy) -> bool:
+    """Whether a field, a handler or a view in the body of a class names a policy."""
+    members = [getattr(value, "_moot_declared", value) for value in vars(kind).values()]
+    if issubclass(kind, Record):
+        members += [options for _, options, owner in kind._declared.values() if owner is kind]
+    if any(policy in (each.visibility, each.add) for each in members if isinstance(each, FieldOptions)):
+        return True
+    marks = [(each, mark) for each in members if inspect.isfunction(each) for mark in marks_of(each) if mark.kind != "policy"]
+    return any(mark.allow is policy or (each is not policy and _mentions(each, name)) for each, mark in marks)
 
 
 def _ambiguity(named: Policy, found: dict[str, Any], name: str, owner: type | None) -> tuple[str, str] | None:
     """Why the declaration may not mean the override: it holds a function, and not the name that its author wrote."""
     own = named.__name__
-    is_borrowed = own not in found and "<" not in named.__qualname__
+    is_borrowed = own not in found and "<" not in named.__qualname__ and named is not anyone
     other = own if is_borrowed else next((each for each in found if found[each] is not found[name]), None)
     if other is not None:
         reason = (
@@ -118,4 +187,4 @@ def _misfit(named: Policy, name: str, override: object) -> tuple[str, str] | Non
         return f"{name} overrides a policy, and takes other parameters", form
     if is_policy(named) and not is_policy(override):
         return f"{name} overrides a policy, and is not marked as one", "mark it with @read.policy"
-    return None
+    return wrong_parameters(override)

@@ -71,12 +71,13 @@ class PresenceField:
 
 
 class Unreadable:
-    """Takes the place of the field in the class. Code that reads or writes it fails."""
+    """Takes the place of the field in the class. Code that reads or writes it fails. declared: what it replaces."""
 
-    __slots__ = ("_name",)
+    __slots__ = ("_moot_declared", "_name")
 
-    def __init__(self, name: str) -> None:
+    def __init__(self, name: str, declared: object) -> None:
         self._name = name
+        self._moot_declared = declared
 
     def __get__(self, document: Document | None, owner: type) -> Unreadable:
         if document is None:

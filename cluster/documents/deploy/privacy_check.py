@@ -19,6 +19,7 @@ from typing import Any, Final, Generic
 
 from cluster.documents.declaration.class_reader import is_constant
 from cluster.documents.declaration.document import Document, field
+from cluster.documents.declaration.overrides import masked_field
 from cluster.documents.declaration.policies import RESOLVING_SEMANTICS, AllOf, resolve_policy
 from cluster.documents.deploy.findings import Finding
 from cluster.documents.deploy.importer import BundleModules, defined_in
@@ -91,6 +92,9 @@ class PrivacyCheck:
         meant = [(options.visibility, record._declared[name][2]), *self._inherited(record, name)]
         if self._semantics < RESOLVING_SEMANTICS:
             meant += self._annotated(record, name)
+        if name in record_type.masked and options.visibility != "private":
+            masked = masked_field(record_type.masked[name], name)
+            self._report(*masked.where, "privacy", masked.reason, masked.replacement)
         policies = []
         for visibility, owner in meant:
             if inspect.isfunction(visibility):

@@ -15,11 +15,14 @@ The shard's feed delivers events to viewers.
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from cluster.documents.declaration.document import Document, anyone, is_policy
+from cluster.documents.declaration.policies import NOBODY
+from cluster.documents.declaration.policy_signatures import takes_subject, wrong_parameters, wrong_self
 from cluster.documents.meter import METER, charge, charge_items, uncounted
 from cluster.documents.runtime import Emission
 from cluster.documents.sandbox.costs import charge_traversal
@@ -36,9 +39,6 @@ EVENTS_MAX: Final = 32
 EVENTS_BYTES_MAX: Final = 16 * 1024
 """Bytes of all events of one command, as JSON."""
 EMIT_STEPS: Final = 8
-
-ONE_VIEWER = 2
-"""Parameters of a policy that takes (self, who). One that takes (self, event, who) has one more."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,8 +64,15 @@ def emit(event: Event, to: Callable[..., bool] | None) -> None:
     if policy is not None and not (is_policy(policy) and callable(policy)):
         raise TypeError("whom an event is for is said by a @read.policy, such as self.may_hear")
     is_bound = policy is not to
-    if is_bound and METER.semantics >= 4 and not isinstance(getattr(to, "__self__", None), Document):
+    is_own = isinstance(getattr(to, "__self__", None), Document)
+    if is_bound and METER.semantics >= 4 and not is_own:
         raise TypeError("whom an event is for is said by a policy of the document, and not by that of another object")
+    if inspect.isfunction(policy) and (
+        misuse := wrong_parameters(policy) or (None if is_own else wrong_self(policy, Document))
+    ):
+        if METER.semantics >= 4:
+            raise TypeError("; ".join(misuse))
+        policy, is_bound = NOBODY, True  # the command of older code must replay, so only its event is withheld
     charge_traversal(event)
     body, size = encode_event(event)
     charge_items(size)
@@ -73,7 +80,7 @@ def emit(event: Event, to: Callable[..., bool] | None) -> None:
     if len(emitted) >= EVENTS_MAX or sum(one.size for one in emitted) + size > EVENTS_BYTES_MAX:
         METER.exhaust("events")
     shown = None
-    if policy is not None and policy.__code__.co_argcount > ONE_VIEWER:
+    if policy is not None and policy is not NOBODY and takes_subject(policy):
         with uncounted():  # it was paid for with the body
             shown = event._clone()
     METER.emitted = [*emitted, _Emitted(type(event).__name__, body, size, policy, shown, is_bound)]

@@ -277,6 +277,7 @@ class RecordType(MembersType):
     is_simple: whether all fields are known, and none holds a node.
     last_defaults: by a number of positional arguments, the defaults of the remaining fields, if they are all immutable.
     finishes: whether the author wrote a `__post_init__`.
+    masked: the fields that a property or a method overrides, each with the class that has it.
     narrowed: in code of formats 1 to 3, the visibility of fields that viewers must see less of than `options` says. Outcomes
     of commands are replayed, so they keep to `options`.
     to_convert: the fields whose plain form is not their value.
@@ -289,6 +290,7 @@ class RecordType(MembersType):
         "flat_parts",
         "is_simple",
         "last_defaults",
+        "masked",
         "narrowed",
         "options",
         "parts",
@@ -307,6 +309,7 @@ class RecordType(MembersType):
         self.record = record
         self.finishes = METER.semantics >= 2 and hasattr(record, "__post_init__")
         self.options: dict[str, FieldOptions] = {}
+        self.masked: dict[str, type] = {}
         self.narrowed: dict[str, Any] = {}
         self.parts: tuple[str, ...] = ()
         self.to_convert: list[tuple[str, StateType]] = []
@@ -476,6 +479,11 @@ def record_type_of(cls: type[Record]) -> RecordType:
     record_type.sort_fields()
     kinds = {id(record_type.fields[name].without_none) for name in record_type.parts}
     cls._moot_has_alike = len(kinds) < len(record_type.parts)
+    for name, (_, _, owner) in cls._declared.items():
+        for kind in cls.__mro__[: cls.__mro__.index(owner)]:
+            member = vars(kind).get(name)
+            if hasattr(type(member), "__get__") and not isinstance(member, _Part):
+                record_type.masked[name] = kind
     for name in record_type.parts:
         setattr(cls, name, _Part(name))
     return record_type

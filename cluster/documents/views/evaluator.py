@@ -332,7 +332,8 @@ class Evaluator:
 
     def resolved(self, policy: Policy) -> Policy:
         """What decides where a handler names a policy by its class, as in `to=Room.may_hear`."""
-        return resolve_policy(self._declaration.cls, policy, self._declaration.semantics, self._declaration.cls).policy
+        cls = self._declaration.cls
+        return resolve_policy(cls, policy, self._declaration.semantics, None if policy is anyone else cls).policy
 
     def allows(self, policy: Policy, who: Principal) -> bool:
         """Whether a gate or a policy admits a viewer. An error counts as a refusal."""

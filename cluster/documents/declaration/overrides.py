@@ -1,0 +1,58 @@
+"""Finds members of a subclass that look narrower than those of its base, or as narrow, and would show more.
+
+Newly deployed code is refused for them. `moot status` reports them in code of formats 1 to 3. Overrides of policies are in
+policies.py.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Iterator
+from typing import Final
+
+from cluster.documents.declaration.document import Mark, anyone, marks_of
+from cluster.documents.declaration.policies import Problem
+from cluster.documents.state import FieldOptions
+
+_GUARDED: Final = frozenset({"message", "export", "read-http", "write-http"})
+"""Kinds of marks that take `allow=` or `to=`."""
+
+
+def ignored_narrowing(cls: type, name: str, owner: type) -> Iterator[Problem]:
+    """What would not hide a visible field of a document. owner: the last class that annotates it."""
+    for kind in cls.__mro__[: cls.__mro__.index(owner)]:
+        member = vars(kind).get(name)
+        # A view with the name of a field has a finding of its own.
+        if hasattr(type(member), "__get__") and not any(mark.kind == "view" for mark in marks_of(member)):
+            yield masked_field(kind, name)
+    if name not in vars(owner) and any(isinstance(vars(base).get(name), FieldOptions) for base in owner.__mro__):
+        reason = f"{name} has no marker here, and would stay as visible as in the base class"
+        yield Problem((owner, name), reason, f"write `{name}: TYPE = field.private(...)`, or repeat the marker of the base")
+
+
+def masked_field(kind: type, name: str) -> Problem:
+    """The problem of a property or a method with the name of an inherited, visible field."""
+    reason = f"{kind.__name__}.{name} overrides a field, whose stored value viewers would still see"
+    return Problem((kind, name), reason, f"write `{name}: TYPE = field.private(...)`, and give this member another name")
+
+
+def dropped_policies(cls: type) -> Iterator[Problem]:
+    """The overrides of handlers and exports that name no policy, although what they override does."""
+    for name in dict.fromkeys(name for kind in cls.__mro__ for name in vars(kind)):
+        own = _guarded_marks(inspect.getattr_static(cls, name))
+        defined = [marks for kind in cls.__mro__ if (marks := _guarded_marks(vars(kind).get(name)))]
+        if not own or len(defined) < 2:
+            continue
+        was_open = {(mark.kind, mark.method, mark.path) for mark in defined[1] if mark.allow in (None, anyone)}
+        policy = next((mark.allow for mark in defined[1] if mark.allow not in (None, anyone)), None)
+        opened = next(
+            (mark for mark in own if mark.allow is None and (mark.kind, mark.method, mark.path) not in was_open), None
+        )
+        if policy is not None and opened is not None:
+            option = "to" if opened.kind == "export" else "allow"
+            reason = f"the override of {name} drops the policy {getattr(policy, '__name__', '')} of its base"
+            yield Problem((cls, name), reason, f"repeat `{option}=`, or write `{option}=anyone`")
+
+
+def _guarded_marks(value: object) -> list[Mark]:
+    return [mark for mark in marks_of(value) if mark.kind in _GUARDED] if inspect.isfunction(value) else []
