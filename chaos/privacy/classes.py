@@ -149,14 +149,12 @@ class Spelling:
     {policies}, {declared}: the rule as it is meant. {wide}, {public}: the same names, admitting everybody. {annotated}: the
     declaration inside `Annotated`. {head}, {rest}: the other members. {policy}: the name of the policy that takes (self, who).
 
-    mistaken: the rules for which it is a mistake that `deploy` may refuse. It is then written only for a plain field
-    and for `exit`.
+    mistaken: the rules for which it is a mistake that `deploy` may refuse. It is then written only for reads of a plain field.
     """
 
     classes: str
     needs_policy: bool = False
     mistaken: tuple[str, ...] = ()
-    exit: str = "read"
 
 
 TYPESCRIPT: Final = "typescript"
@@ -202,12 +200,6 @@ SPELLINGS: Final = {
         + _EXCLUDES.format('swapped(self, who: Annotated[Principal, ""], row: Row)', f'"{VIEWER}"')
         + '{head}    slot: Table[Row] = field.visible(swapped, key="name")\n{rest}',
         mistaken=("row policy",),
-    ),
-    "dropped allow": Spelling(
-        _BASE + "{policies}{head}{declared}{rest}\nclass {name}({name}Base):\n"
-        "    @on.message\n    def tell(self, ctx: Command) -> str:\n        return self.slot\n",
-        mistaken=("field policy",),
-        exit="answer",
     ),
 }
 
@@ -297,7 +289,7 @@ class Shape(NamedTuple):
         rule = RULES[self.rule]
         spelling = SPELLINGS[self.spelling]
         if spelling.mistaken:
-            return self.rule in spelling.mistaken and (self.place, self.exit) == ("field", spelling.exit)
+            return self.rule in spelling.mistaken and (self.place, self.exit) == ("field", "read")
         if spelling.needs_policy and not rule.condition:
             return False
         if self.spelling == "annotated" and rule.level is Level.GATE:

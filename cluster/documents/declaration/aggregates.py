@@ -292,7 +292,7 @@ def _gate_of(
     if len(inspect.signature(gate).parameters) != 2:
         refuse(gate, "signature", "it takes (self, who: Principal)", "change its parameters")
     gate, problem = resolve_policy(cls, gate, semantics)
-    if problem is not None and semantics >= RESOLVING_SEMANTICS:
+    if problem is not None and problem.refuses and semantics >= RESOLVING_SEMANTICS:
         refuse(problem.where, "policy", problem.reason, problem.replacement)
     return gate
 

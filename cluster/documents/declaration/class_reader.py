@@ -136,7 +136,10 @@ class _ClassReader:
     def _report(self, code: str, problem: Problem) -> None:
         """Refuse newly deployed code. Older code must still load, so `moot status` reports it."""
         finding = (problem.where, code, problem.reason, problem.replacement)
-        if self.declaration.semantics < RESOLVING_SEMANTICS:
+        if not problem.refuses:
+            if problem.warning not in self.declaration.warnings:
+                self.declaration.warnings.append(problem.warning)
+        elif self.declaration.semantics < RESOLVING_SEMANTICS:
             if problem.reason not in self.declaration.exposures:
                 self.declaration.exposures.append(problem.reason)
         elif finding not in self.findings:

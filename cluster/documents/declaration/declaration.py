@@ -104,7 +104,7 @@ class Declaration:
     record_upgrades: dict[tuple[int, type[Record]], Callable[..., Record]] = field(default_factory=dict)
     """Hooks for records, by the version that they start from and the class that they return."""
     warnings: list[tuple[str, str]] = field(default_factory=list)
-    """What can never work, each with the name of its member. It is not refused, because the rest of the class works."""
+    """What can never work or is probably a mistake, each with the name of its member. The rest of the class works."""
     exposures: list[str] = field(default_factory=list)
     """What code of formats 1 to 3 may expose, because it must replay unchanged. Only a new deployment ends that."""
 

@@ -1,7 +1,7 @@
 """Finds members of a subclass that look narrower than those of its base, or as narrow, and would show more.
 
-Newly deployed code is refused for them. `moot status` reports them in code of formats 1 to 3. Overrides of policies are in
-policies.py.
+Newly deployed code is refused for a field that only seems hidden, and `moot status` reports one in code of formats 1 to 3. A
+dropped policy may be meant, so it gets a warning. Overrides of policies are in policies.py.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ def dropped_policies(cls: type) -> Iterator[Problem]:
         if policy is not None and opened is not None:
             option = "to" if opened.kind == "export" else "allow"
             reason = f"the override of {name} drops the policy {getattr(policy, '__name__', '')} of its base"
-            yield Problem((cls, name), reason, f"repeat `{option}=`, or write `{option}=anyone`")
+            yield Problem((cls, name), reason, f"repeat `{option}=`, or write `{option}=anyone`", refuses=False)
 
 
 def _guarded_marks(value: object) -> list[Mark]:

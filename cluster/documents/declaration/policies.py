@@ -48,15 +48,24 @@ NOBODY: Final = AllOf((None,))
 
 
 class Problem(NamedTuple):
-    """Why a declaration would not protect what it seems to. where: a class, and the name of its member."""
+    """Why a declaration would not protect what it seems to. where: a class, and the name of its member.
+
+    refuses: False if the author may mean it. The deployment then only warns.
+    """
 
     where: tuple[type, str]
     reason: str
     replacement: str
+    refuses: bool = True
+
+    @property
+    def warning(self) -> tuple[str, str]:
+        """The name of the member, and what the author is told."""
+        return self.where[1], f"{self.reason}: {self.replacement}"
 
 
 class Resolved(NamedTuple):
-    """policy: what decides. problem: why newly deployed code is refused, if it is."""
+    """policy: what decides. problem: what is wrong with the declaration, if anything."""
 
     policy: Policy
     problem: Problem | None = None
@@ -88,11 +97,12 @@ def _overridden(cls: type, named: Policy, semantics: int, owner: type | None, ro
     if not overrides:
         return Resolved(named)
     name, override = next(iter(overrides.items()))
-    problem = _ambiguity(named, found, name, owner) or _misfit(named, name, override) or _collision(cls, named, name)
+    fault = _ambiguity(named, found, name, owner) or _misfit(named, name, override)
+    problem = Problem((cls, name), *fault) if fault else _collision(cls, named, name)
     if problem is None and semantics >= RESOLVING_SEMANTICS:
         return Resolved(override)
     candidates = [value if inspect.isfunction(value) else None for value in overrides.values()]
-    return Resolved(AllOf((named, *candidates)), problem and Problem((cls, name), *problem))
+    return Resolved(AllOf((named, *candidates)), problem)
 
 
 def holder_of(cls: type, value: object) -> type | None:
@@ -139,14 +149,14 @@ def _mentions(function: object, name: str) -> bool:
     return any(name in code.co_names for code in codes)
 
 
-def _collision(cls: type, named: Policy, name: str) -> tuple[str, str] | None:
-    """Why an override is none: two classes that know nothing of each other have each a policy of that name for themselves."""
+def _collision(cls: type, named: Policy, name: str) -> Problem | None:
+    """The problem of two unrelated bases that each define and use a policy of this name."""
     winner = next(kind for kind in cls.__mro__ if name in vars(kind))
     definers = [kind for kind in cls.__mro__ if vars(kind).get(name) is named]
     for user in cls.__mro__:
         if winner in user.__mro__ and not set(definers) & set(user.__mro__) and _uses(user, name, vars(winner)[name]):
-            reason = f"{user.__name__} has {name} for its own use, and it would also replace that of {definers[0].__name__}"
-            return reason, "give the two policies different names"
+            reason = f"{user.__name__} has {name} for its own use, so where {definers[0].__name__} names it, both must admit"
+            return Problem((cls, name), reason, "give the two policies different names", refuses=False)
     return None
 
 

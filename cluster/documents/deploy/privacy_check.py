@@ -44,6 +44,8 @@ class PrivacyCheck:
         self._census = census
         self._semantics = semantics
         self._findings: list[Finding] = []
+        self.warnings: dict[tuple[str, str], None] = {}
+        """For `Declaration.warnings`."""
         self._markers = {id(marker.options) for marker in census.markers}
         self._placed: set[int] = set()
         """The markers that are attributes of a class: they declare a field, or have a finding there."""
@@ -100,9 +102,11 @@ class PrivacyCheck:
             if inspect.isfunction(visibility):
                 policy, problem = resolve_policy(record, visibility, self._semantics, owner)
                 policies.append(policy)
-                if problem is not None:
+                if problem is not None and not problem.refuses:
+                    self.warnings[problem.warning] = None
+                if problem is not None and problem.refuses:
                     self._report(*problem.where, "policy", problem.reason, problem.replacement)
-                elif isinstance(policy, AllOf):
+                elif isinstance(policy, AllOf) and self._semantics < RESOLVING_SEMANTICS:
                     reason = f"answers show {record.__name__}.{name} without asking the override of {visibility.__name__}"
                     self._report(record, visibility.__name__, "policy", reason, "deploy it again")
         if any(visibility == "private" for visibility, _ in meant):

@@ -230,7 +230,7 @@ class DocumentProgram:
         return self.places(self.declaration.cls, member)
 
     def warnings(self) -> list[str]:
-        """What in the class can never work, each with its file and line."""
+        """What in the class can never work or is probably a mistake, each with its file and line."""
         return ["{}:{}: `{}`, {}".format(*self.place_of(member), member, what) for member, what in self.declaration.warnings]
 
     def upgrade_channel(self, function: Callable[..., None]) -> Channel:

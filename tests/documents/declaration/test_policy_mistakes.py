@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from cluster.documents.deploy.bundle import FORMAT
@@ -50,13 +52,6 @@ def namesakes(parent: str, use: str) -> str:
 PAGE = "    page: str = field.visible(may, '')\n"
 MIXED = "class Sub(Wiki, Payroll, Open):\n    pass\n"
 WITHHELD = {
-    "namesake, field": (namesakes("", PAGE) + MIXED, "for its own use"),
-    "namesake, handler": (namesakes("", TELL.format("@on.message(allow=may)")) + MIXED, "for its own use"),
-    "namesake, view": (
-        namesakes("", VIEW.format("who: Principal").replace("''", "str(self.may(who))")) + MIXED,
-        "for its own use",
-    ),
-    "namesake, record": (namesakes("(Record)", PAGE) + "class Note(Wiki, Payroll):\n    pass\n" + HOLDS_NOTE, "its own use"),
     "policy of a record": (SUB + TEXT.replace("may", "Row.is_owner"), "with a Sub as `self`"),
     "policy of a document": (
         "class Note(Record):\n    owner: str = ''\n" + TEXT.replace("may", "Open.is_owner") + HOLDS_NOTE,
@@ -79,6 +74,19 @@ REPORTED = WITHHELD | {
     "property": (SUB + MASK, "overrides a field"),
     "property of a record": ("class Note(Row):\n" + MASK + HOLDS_NOTE, "overrides a field"),
     "bare annotation": (SUB + "    owner: str\n", "has no marker here"),
+    **{
+        f"who: {kind}": (SUB + VIEW.format(f"who: {kind}"), "would choose `who`")
+        for kind in ("User", "Annotated[Principal, 'viewer']", "Principal | None", "str")
+    },
+}
+WARNED = {
+    "namesake, field": (namesakes("", PAGE) + MIXED, "for its own use"),
+    "namesake, handler": (namesakes("", TELL.format("@on.message(allow=may)")) + MIXED, "for its own use"),
+    "namesake, view": (
+        namesakes("", VIEW.format("who: Principal").replace("''", "str(self.may(who))")) + MIXED,
+        "for its own use",
+    ),
+    "namesake, record": (namesakes("(Record)", PAGE) + "class Note(Wiki, Payroll):\n    pass\n" + HOLDS_NOTE, "its own use"),
     "dropped allow": (
         BASE + TELL.format("@on.message(allow=Open.is_owner)") + CHILD + TELL.format("@on.message"),
         "drops the policy is_owner",
@@ -87,11 +95,8 @@ REPORTED = WITHHELD | {
         BASE + CARD.format("@read.export(to=Open.is_owner)") + CHILD + CARD.format("@read.export"),
         "drops the policy is_owner",
     ),
-    **{
-        f"who: {kind}": (SUB + VIEW.format(f"who: {kind}"), "would choose `who`")
-        for kind in ("User", "Annotated[Principal, 'viewer']", "Principal | None", "str")
-    },
 }
+"""Classes that released versions ran as their authors may have meant them, so they must still deploy."""
 ACCEPTED = {
     "interface of a mixin": "class Owned:\n    owner: str\nclass Sub(Owned, Open):\n    pass\n",
     "allow=anyone": BASE + TELL.format("@on.message(allow=Open.is_owner)") + CHILD + TELL.format("@on.message(allow=anyone)"),
@@ -114,6 +119,17 @@ def test_a_mistake_is_refused_and_reported_in_deployed_code(case: str) -> None:
     assert any(reason in exposure for exposure in deployed.program.declaration.exposures)
     if case in WITHHELD:
         assert "secret" not in str(deployed.view("bob"))
+
+
+@pytest.mark.parametrize("format", [3, FORMAT])
+@pytest.mark.parametrize("case", WARNED)
+def test_what_may_be_meant_deploys_with_a_warning_and_shows_no_more(case: str, format: int) -> None:
+    source, reason = WARNED[case]
+    subject = Subject(HEAD + source, format)
+    (warning,) = subject.program.warnings()
+    assert re.search(rf"document.py:\d+: .*{reason}", warning)
+    assert "secret" not in str(subject.view("bob"))
+    assert ("secret" in str(subject.view("ann"))) == case.startswith("namesake")
 
 
 @pytest.mark.parametrize("case", ACCEPTED)
