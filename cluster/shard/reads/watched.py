@@ -105,6 +105,7 @@ class WatchedDocument:
         instance = self.live.instance
         now = (self.live.epoch, self.live.index)
         moved = now != self._classified
+        continues = self._classified[0] >= self.live.uncut_epoch
         self._classified = now
         rights = -1 if instance is None else instance.rights_revision
         if instance is not self.instance or rights != self._rights:
@@ -119,7 +120,7 @@ class WatchedDocument:
         self.instance = instance
         self._served_rights = -1
         self.projections.clear()
-        self._carry_over(instance)
+        self._carry_over(instance, continues=continues)
         if instance is not None:
             for viewer in self.viewers.values():
                 seen = before.visibility_class(viewer.who) if before is not None else None
@@ -127,11 +128,14 @@ class WatchedDocument:
                 viewer.sight = (instance.visibility_class(viewer.who), _still_taken(instance, viewer.sight[1]))
             self._holders = Counter([viewer.held for viewer in self.viewers.values()])
 
-    def _carry_over(self, instance: Instance | None) -> None:
-        """Keep what connections show if the new code has the same presence field. Otherwise all viewers get a whole view."""
+    def _carry_over(self, instance: Instance | None, *, continues: bool) -> None:
+        """Keep what connections show if the new code has the same presence field. Otherwise all viewers get a whole view.
+
+        continues: False for a document that has replaced the one in which they showed it, and may have other readers.
+        """
         shown = self.shown
         presence = None if instance is None else instance.presence
-        if presence is not None and shown is not None and shown.name == presence.presence_name:
+        if continues and presence is not None and shown is not None and shown.name == presence.presence_name:
             shown.carry_over(presence)
             return
         self.shown = _shown_in(instance)
