@@ -660,6 +660,8 @@ def raised_by(failure: Failure, refusals: dict[str, type[Exception]]) -> Excepti
         if cls is not None:
             refusal = made_again(cls, msgspec.json.decode(error.details.get("arguments", "[]")))
             BaseException.__setattr__(refusal, "__cause__", error)  # it may be a frozen dataclass
+            if cls.__str__ is Refused.__str__:  # an author's `__str__` would add its part a second time
+                vars(refusal)["_moot_told"] = error.message
             return refusal
         return refusal_of(error.message, error.retry_after_ms, error.details)
     return error

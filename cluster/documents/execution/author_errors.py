@@ -56,7 +56,7 @@ def refusal_body(refusal: Exception) -> dict[str, Any]:
     if METER.semantics >= 2:
         charge_traversal(refusal._moot_given)
         arguments = carried_by(refusal)
-        hides = is_text_made(refusal) and (
+        hides = is_text_made(refusal, METER.semantics) and (
             arguments != carried_by(refusal, whole=True) or (METER.semantics >= 4 and quotes_hidden(refusal))
         )
         constructor = constructor_of(type(refusal))

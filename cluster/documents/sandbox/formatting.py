@@ -33,6 +33,7 @@ from cluster.documents.sandbox.moments import strftime
 from cluster.documents.sandbox.ordered_sets import FrozenSet
 from cluster.documents.state import Dict, List, OrderedSet, Record, Refused, Table, Tally, Text
 from cluster.documents.state.errors import text_of_refusal
+from cluster.documents.state.record import repr_of_record
 from cluster.errors import InvalidName
 from cluster.ids import Position, Principal
 from cluster.other_name import PACKAGE
@@ -393,14 +394,13 @@ def _repr_of_items(value: Mapping[Any, Any], levels: int) -> str:
 
 def _repr_of_fields(value: object, levels: int) -> str:
     if isinstance(value, Record):
-        names: list[str] = list(value.__dict__)
-    else:
-        kind = type(value)
-        fields = getattr(kind, "__dataclass_fields__", {})
-        if METER.semantics >= 2:
-            fields = {name: one for name, one in fields.items() if one.repr and one._field_type is dataclasses._FIELD}  # type: ignore[attr-defined]
-        names = list(fields or getattr(kind, "__struct_fields__", ()))
-    if not names and not isinstance(value, Record):
+        return repr_of_record(value, lambda name: _repr_of(getattr(value, name, None), levels - 1))
+    kind = type(value)
+    fields = getattr(kind, "__dataclass_fields__", {})
+    if METER.semantics >= 2:
+        fields = {name: one for name, one in fields.items() if one.repr and one._field_type is dataclasses._FIELD}  # type: ignore[attr-defined]
+    names = list(fields or getattr(kind, "__struct_fields__", ()))
+    if not names:
         if isinstance(value, Tally):
             return f"Tally({value.value})"
         if isinstance(value, Text) and METER.semantics >= 2:

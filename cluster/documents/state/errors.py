@@ -39,6 +39,8 @@ class Refused(Exception):
 
     _moot_given: tuple[tuple[Any, ...], dict[str, Any]]
     """What the refusal was made with, whatever its constructor does with it."""
+    _moot_told: str | None = None
+    """In the test kit, which rebuilds a refusal from its arguments: the text that the caller was sent."""
 
     def __new__(cls, *args: Any, **named: Any) -> Self:
         made = super().__new__(cls, *args, **named)
@@ -46,19 +48,26 @@ class Refused(Exception):
         return made
 
     def __str__(self) -> str:
-        return text_of_refusal(self, str)
+        return text_of_refusal(self, str) if self._moot_told is None else self._moot_told
 
 
-def is_text_made(refusal: Refused) -> bool:
+def is_text_made(refusal: Refused, semantics: int) -> bool:
     """Whether the text of a refusal is made from what it was given, and not written by its author."""
-    return type(refusal).__str__ is Refused.__str__ and not (len(refusal.args) == 1 and isinstance(refusal.args[0], str))
+    is_written = len(refusal.args) == 1 and isinstance(refusal.args[0], str) and (semantics < 4 or _shows_arguments(refusal))
+    return type(refusal).__str__ is Refused.__str__ and not is_written
+
+
+def _shows_arguments(refusal: Refused) -> bool:
+    """Whether the text of a refusal consists of its arguments, and not of its fields."""
+    has_fields = dataclasses.is_dataclass(refusal) and bool(dataclasses.fields(refusal))
+    return bool(refusal.args) and not (has_fields and refusal.args == refusal._moot_given[0])
 
 
 def text_of_refusal(refusal: Refused, text: Callable[[Any], str]) -> str:
     """What `str` gives for a refusal without a `__str__` of its own. text: gives the text of an argument."""
     args, kind = refusal.args, type(refusal)
     fields: tuple[dataclasses.Field[Any], ...] = dataclasses.fields(refusal) if dataclasses.is_dataclass(refusal) else ()
-    if args and not (fields and args == refusal._moot_given[0]):
+    if _shows_arguments(refusal):
         return text(args[0] if len(args) == 1 else args)
     about = (kind.__doc__ or "").strip().partition("\n")[0]
     if fields and about.startswith(f"{kind.__name__}("):  # the docstring that @dataclass makes
@@ -73,7 +82,7 @@ class StaleEdit(Refused):
     """A Text edit was made on a text that is too old: later splices are no longer retained. The client rebases its edit and
     sends it again.
 
-    text: the current text. Empty if the class has any `Text` that some viewer may not see.
+    text: the current text. Empty if the class has any `Text` that some viewer may not see, or if the gate was not asked.
     index: the document index of the current text.
     """
 

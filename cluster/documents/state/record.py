@@ -15,7 +15,7 @@ rows are read far more often than written.
 from __future__ import annotations
 
 import inspect
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from functools import partial
 from typing import Any, ClassVar, Final, dataclass_transform
 
@@ -140,7 +140,7 @@ class Record(Node):
     __hash__ = None  # type: ignore[assignment]
 
     def __repr__(self) -> str:
-        return f"{type(self).__name__}({', '.join(f'{name}={value!r}' for name, value in self.__dict__.items())})"
+        return repr_of_record(self, lambda name: repr(self.__dict__[name]))
 
     def _locate(self, child: Node, slot: Any) -> str | None:
         return slot if self.__dict__.get(slot) is child else None
@@ -198,6 +198,18 @@ class Record(Node):
                 values[name] = part = part._clone(depth + 1)
                 place(part, record, name)
         return record
+
+
+def repr_of_record(record: Record, repr_of_field: Callable[[str], str]) -> str:
+    """The text of a record. In a document of format 4, `...` stands for the fields that are not public, because no redaction
+    can find them in a string.
+    """
+    names = list(record.__dict__)
+    if METER.runs and METER.semantics >= 4:
+        kind = record_type_of(type(record))
+        names = [name for name in names if kind.visibility_of(name, viewing=False) == "public"]
+    parts = [f"{name}={repr_of_field(name)}" for name in names] + ["..."] * (len(names) < len(record.__dict__))
+    return f"{type(record).__name__}({', '.join(parts)})"
 
 
 def admit_field(record_type: RecordType, name: str, field_type: StateType, value: Any, record: Record) -> Any:

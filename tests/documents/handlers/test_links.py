@@ -189,7 +189,7 @@ def test_a_command_pays_for_the_values_that_it_looks_at(room: Linked) -> None:
 
 def test_what_arrived_is_like_any_other_maybe(room: Linked) -> None:
     room.update("people.card/ann", 1, 5, {"name": "Ann", "age": 4, "secret": ""})
-    assert room.answer("compare") == [True, "Maybe(value=Card(name='Ann', age=4, secret=''), present=True)", "Maybe"]
+    assert room.answer("compare") == [True, "Maybe(value=Card(name='Ann', age=4, ...), present=True)", "Maybe"]
 
 
 def test_only_newer_updates_of_what_it_links_to_count(room: Linked) -> None:
