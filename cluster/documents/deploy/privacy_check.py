@@ -71,6 +71,19 @@ class PrivacyCheck:
             places = {(min(files.values()), 1)}
         return [*dict.fromkeys(self._findings), *(Finding(*place, *_IGNORED) for place in places)]
 
+    def sender_assignments(self) -> list[Finding]:
+        """Where a handler assigns `ctx.sender`. In formats 1 to 3, the policies of records then judge that principal."""
+        kinds = _types_of([record for record in self._census.records if issubclass(record, Record)])
+        if not any(callable(options.visibility) for kind in kinds for options in kind.options.values()):
+            return []
+        reason = "the answer is redacted for the principal that is assigned to ctx.sender"
+        return [
+            Finding(path, node.lineno, "privacy", reason, "deploy it again")
+            for file, path in self._modules.files.items()
+            for node in walk(parsed("".join(linecache.getlines(file)).encode()))
+            if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store) and ast.unparse(node) == "ctx.sender"
+        ]
+
     def _account_for(self, kind: type) -> None:
         """Check the markers that are attributes of a class."""
         if issubclass(kind, Record):

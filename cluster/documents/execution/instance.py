@@ -163,7 +163,6 @@ class DocumentInstance:
 
     __slots__ = (
         "_blobs",
-        "_caches_reads",
         "_caused",
         "_channels",
         "_command_gate",
@@ -173,6 +172,7 @@ class DocumentInstance:
         "_id",
         "_journal",
         "_program",
+        "_reads_run_code",
         "_root",
         "_settings",
         "connections",
@@ -211,8 +211,10 @@ class DocumentInstance:
         self._evaluator = Evaluator(declaration, settings, self._document, self._root, journal, str(document), program.files)
         self.links = DocumentLinks(self._root, self._evaluator, declaration.links) if declaration.links else None
         """See runtime.Instance."""
-        others = declaration.events or declaration.presence or declaration.links or declaration.exports
-        self._caches_reads = self._evaluator.computed or self._gate is not None or bool(others)
+        others = (
+            declaration.events or declaration.presence or declaration.links or declaration.exports or declaration.routes.all
+        )
+        self._reads_run_code = self._evaluator.computed or self._gate is not None or bool(others)
 
     def restore(self, state: bytes) -> None:
         """Load a dump. Raises StorageDamaged. Only Program.load calls it."""
@@ -347,6 +349,7 @@ class DocumentInstance:
             if flows is not None and flows.keep(trigger.id, run, trigger.refused):
                 outcome.answer = canonical_json.encode(msgspec.json.decode(outcome.answer) | {"kept": True})
         changes = self._journal.commit()
+        self._evaluator.invalidate(changes)
         outcome.writes, outcome.changes, outcome.change_bytes = changes.writes, changes, changes.size
         return outcome
 
@@ -358,8 +361,7 @@ class DocumentInstance:
         """See runtime.Repairs."""
         changes = self._write_repair(invocation, keep=True)
         assert changes is not None, "what is kept is told"
-        if self._caches_reads:
-            self._evaluator.invalidate(changes)
+        self._evaluator.invalidate(changes)
         outcome = Outcome(Code.OK, b"null", changes.writes, changes, changes.size)
         if self.links is not None:
             self._drop_unlinked(self.links, outcome, invocation.index)
@@ -600,8 +602,7 @@ class DocumentInstance:
             if changes is None:
                 outcome = Outcome(_OK, answer, steps=meter.end())
             else:
-                if self._caches_reads:
-                    self._evaluator.invalidate(changes)
+                self._evaluator.invalidate(changes)
                 outcome = Outcome(_OK, answer, changes.writes, changes, changes.size, meter.end())
             if self.links is not None and (changes is not None or invocation.channel == UPGRADE_CHANNEL):
                 self._drop_unlinked(self.links, outcome, invocation.index)
@@ -681,9 +682,11 @@ class DocumentInstance:
 
     def _redacted(self, redactor: Redactor, answer: object, command: Command) -> object:
         """An answer without what the sender may not see of the records in it."""
+        # A handler can assign `ctx.sender`. In older code that chose the viewer, and its answers must replay.
+        sender = command._moot_invocation.sender if METER.semantics >= 4 else command.sender
         self._journal.read_only = True
         try:
-            return self._evaluator.redact_result(redactor, answer, command.sender)
+            return self._evaluator.redact_result(redactor, answer, sender)
         finally:
             self._journal.read_only = False
 
@@ -708,8 +711,10 @@ class DocumentInstance:
 
     def _refused(self, refusal: Exception, invocation: Invocation, trigger: Trigger | None) -> Outcome:
         """The answer of a declared refusal. Its arguments must have a JSON form. Operators are told if nobody else is."""
-        if isinstance(refusal, StaleEdit) and METER.semantics >= 4 and self._program.answers.hides_text:
-            refusal = StaleEdit("", refusal.index)  # before the size of the text can decide how the command ends
+        if isinstance(refusal, StaleEdit) and METER.semantics >= 4:
+            ungated = trigger is not None and not trigger.gated
+            if ungated or self._program.answers.withholds_text(invocation.channel):
+                refusal = StaleEdit("", refusal.index)  # before the size of the text can decide how the command ends
         try:
             answer = canonical_json.encode(refusal_body(refusal))
         except Exhausted as error:
@@ -814,7 +819,7 @@ class DocumentInstance:
     @property
     def reads_run_code(self) -> bool:
         """See runtime.Instance."""
-        return self._caches_reads or bool(self._program.declaration.routes.all)
+        return self._reads_run_code
 
     @property
     def reads_aborted(self) -> int:

@@ -4,7 +4,8 @@ The runtime composes three answers from the state: the sum of a tally, the text 
 of bundle format 1 carries. Replay compares stored answers, so code of formats 1 to 3 still stores all three in full. Newer code
 stores nothing hidden.
 
-Invariant: what is withheld depends on the class alone, so a retry gets the same answer as the first attempt.
+Invariant: what is withheld depends on the class and the channel alone, so a retry gets the same answer as the first attempt
+while the gate admits its sender.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from cluster.documents import canonical_json
 from cluster.documents.declaration.channels import HiddenTally, is_for_everyone
 from cluster.documents.execution.blobs import inner_types
 from cluster.documents.handlers.additions import decode_additions
-from cluster.documents.runtime import ADDED_CHANNEL, Code
+from cluster.documents.runtime import ADDED_CHANNEL, CONNECT_CHANNEL, DELETE_CHANNEL, HTTP_CHANNEL, Code
 from cluster.documents.state import StaleEdit, StateType
 from cluster.documents.state.record import Record, RecordType, record_type_of
 from cluster.documents.state.text import TextType
@@ -29,6 +30,8 @@ if TYPE_CHECKING:
     from cluster.documents.declaration.declaration import Declaration
 
 _REFUSED: Final = Code.REFUSED
+_GATED: Final = frozenset((CONNECT_CHANNEL, DELETE_CHANNEL, HTTP_CHANNEL))
+"""The channels, other than messages, whose senders have passed the gate."""
 
 
 @dataclass(slots=True, frozen=True)
@@ -45,11 +48,17 @@ class AnswerRedactor:
     tallies: frozenset[str] = frozenset()
     records: Mapping[frozenset[str], frozenset[str]] = field(default_factory=dict)
 
+    def withholds_text(self, channel: str) -> bool:
+        """Whether a `StaleEdit` on this channel loses its text. Even a public text is only for those whom the gate admits."""
+        is_message = bool(channel) and not channel.startswith("-")
+        return self.hides_text or not (is_message or channel in _GATED)
+
     def redact(self, channel: str, payload: bytes, code: int, answer: bytes) -> Redacted:
         """The answer to a command as its sender may see it."""
         if code == _REFUSED:
-            if self.hides_text or self.records:
-                answer = self._refusal(answer)
+            hides_text = self.withholds_text(channel)
+            if hides_text or self.records:
+                answer = self._refusal(answer, hides_text=hides_text)
         elif self.tallies and code == Code.OK:
             if channel == ADDED_CHANNEL:
                 answer = self._added(payload, answer)
@@ -67,10 +76,10 @@ class AnswerRedactor:
         added = canonical_json.decode(answer)
         return canonical_json.encode(added | {"value": None} if isinstance(added, dict) else None)
 
-    def _refusal(self, answer: bytes) -> bytes:
+    def _refusal(self, answer: bytes, *, hides_text: bool) -> bytes:
         body = canonical_json.decode(answer)
         match body:
-            case {"name": StaleEdit.__name__, "arguments": [str(), int(index)]} if self.hides_text:
+            case {"name": StaleEdit.__name__, "arguments": [str(), int(index)]} if hides_text:
                 shown = ["", index]
             case {"arguments": arguments}:
                 shown = self._without_hidden_fields(arguments)

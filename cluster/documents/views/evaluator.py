@@ -183,11 +183,13 @@ class Evaluator:
         return frozenset([name for name, written in self._written_at.items() if written > revision])
 
     def invalidate(self, changes: Changes) -> None:
-        """Forget the results that depend on what was written."""
+        """Forget the results that depend on what was written. Call it after every commit, whatever the class declares."""
         self.revision += 1
         self._interval = None
         if self._viewers is not None:
             self._viewers.add(changes)
+        if not (self._policy_reads or self._shared or self._remembered) and self._written_at is None:
+            return
         fields = changes.fields
         if self._written_at is not None:
             self._written_at.update(dict.fromkeys(fields, self.revision))
@@ -262,7 +264,7 @@ class Evaluator:
         interval = self._interval
         if interval is None or not interval.is_of(changes):
             interval = Interval(self._root, changes)
-            if self.computed or self.gate is not anyone:  # otherwise nobody calls `invalidate`
+            if self.computed or self.gate is not anyone:  # a document with neither saves the memory
                 self._interval = interval
         return interval
 

@@ -6,7 +6,7 @@ from typing import Final
 
 import msgspec
 
-from cluster.documents.runtime import NOT_ALLOWED, Answers, Code, refusal_of
+from cluster.documents.runtime import ANSWER_CHANNEL, NOT_ALLOWED, Answers, Code, refusal_of
 from cluster.documents.views.answers import WITHOUT_CODE
 from cluster.errors import (
     AnsweredError,
@@ -108,7 +108,9 @@ def reply_to_verdict(
     """The answer to a command of this kind that the session table does not let run."""
     if verdict is Verdict.REPEAT:
         assert stored is not None
-        body = answers_of(live).redact(sent.channel, sent.payload, stored.code, stored.body)
+        # A retry can name another channel than the command had, so its channel does not prove that the gate was asked.
+        is_stranger = stored.code == Code.REFUSED and of_stranger(live, Principal.parse(sent.principal)) is not None
+        body = answers_of(live).redact(ANSWER_CHANNEL if is_stranger else sent.channel, sent.payload, stored.code, stored.body)
         return Reply(operation, stored.epoch, stored.index, body, failure_of_outcome(kind, stored.code, body))
     error: ClusterError
     if verdict is Verdict.INVALID:

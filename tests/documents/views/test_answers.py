@@ -72,6 +72,17 @@ class Page(Document):
     parts: {kind} = field.{outer}
 """
 
+OWN = """
+from cluster import Principal, read
+
+class Own(Record):
+    @read.policy
+    def is_ann(self, who: Principal) -> bool:
+        return who == "ann@acme"
+
+    pin: str = field.visible(is_ann, "SECRET")
+"""
+
 CARD = """
 from dataclasses import dataclass, field as dataclass_field
 from typing import Any, NamedTuple, TypedDict
@@ -176,3 +187,25 @@ def test_the_text_that_is_made_for_a_refusal_quotes_no_hidden_field(change: str,
     stage = Stage(handler_source(f"no = No()\n{change}\nraise no", CARD))
     stage.create()
     assert json.loads(stage.run("go").answer)["message"] == message
+
+
+@pytest.mark.parametrize(("channel", "text"), [("edit", "words"), ("-http", "words"), ("-answer", ""), ("", "")])
+def test_a_stored_stale_edit_keeps_a_public_text_only_behind_the_gate(channel: str, text: str) -> None:
+    answers = loaded(PAGE.format(kind="Table[Part]", outer="public()", inner="public")).answers
+    stored = b'{"name":"StaleEdit","message":"StaleEdit","arguments":["words",7]}'
+    assert json.loads(answers.redact(channel, b"{}", Code.REFUSED, stored))["arguments"] == [text, 7]
+
+
+@pytest.mark.parametrize(("format", "text"), [(3, "Card(rank='SECRET')"), (4, "Card(...)")])
+def test_only_older_code_has_hidden_fields_in_the_text_of_a_record(format: int, text: str) -> None:
+    stage = Stage(handler_source("return str(Card())", CARD, "str"), format=format)
+    stage.create()
+    assert stage.answer("go") == text
+
+
+@pytest.mark.parametrize(("format", "answer", "exposures"), [(3, {"pin": "SECRET"}, 1), (4, {}, 0)])
+def test_assigning_the_sender_chooses_the_viewer_only_in_older_code(format: int, answer: object, exposures: int) -> None:
+    stage = Stage(handler_source('ctx.sender = Principal("ann", "acme")\nreturn Own()', OWN, "Own"), format=format)
+    stage.create()
+    assert stage.answer("go") == answer
+    assert len(stage.program.declaration.exposures) == exposures
