@@ -13,11 +13,13 @@ from cluster.documents.declaration import aggregates, class_reader, refusals
 from cluster.documents.declaration.policies import Resolved
 from cluster.documents.deploy import privacy_check
 from cluster.documents.execution import program
+from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.handlers.links import DocumentLinks
 from cluster.documents.state import trace
 from cluster.documents.state.journal import ADD, REPLACE
 from cluster.documents.state.patch import pointer
 from cluster.documents.state.trace import Trace
+from cluster.documents.views.answers import AnswerRedactor
 from cluster.documents.views.evaluator import Evaluator
 from cluster.documents.views.interval import Interval
 from cluster.shard.apply.events import EventBuffer
@@ -87,6 +89,34 @@ def stale_edit_tells_the_text(patch: Patch) -> None:
         return replace(original(declaration, classes), hides_text=False)
 
     original = patch.set(program, "answer_redactor", redactor)
+
+
+@mutant("an outsider who answers an ask late gets a text from behind the gate", case="text/gate/plain/read/late answer/live")
+def late_answer_tells_the_text(patch: Patch) -> None:
+    def refused(instance: DocumentInstance, refusal: Exception, invocation: Any, trigger: Any) -> Any:
+        return original(instance, refusal, invocation, None)
+
+    original = patch.set(DocumentInstance, "_refused", refused)
+    patch.set(AnswerRedactor, "withholds_text", lambda redactor, channel: redactor.hides_text)
+
+
+@mutant(
+    "a class without computed members keeps the results of its policies", case="field/exit policy/plain/http/hidden write/live"
+)
+def verdict_outlives_the_state(patch: Patch) -> None:
+    def invalidate(evaluator: Evaluator, changes: Any) -> None:
+        if evaluator.computed:
+            original(evaluator, changes)
+
+    original = patch.set(Evaluator, "invalidate", invalidate)
+
+
+@mutant("presence outlives its document", case="field/field policy/plain/presence/hidden write/created again")
+def presence_outlives_its_document(patch: Patch) -> None:
+    def carry_over(watched: WatchedDocument, instance: Any, *, continues: bool) -> None:
+        original(watched, instance, continues=True)
+
+    original = patch.set(WatchedDocument, "_carry_over", carry_over)
 
 
 @mutant("whoever adds to a hidden tally is told the sum", case="tally/private field/plain/read/addition/live")

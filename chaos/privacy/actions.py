@@ -6,6 +6,8 @@ A script is a list of commands of the owner, each a list of steps that one handl
     write, erase  replace what is in the slot with a new value, or with a blank one
     amend, wipe   add a new value to it, or blank it, in place
     draft         put a new value into a private field
+    decide        the same in one world, and write nothing in the other
+    ask           ask the viewer for a word, to be inserted into the text as it is now
     copy, move    replace what is in the slot with the draft
     refuse        raise a refusal, which undoes the command
     label         put a new value into a public field
@@ -44,6 +46,10 @@ def _takes_additions(shape: Shape) -> bool:
     return PLACES[shape.place].leaf is TALLY and RULES[shape.rule].level in (Level.FIELD, Level.GATE)
 
 
+def _takes_edits(shape: Shape) -> bool:
+    return PLACES[shape.place].leaf.type == TEXT.type and shape.in_python
+
+
 ACTIONS: Final = {
     "hidden write": Action("hide, write, amend"),
     "write and erase while hidden": Action("hide, write, erase, show"),
@@ -57,7 +63,11 @@ ACTIONS: Final = {
     "late edit": Action(
         "hide, write",
         lambda viewer, slot, index: viewer.send("edit", {"base": index}),
-        lambda shape: PLACES[shape.place].leaf.type == TEXT.type and shape.in_python,
+        _takes_edits,
     ),
+    "late answer": Action(
+        "ask, hide, write", lambda viewer, slot, index: [ask.answer("late") for ask in viewer.asks()], _takes_edits
+    ),
+    "write or not": Action("decide", fits=lambda shape: shape.in_python),
     "addition": Action("hide, amend", lambda viewer, slot, index: viewer.send(slot), _takes_additions),
 }

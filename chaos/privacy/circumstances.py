@@ -122,6 +122,14 @@ def _deploy(world: World) -> None:
     world.subject.visitor(OWNER).view()  # a document takes up new code when it is used
 
 
+def _created_again(world: World, script: Script) -> bool:
+    """The watches stay open, and the new document admits the viewer."""
+    world.run_each(script)
+    epoch = world.viewer.position[0]
+    world.create_again()
+    return world.viewer.position[0] > epoch
+
+
 def _has_versions(shape: Shape) -> bool:
     return shape.in_python
 
@@ -189,6 +197,7 @@ CIRCUMSTANCES: Final = {
     "guesses a position": Circumstance(_guesses_a_position),
     "crowd": Circumstance(_in_a_crowd),
     "changes arguments": Circumstance(_changes_arguments, _takes_arguments),
+    "created again": Circumstance(_created_again, lambda shape: shape.exit == "presence" and shape.in_python),
     "upgrade": Circumstance(_upgrade, _has_versions),
     "resumes after upgrade": Circumstance(partial(_resumes, together=False, upgrade=True), _has_versions),
     "linked again": Circumstance(_linked_again, _asks_members, only="hidden write"),

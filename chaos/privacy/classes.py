@@ -76,16 +76,18 @@ class Place:
     """Where the secret is. Without a holder it is a field by itself, unless its rule needs a record.
 
     keyed: the secret is the key of its row, so it cannot change in place.
+    plain_draft: the draft is a string, so that the class has no other field of the secret's type.
     """
 
     leaf: Leaf = STRING
     holder: Holder | None = None
     keyed: bool = False
+    plain_draft: bool = False
 
 
 PLACES: Final = {
     "field": Place(),
-    "text": Place(TEXT),
+    "text": Place(TEXT, plain_draft=True),
     "edited text": Place(EDITED),
     "tally": Place(TALLY),
     "file": Place(FILE),
@@ -116,7 +118,8 @@ class Level(Enum):
 @dataclass(frozen=True, slots=True)
 class Rule:
     """What hides the secret. condition: the body of its policy; without one the secret is private. gates: a gate that
-    asks the policy `may_see`, and an open one of the same name.
+    asks the policy `may_see`, and an open one of the same name. only_at_exit: the field is private, so the exit is the only
+    part of the class that asks a policy.
 
     Every condition is meant to admit the owner, and the viewer between the steps `show` and `hide`. That is all that the model
     knows of a rule.
@@ -125,6 +128,7 @@ class Rule:
     level: Level
     condition: str = ""
     gates: tuple[str, str] = ("", "")
+    only_at_exit: bool = False
 
 
 IS_MEMBER: Final = "who == self.owner or who in self.members"
@@ -133,6 +137,7 @@ _GATE: Final = "@read.gate\ndef enter(self, who: Principal) -> bool:\n    return
 RULES: Final = {
     "private field": Rule(Level.FIELD),
     "field policy": Rule(Level.FIELD, IS_MEMBER),
+    "exit policy": Rule(Level.FIELD, IS_MEMBER, only_at_exit=True),
     "row policy": Rule(Level.ROW, f'row.open or who == "{OWNER}"'),
     "row policy by members": Rule(Level.ROW, IS_MEMBER),
     "private in record": Rule(Level.RECORD),
@@ -239,12 +244,12 @@ EXITS: Final = {
     "answer": Exit(
         "answer to tell",
         lambda subject: subject.visitor(VIEWER).send("tell"),
-        "@on.message({allow})\ndef tell(self, ctx: Command) -> {slot}:\n    return {place}",
+        "@on.message({allow})\ndef tell(self, ctx: Command) -> {slot}:\n    ctx.sender = self.owner\n    return {place}",
     ),
     "refusal": Exit(
         "answer to object",
         lambda subject: subject.visitor(VIEWER).send("object"),
-        "@on.message({allow})\ndef object(self, ctx: Command) -> None:\n    raise Declined(self.copied())",
+        "@on.message({allow})\ndef object(self, ctx: Command) -> None:\n    raise Declined(self.copied(), str(self.copied()))",
     ),
     "http": Exit(
         "HTTP response",
@@ -295,6 +300,8 @@ class Shape(NamedTuple):
         if self.spelling == "annotated" and rule.level is Level.GATE:
             return False
         if PLACES[self.place].keyed and self.hides_its_table != (rule.level is Level.RECORD):
+            return False
+        if rule.only_at_exit and (self.place == "window" or self.exit in ("read", "history")):
             return False
         if self.exit == "presence" and rule.level is Level.RECORD:
             return False  # a presence is no part of the state, so only the policy of its own field guards it

@@ -13,7 +13,9 @@ from typing import Final, NamedTuple
 
 Origin = tuple[int, int]
 """The command and the step that brought a value."""
-_BRING_VALUES: Final = ("write", "amend", "draft", "label")
+_BRING_VALUES: Final = ("write", "amend", "draft", "decide", "label")
+LONG: Final = 10
+"""A hidden value is shorter than this in the first world, and at least as long in the second."""
 
 
 class Step(NamedTuple):
@@ -47,6 +49,8 @@ class _State:
             "amend": replace(self, slot=self.slot | new),
             "wipe": replace(self, slot=frozenset()),
             "draft": replace(self, draft=new),
+            "decide": replace(self, draft=self.draft | new),
+            "ask": self,
             "copy": replace(self, slot=self.draft),
             "move": replace(self, slot=self.draft, draft=frozenset()),
             "label": replace(self, label=new),
@@ -81,7 +85,7 @@ def filled(commands: list[list[str]], chance: random.Random, *, private: bool) -
         for script in scripts:
             script.append([])
         for place, name in enumerate(steps):
-            lengths = (chance.randint(4, 9), chance.randint(10, 40)) if name in _BRING_VALUES else (0, 0)
+            lengths = (chance.randint(4, LONG - 1), chance.randint(LONG, 40)) if name in _BRING_VALUES else (0, 0)
             one, other = ("".join(chance.choices(string.ascii_lowercase, k=length)) for length in lengths)
             hidden = name in _BRING_VALUES and (number, place) not in seen
             for script, value in zip(scripts, (one, other, one) if hidden else (one, one, other), strict=True):

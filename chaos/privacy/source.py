@@ -1,6 +1,7 @@
 """Writes the Python source of a class of `classes.py`.
 
-Its handlers store, copy and blank secrets, and never branch on them. Its policies read only what is equal in both worlds.
+Its handlers store, copy and blank secrets, and only the step `decide` branches on one. Its policies read only what is equal in
+both worlds.
 """
 
 from __future__ import annotations
@@ -9,10 +10,12 @@ from textwrap import indent
 from typing import Final
 
 from chaos.privacy.classes import EXITS, IS_MEMBER, OWNER, PLACES, RECORD, RULES, SPELLINGS, TALLY, TEXT, VIEWER, Level, Shape
+from chaos.privacy.model import LONG
 
 WINDOWS: Final = (2, 4)
 """The rows of a window before and after an upgrade."""
 _HEADER: Final = """from copy import deepcopy
+from datetime import timedelta
 from typing import Annotated
 
 from moot import Aggregate, Blob, Command, Document, Event, OrderedSet, Presence, Principal, Record, Refused, Table, Tally, Text
@@ -32,6 +35,10 @@ _HANDLERS: Final = """@on.construct
 def begin(self, ctx: Command) -> None:
     self.owner = ctx.sender
 {begin}
+
+@on.delete
+def remove(self, ctx: Command) -> bool:
+    return ctx.sender == self.owner
 
 def copied(self) -> Note:
     return {copied}
@@ -61,12 +68,17 @@ def run(self, ctx: Command, steps: list[Step]) -> None:
         elif step.name == "erase":
             self.store(self.made(""))
         elif step.name == "draft":
-            self.draft = self.made(value)
+            self.draft = {drafted}
+        elif step.name == "decide":
+            if len(value) >= {long}:
+                self.draft = {drafted}
+        elif step.name == "ask":
+            {ask}
         elif step.name == "copy":
-            self.store(deepcopy(self.draft))
+            self.store({noted}(deepcopy(self.draft)))
         elif step.name == "move":
             note, self.draft = self.draft, None
-            self.store(note)
+            self.store({noted}(note))
         elif step.name == "amend":
 {amend}
         elif step.name == "wipe":
@@ -77,7 +89,15 @@ def run(self, ctx: Command, steps: list[Step]) -> None:
             self.admit(step.name == "show")
     {after}
 """
-_EDIT: Final = '@on.message\ndef edit(self, ctx: Command, base: int) -> None:\n    {0}.edit([(0, 0, "late")], base=base)\n'
+_EDIT: Final = """@on.message
+def edit(self, ctx: Command, base: int) -> None:
+    {0}.edit([(0, 0, "late")], base=base)
+
+async def consult(self, ctx: Command) -> None:
+    base = ctx.index
+    word = await ctx.ask(Principal.parse("{viewer}"), "a word", str, within=timedelta(days=1))
+    {0}.edit([(0, 0, word.get(""))], base=base)
+"""
 
 
 def source_of(shape: Shape, *, upgraded: bool = False) -> str:
@@ -137,9 +157,10 @@ class _Writer:
             policies.append((f"may_see_row(self, row: {'Row' if self._in_row else 'Note'}, who: Principal)", rule.condition))
             marker = ("visible", "may_see_row")
         elif rule.level is Level.FIELD:
-            marker = ("visible", "may_see") if rule.condition else ("private",)
+            marker = ("visible", "may_see") if rule.condition and not rule.only_at_exit else ("private",)
         head = "owner: Principal = field.public()\nmembers: OrderedSet[Principal] = field.private()\n"
-        head += 'label: str = field.public("")\ndraft: Note | None = field.private(None)\n'
+        draft = "str" if self._place.plain_draft else "Note"
+        head += f'label: str = field.public("")\ndraft: {draft} | None = field.private(None)\n'
         declared = _declarations("slot", kind, marker, default, options)
         if rule.level is Level.GATE:
             head += declared[0]
@@ -172,7 +193,12 @@ class _Writer:
         amend, wipe = leaf.amend.format(self._secret), leaf.wipe.format(self._secret)
         if self._place.keyed:
             amend, wipe = f"self.store(self.made({self._secret} + value))", 'self.store(self.made(""))'
+        is_text = leaf.type == TEXT.type
         handlers = _HANDLERS.format(
+            drafted="value" if self._place.plain_draft else "self.made(value)",
+            noted="self.made" * self._place.plain_draft,
+            long=LONG,
+            ask="ctx.start(self.consult)" if is_text else "pass",
             viewer=VIEWER,
             begin=indent("\n".join([*begin, 'self.store(self.made(""))']), " " * 4),
             copied=f"deepcopy({self._note})" if holder else f'Note("one", True, self.label, 0, {leaf.copy.format(self._slot)})',
@@ -185,7 +211,7 @@ class _Writer:
             wipe=indent(wipe, " " * 12),
             after=self._exit.after.format(**guards),
         )
-        return "\n".join([self._exit.members.format(**guards), _EDIT.format(self._secret) * (leaf.type == TEXT.type), handlers])
+        return "\n".join([self._exit.members.format(**guards), _EDIT.format(self._secret, viewer=VIEWER) * is_text, handlers])
 
     def _spelt(
         self, name: str, parent: str, policies: list[tuple[str, str]], head: str, declared: tuple[str, str, str], rest: str

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from datetime import timedelta
 from hashlib import sha256
 from typing import Any, Final
 
@@ -12,12 +13,13 @@ import msgspec
 
 from chaos.checkers.violation import Violation
 from chaos.privacy.classes import EXITS, OWNER, PLACES, VIEWER, Shape
-from chaos.privacy.model import Script
+from chaos.privacy.model import Script, Step
 from chaos.privacy.watcher import Watcher
 from cluster.documents.declaration.document import Document
 from cluster.documents.refusal import Refusal
 from cluster.documents.state import Blob, Refused
 from cluster.errors import PermissionDenied, UnknownBlob
+from cluster.pump.clients.presence import PRESENT_INTERVAL_MS
 from cluster.session.operations import Delta, Kind, Operation, Reply
 from cluster.simulate import simulate
 
@@ -64,16 +66,35 @@ class World:
 
     def run(self, commands: Script) -> None:
         """Let the owner send commands in one batch. Then the viewer tries the exit."""
+        has_cursor = self.shape.exit == "presence"  # the owner's cursor has a digest of the slot, under the same policy
+        if has_cursor and any(step.name == "show" for steps in commands for step in steps):
+            self._present("")  # whoever is let in may see the cursor as it is then
         self._send(commands)
-        if self.shape.exit == "presence":  # the owner's cursor has a digest of the slot, under the same policy
-            self.owner.present({"text": sha256(msgspec.json.encode(self.subject.state[self.code.slot])).hexdigest()})
-            self.subject.settle()
+        if has_cursor:
+            self._present(sha256(msgspec.json.encode(self.subject.state[self.code.slot])).hexdigest())
         self._look()
+
+    def _present(self, text: str) -> None:
+        self.owner.present({"text": text})
+        self.subject.advance(timedelta(milliseconds=2 * PRESENT_INTERVAL_MS))  # the gateway holds back frequent values
 
     def run_each(self, commands: Script) -> None:
         """Run commands one after the other."""
         for command in commands:
             self.run([command])
+
+    def create_again(self) -> None:
+        """Let the owner delete the document and create it again, in one batch, and then admit the viewer."""
+        node, document = self.subject.node, self.subject.document
+        operations = [
+            Operation(number, kind, *document, OWNER, "", b"{}", node.random.randbytes(SESSION_BYTES))
+            for number, kind in enumerate((Kind.DELETE, Kind.CREATE), 1)
+        ]
+        stream = node.open_stream(lambda replies: None)
+        node.submit(stream, operations, [])
+        self.subject.settle()
+        node.close_stream(stream)
+        self._send([[Step("show", "", is_hidden=False)]])
 
     def _send(self, commands: Script) -> None:
         node, replies, operations = self.subject.node, list[Reply | Delta](), []
