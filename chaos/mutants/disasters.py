@@ -200,6 +200,11 @@ def only_voter_given_up(patch: Patch) -> None:
     patch.set(LostLogs, "salvage", lambda lost_logs, shard: None)
 
 
+@mutant("a recovery continues from a survivor without reading its records", _in("unread-damaged-record"), checker="repairs")
+def records_of_source_unread(patch: Patch) -> None:
+    patch.set(Survivors, "verify", lambda survivors, shard, after, now_ms: b"")
+
+
 @mutant("a halted survivor counts only up to its halt", _in("halted-before-split"), checker="losses")
 def entries_after_halt_ignored(patch: Patch) -> None:
     patch.set(ShardRecovery, "reach", ShardRecovery.recency)

@@ -44,6 +44,7 @@ NEEDS: Final = {
     "TransferLeader": Needs.OPERATOR,
     "SplitShard": Needs.OPERATOR,
     "SurveyReplicas": Needs.OBSERVER,
+    "VerifyReplica": Needs.OBSERVER,
     "BarNodes": Needs.OPERATOR,
     "RecordRecovery": Needs.OPERATOR,
     "InstallCode": Needs.OPERATOR,

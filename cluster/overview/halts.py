@@ -20,6 +20,7 @@ REMEDIES: Final = {
     "log": "restart {node_id}; if this recurs, replace its replica: moot shards move {shard} --from {node_id} --to NODE",
     "failed": "restart {node_id}, and report the traceback in its log as a bug: moot support bundle",
     "damaged": "wait: the shard's leader rebuilds the replica",
+    "only_copy": "no other voter can rebuild it: keep the data directory of {node_id}, and see moot backup restore --help",
     "diverged": "moot doc divergences",
     "stalled": "wait; if it lasts, start the nodes that are down: they may have the code",
     "parked": f"start the nodes that are down; if they are gone or lost power, accept the loss: {_ISOLATE} --unsafe",

@@ -94,6 +94,8 @@ class Recovery:
         """The code that the archive has."""
         self._installed: dict[str, frozenset[bytes]] = {}
         """By node, the archived code that it is known to have. Nodes before release 0.4 cannot be sent any, and are absent."""
+        self._verified: set[tuple[NodeId, ShardId]] = set()
+        """The replicas that this run has read in full, and found sound."""
         self._given_up: frozenset[DocumentId] = frozenset()
         """The documents whose unreadable packs the first plan has named."""
         self._on_step: Callable[[str], None] = lambda step: None
@@ -103,7 +105,7 @@ class Recovery:
         self.files_unarchived = 0
 
     async def plan(self, *, skip_unreadable: bool = False, read_files: bool = True) -> RecoveryPlan:
-        """Make the plan, and read everything that it needs from the archive. This changes nothing.
+        """Make the plan, and read everything that it needs from survivors and the archive. This erases and bars nothing.
 
         skip_unreadable: give up the entries and documents that unreadable objects may have. read_files: whether large files
         are read, or only listed.
@@ -131,7 +133,7 @@ class Recovery:
             lacks = find_lacks(source.archive, loads, shelves=True, files=files)
             if not source.fall_back(loads, lacks):
                 break
-            plan = await self._settled_plan(surveys)
+            plan = await self._settled_plan(await self._survey())
         self.problems = {**source.problems, **lacks.problems}
         self.files_unarchived = lacks.files_unarchived
         await self._check_code(lacks)
@@ -198,13 +200,51 @@ class Recovery:
         return list(surveys.values())
 
     async def _settled_plan(self, surveys: Sequence[Survey], line: int = 0) -> RecoveryPlan:
-        """The plan for these surveys, or for later ones: it waits for recovered shards to split and to elect their leaders."""
+        """The plan for these surveys, or for later ones: it waits for recovered shards to split and to elect their leaders,
+        and plans again if a source turns out to be damaged.
+        """
         for _ in range(IDLE_ROUNDS_MAX):
             with suppress(StaleConfiguration):
-                return self._planned(surveys, line)
+                return await self._verified_plan(surveys, line)
             await asyncio.sleep(PAUSE_S)
             surveys = await self._survey()
-        return self._planned(surveys, line)
+        return await self._verified_plan(surveys, line)
+
+    async def _verified_plan(self, surveys: Sequence[Survey], line: int) -> RecoveryPlan:
+        """The plan, once each survivor that takes the place of another copy has been read in full. A survey reports only the
+        damage that is known. Raises StaleConfiguration if there is more.
+        """
+        plan, room = self._planned(surveys, line), asyncio.Semaphore(AT_ONCE_MAX)
+        able = {survey.node for survey in surveys if survey.ceilings is not None}
+        sources = [(each.source, each.shard) for each in plan.shards if each.source in able and self._displaces_copy(each)]
+
+        async def one(node: NodeId, shard: ShardId) -> str:
+            async with room:
+                return await self._verify(node, shard)
+
+        problems = await asyncio.gather(*[one(*each) for each in sources if each not in self._verified])
+        if problem := next(filter(None, problems), ""):
+            raise StaleConfiguration(problem)
+        return plan
+
+    def _displaces_copy(self, order: ShardRecovery) -> bool:
+        """Whether a survivor continues although there is another copy. An only copy is better than none, even if damaged."""
+        histories = () if self._source is None else self._source.histories
+        is_archived = any(each.complete and each.shard == order.shard for each in histories)
+        return order.origin is Origin.SURVIVOR and (bool(order.rebuilt) or is_archived)
+
+    async def _verify(self, node: NodeId, shard: ShardId) -> str:
+        """Have a node read its replica. Returns what is wrong with it; empty if nothing is."""
+        after = b""
+        while True:
+            part = await ask_one(
+                self._survivors[node], "VerifyReplica", timeout_s=SURVEY_TIMEOUT_S, shard_id=shard, after=after
+            )
+            if part.problem:
+                return f"shard {shard} cannot continue from {node}: {part.problem}"
+            if not (after := part.after):
+                self._verified.add((node, shard))
+                return ""
 
     def _planned(self, surveys: Sequence[Survey], line: int) -> RecoveryPlan:
         archived = () if self._source is None else self._source.histories

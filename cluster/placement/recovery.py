@@ -5,7 +5,8 @@ replicas had are lost then. So the planner refuses in case of doubt: no node may
 silent node must be named as lost. The survivors may be from before a move, so any node can have the newest replica.
 
     1. Survey. Every node that answers reports its replicas, and which of the lost nodes it hears.
-    2. Plan. Each hash range gets its best source (`cluster.placement.recovery_ranges`). Nothing has changed so far.
+    2. Plan. Each hash range gets its best source (`cluster.placement.recovery_ranges`). A survivor that takes the place of
+       another copy is read in full first. Nothing has changed so far.
     3. Bar. Each node refuses messages of the lost nodes from now on, durably. This cannot be undone.
     4. Load. Sources get what only the archive has. No copy of a range is deleted before its replacement is durable.
     5. Record. The system shard removes the lost nodes, and notes the decision. If necessary it is recovered first. Only now is

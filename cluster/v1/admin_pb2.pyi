@@ -4406,7 +4406,8 @@ class Halted(_message.Message):
     isolate it), "system" (it is in shard 0). Otherwise: "code" (this node cannot run it), "log" (it contradicts Raft's
     guarantees), "failed" (an error in Moot), "damaged", "diverged", "stalled", "lost", "lagging", "split" (a split waits for a
     parked document). With "parked", only the document waits: another node may have acknowledged its interrupted command.
-    With "only_voter", the shard's only voter has lost its log, and the shard must be recovered.
+    With "only_voter", the shard's only voter has lost its log, and the shard must be recovered. With "only_copy", its
+    documents are damaged, so no leader can rebuild them.
     """
     @_builtins.property
     def document(self) -> _documents_pb2.Document:
@@ -5444,6 +5445,58 @@ class SurveyReplicasResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___SurveyReplicasResponse: _TypeAlias = SurveyReplicasResponse  # noqa: Y015
+
+@_typing.final
+class VerifyReplicaRequest(_message.Message):
+    """Request of AdminService.VerifyReplica."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SHARD_ID_FIELD_NUMBER: _builtins.int
+    AFTER_FIELD_NUMBER: _builtins.int
+    shard_id: _builtins.int
+    """The shard."""
+    after: _builtins.bytes
+    """The `after` of the previous response; empty in the first call."""
+    def __init__(
+        self,
+        *,
+        shard_id: _builtins.int = ...,
+        after: _builtins.bytes = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after", "shard_id", b"shard_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___VerifyReplicaRequest: _TypeAlias = VerifyReplicaRequest  # noqa: Y015
+
+@_typing.final
+class VerifyReplicaResponse(_message.Message):
+    """Response of AdminService.VerifyReplica."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PROBLEM_FIELD_NUMBER: _builtins.int
+    AFTER_FIELD_NUMBER: _builtins.int
+    problem: _builtins.str
+    """Why the replica is not what the survey has reported; empty if this part of it is sound."""
+    after: _builtins.bytes
+    """Where the next call continues; empty at the end, and after a problem."""
+    def __init__(
+        self,
+        *,
+        problem: _builtins.str = ...,
+        after: _builtins.bytes = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after", "problem", b"problem"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___VerifyReplicaResponse: _TypeAlias = VerifyReplicaResponse  # noqa: Y015
 
 @_typing.final
 class Ceilings(_message.Message):

@@ -100,6 +100,11 @@ class AdminServiceStub:
                 request_serializer=cluster_dot_v1_dot_admin__pb2.SurveyReplicasRequest.SerializeToString,
                 response_deserializer=cluster_dot_v1_dot_admin__pb2.SurveyReplicasResponse.FromString,
                 _registered_method=True)
+        self.VerifyReplica = channel.unary_unary(
+                '/cluster.v1.AdminService/VerifyReplica',
+                request_serializer=cluster_dot_v1_dot_admin__pb2.VerifyReplicaRequest.SerializeToString,
+                response_deserializer=cluster_dot_v1_dot_admin__pb2.VerifyReplicaResponse.FromString,
+                _registered_method=True)
         self.BarNodes = channel.unary_unary(
                 '/cluster.v1.AdminService/BarNodes',
                 request_serializer=cluster_dot_v1_dot_admin__pb2.BarNodesRequest.SerializeToString,
@@ -433,6 +438,14 @@ class AdminServiceServicer:
     def SurveyReplicas(self, request, context):
         """Says what this node holds of every shard, and which of the nodes that are said to be lost it hears: what a recovery of shards
         without a quorum is planned from. Changes nothing.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def VerifyReplica(self, request, context):
+        """Reads the next part of a replica that a recovery is to continue from. If it finds damage, the replica stops as it does after
+        any such read, and later surveys report that.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -847,6 +860,11 @@ def add_AdminServiceServicer_to_server(servicer, server):
                     servicer.SurveyReplicas,
                     request_deserializer=cluster_dot_v1_dot_admin__pb2.SurveyReplicasRequest.FromString,
                     response_serializer=cluster_dot_v1_dot_admin__pb2.SurveyReplicasResponse.SerializeToString,
+            ),
+            'VerifyReplica': grpc.unary_unary_rpc_method_handler(
+                    servicer.VerifyReplica,
+                    request_deserializer=cluster_dot_v1_dot_admin__pb2.VerifyReplicaRequest.FromString,
+                    response_serializer=cluster_dot_v1_dot_admin__pb2.VerifyReplicaResponse.SerializeToString,
             ),
             'BarNodes': grpc.unary_unary_rpc_method_handler(
                     servicer.BarNodes,
@@ -1426,6 +1444,33 @@ class AdminService:
             '/cluster.v1.AdminService/SurveyReplicas',
             cluster_dot_v1_dot_admin__pb2.SurveyReplicasRequest.SerializeToString,
             cluster_dot_v1_dot_admin__pb2.SurveyReplicasResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def VerifyReplica(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/cluster.v1.AdminService/VerifyReplica',
+            cluster_dot_v1_dot_admin__pb2.VerifyReplicaRequest.SerializeToString,
+            cluster_dot_v1_dot_admin__pb2.VerifyReplicaResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -70,6 +70,7 @@ def test_roles_allow_what_the_manual_says_and_nothing_else() -> None:
     of_both = {"GetStatus", "ListNodes", "Where", "GetSpace", "GetSpaceSettings"}
     nodes = {"GetCounters", "ExplainNode", "ExplainPlacement"}
     shards = {"ListShards", "GetShardConfiguration", "SurveyReplicas", "ListRecoveries", "ListHalted", "ListDivergences"}
+    shards |= {"VerifyReplica"}
     code = {"DeploySpace", "RollbackSpace", "RetryUpgrades", "GetBundle", "ListSpaceErrors", "ConfigureSpace", "GetUsage"}
     documents = {"ReadHistory", "InspectDocument", "RepairDocument", "ThawDocument", "ForkDocument", "EraseDocument"}
     assert {each for each in METHODS if allowed(OBSERVER, each)} == of_both | nodes | shards | {"ListSpaces", "ListAccess"}

@@ -1,4 +1,4 @@
-"""Episodes in which the only survivor has more than it can serve. `episodes.py` registers them."""
+"""Episodes in which a survivor has more than it can serve. `episodes.py` registers them."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from chaos.sim.disasters.plan_episodes import propose_burst
 from chaos.sim.disasters.strikes import LOOK_S, until
 from chaos.sim.disasters.traffic import KEYS, SPACE
 from cluster.archive.names import BASES
-from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ShardId
+from cluster.ids import SYSTEM_SHARD, DocumentId, LogIndex, NodeId, ShardId
 from cluster.shard.health import HealthEvent
 from cluster.shardmap.hashing import HASH_SPACE
 from cluster.storage import keys
@@ -46,6 +46,19 @@ async def damage_found_by_recovery(stage: Stage) -> None:
         _damage(stage, Family.LOG, keys.log_entry(FIRST, replica.settled))
     await stage.try_recovery(N2, N3)
     stage.resume_uploads(N1)
+
+
+async def unread_damaged_record(stage: Stage) -> None:
+    """The best survivor has a damaged record that nobody has read. The other one has lost its log, and has the sound record."""
+    await stage.elect(FIRST, N3)
+    await stage.write()
+    await stage.housekeep()  # N1 has applied these entries
+    await _checkpoint(stage)
+    await _outlive_leader(stage)
+    generation = stage.world.nodes[N1].pump.replicas[FIRST].cache.generation
+    _damage(stage, Family.RECORDS, keys.record(keys.records_prefix(FIRST, generation), DocumentId(SPACE, KEYS[0])))
+    await stage.try_recovery(N3)
+    await stage.write(KEYS[:1])  # before a new replica can rebuild the record from the log
 
 
 async def halted_before_split(stage: Stage) -> None:
@@ -168,6 +181,20 @@ def _damage_entry(stage: Stage, index: LogIndex) -> None:
     """A short log may have been cut there already."""
     if stage.world.nodes[N1].disk.get(Family.LOG, keys.log_entry(FIRST, index)) is not None:
         _damage(stage, Family.LOG, keys.log_entry(FIRST, index))
+
+
+async def _outlive_leader(stage: Stage) -> None:
+    """N3 is destroyed. N1 and N2 restart with all acknowledged commands, but N2 cannot read its vote."""
+    stage.expect_no_loss()
+    await asyncio.sleep(LOOK_S)  # both have received these entries
+    stage.destroy(N3)
+    node = stage.world.nodes[N2]
+    node.kill(1.0)
+    vote = keys.shard_meta(FIRST, keys.SHARD_HARD_STATE)
+    node.disk.flip_bit(Family.META, stage.world.streams.named("disasters/damage"), [vote])
+    node.restart()
+    stage.restart(N1)
+    await until(lambda: node.up and stage.world.nodes[N1].up)
 
 
 async def _outlive_archive(stage: Stage) -> None:

@@ -13,6 +13,7 @@ from cluster.node.admin.runaways import frozen_documents, isolate_parked, parked
 from cluster.node.admin.status import lagging_replicas
 from cluster.pump.pump import Pump
 from cluster.pump.replicas.halts import HALTS_PROTOCOL_VERSION, Remedy
+from cluster.raft.configuration import voters_of
 from cluster.shard.apply.applier import HandlerFailure
 from cluster.shard.halted import halted_document, members_since
 from cluster.shard.messages.divergence import Divergence
@@ -62,7 +63,7 @@ def _kind_of(pump: Pump, replica: ShardReplica) -> str:
     if not health.may_vote:
         return "failed" if health.failed else "log"
     if health.damaged:
-        return "damaged"
+        return "only_copy" if voters_of(replica.raft.configuration) == (replica.replica,) else "damaged"
     if health.suspected_offset is not None:
         return pump.halts.remedy(replica, pump.now_ms).value
     if health.cause == SPLIT_WAITS:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from cluster.errors import InvalidRequest, NodeAlive, StaleConfiguration, StorageDamaged
+from cluster.errors import InvalidRequest, NodeAlive, NoReplica, StaleConfiguration, StorageDamaged
 from cluster.gossip.messages import State
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.node.admin.context import AdminContext, Row, make_durable, wait_until
@@ -73,6 +73,18 @@ def _has_bundle(context: AdminContext, code_hash: bytes) -> bool:
         return BundleStore(context.engine).get(code_hash) is not None
     except StorageDamaged:
         return False
+
+
+async def verify_replica(context: AdminContext, request: Row) -> Row:
+    """AdminService.VerifyReplica: read the next part of a replica. When it has found damage, the next survey reports that."""
+    recovery = context.pump.recovery
+    await wait_until(lambda: recovery.is_settled)
+    try:
+        after = recovery.verify(ShardId(request["shard_id"]), request["after"], context.monotonic_ms())
+    except (NoReplica, StorageDamaged) as error:
+        await make_durable(context)  # that turn takes down a replica with a damaged log
+        return {"problem": error.message, "after": b""}
+    return {"problem": "", "after": after}
 
 
 async def bar_nodes(context: AdminContext, request: Row) -> Row:

@@ -63,6 +63,7 @@ METHODS: Final[dict[str, Callable[[AdminContext, Row], Awaitable[Row]]]] = {
     "ReleaseAlarms": held_alarms.release_alarms,
     "SetDocumentSpeed": document_time.set_document_speed,
     "SurveyReplicas": recovery.survey_replicas,
+    "VerifyReplica": recovery.verify_replica,
     "BarNodes": recovery.bar_nodes,
     "InstallCode": recovery.install_code,
     "InstallArchived": recovery.install_archived,

@@ -129,6 +129,10 @@ class LostLogs:
             self._salvages[shard] = self._read_salvage(shard, record.first)
         return self._salvages[shard]
 
+    def found_unreadable(self, shard: ShardId, salvage: Salvage, why: str) -> None:
+        """Note that a record of a lost replica is damaged, so that no recovery continues from it."""
+        self._salvages[shard] = Unsalvageable(why, salvage.configuration.lineage.line, max(salvage.saved, salvage.last_index))
+
     def mend(self) -> None:
         """Have each only voter opened again that needs none of its damaged entries. Called at every heartbeat."""
         while self.unexamined:

@@ -110,6 +110,10 @@ class QuorumRecovery:
             frozenset(self._peers),
         )
 
+    def verify(self, shard: ShardId, after: bytes, now_ms: float) -> bytes:
+        """See `Survivors.verify`."""
+        return self._survivors.verify(shard, after, now_ms)
+
     def _heard(self, nodes: frozenset[NodeId]) -> frozenset[NodeId]:
         return frozenset(node for node in nodes if node in self._connected and node not in self._liveness.silent)
 

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 
-from cluster.errors import StaleConfiguration, StorageDamaged
+from cluster.errors import NoReplica, StaleConfiguration, StorageDamaged
 from cluster.ids import SYSTEM_SHARD, DocumentId, LogIndex, ShardId, Term
 from cluster.placement.recovery_plan import Continuation
 from cluster.placement.surveys import DocumentEntry, LoggedSplit, SurvivingReplica
@@ -26,16 +26,18 @@ from cluster.pump.replicas.lost_logs import LostLogs
 from cluster.raft.configuration import highest_of, members_of
 from cluster.raft.core import Raft
 from cluster.raft.messages import Configuration, Run
+from cluster.shard.health import HealthEvent
 from cluster.shard.model.document import decode_head
 from cluster.shard.model.entries import SPLIT_MARK, decode_split
 from cluster.shard.replica import ShardReplica
 from cluster.shard.salvage import Salvage, Unsalvageable
 from cluster.shardmap.hashing import key_hash
 from cluster.shardmap.map import Shard
+from cluster.storage.records import RecordStore
 from cluster.storage.refused_heals import RefusedHeal
 
 READ_BYTES = 1024 * 1024
-"""Entries that a survey reads at a time."""
+"""Entries or records that are read at a time."""
 ReadRecord = Callable[[DocumentId], bytes | None]
 
 
@@ -52,6 +54,8 @@ class Survivors:
     ) -> None:
         self._node = context.node
         self._replicas = context.replicas
+        self._turn = context.turn
+        self._replica_changed = context.replica_changed
         self._held = held
         self._lost_logs = lost_logs
         self._reports = reports
@@ -80,6 +84,40 @@ class Survivors:
                     has = f"{self._node} has entries of shard {own.shard} up to {replica.extent.index}"
                     keeps = f"the plan would erase them, and continue shard {each.shard} from entry {each.extent.index}"
                     raise StaleConfiguration(f"{has}: {keeps}", index=replica.extent.index)
+
+    def verify(self, shard: ShardId, after: bytes, now_ms: float) -> bytes:
+        """Read a replica's next records after the name `after`. Returns the last name; b"" at the end. The first call also
+        reads the entries that the replica has yet to apply.
+
+        Raises NoReplica, or StorageDamaged: then later surveys report the damage.
+        """
+        replica = self._replicas.get(shard)
+        if replica is None:
+            return self._verify_salvage(shard, after)
+        try:
+            if not after:
+                _read_unapplied(replica)
+        except StorageDamaged as error:
+            replica.health = replica.health.after(HealthEvent.LOG_LOST, error.message)
+            self._replica_changed(replica, now_ms)
+            raise
+        try:
+            return _read_records(replica.cache.records, after)
+        except StorageDamaged as error:
+            replica.found_unreadable(error.message, self._turn)
+            self._replica_changed(replica, now_ms)
+            raise
+
+    def _verify_salvage(self, shard: ShardId, after: bytes) -> bytes:
+        """A salvage has read all its entries."""
+        salvage = self._lost_logs.salvage(shard)
+        if not isinstance(salvage, Salvage):
+            raise NoReplica(f"node {self._node} has no usable replica of shard {shard}")
+        try:
+            return _read_records(salvage.records, after)
+        except StorageDamaged as error:
+            self._lost_logs.found_unreadable(shard, salvage, error.message)
+            raise
 
     def _stored(self, shard: ShardId) -> SurvivingReplica | None:
         """None if the disk has nothing of the shard. Raises StaleConfiguration while its replica is about to be opened."""
@@ -190,6 +228,20 @@ def _unapplied_splits(replica: ShardReplica) -> Iterator[LoggedSplit]:
         for index, payload in enumerate(run.payloads, run.first_index):
             if payload and payload[0] == SPLIT_MARK and (at := decode_split(payload).split.at) > replica.cache.interval[0]:
                 yield LoggedSplit(at, LogIndex(index))
+
+
+def _read_records(records: RecordStore, after: bytes) -> bytes:
+    """Returns the last name of the next records; b"" at the end. Raises StorageDamaged."""
+    pieces = records.scan_all(records.generation, after, READ_BYTES)
+    return pieces[-1][0] if pieces else b""
+
+
+def _read_unapplied(replica: ShardReplica) -> None:
+    """Raises StorageDamaged. The replica does not need the entries that all its records contain."""
+    raft = replica.raft
+    first = max(replica.applied, raft.snapshot.index, replica.cache.written_through) + 1
+    while first <= raft.last_index:
+        first = raft.entries(LogIndex(first), raft.last_index, READ_BYTES)[-1].last_index + 1
 
 
 def _readable(raft: Raft, first: LogIndex) -> Iterator[Run]:

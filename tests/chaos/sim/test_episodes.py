@@ -20,6 +20,7 @@ from tests.seeds import first_seed, share
 RARER = (
     "unwell_survivor_ignored",
     "only_voter_given_up",
+    "records_of_source_unread",
     "entries_after_halt_ignored",
     "silent_node_ignored",
     "unsurveyed_node_joins",

@@ -447,5 +447,5 @@ def test_every_kind_of_halt_has_a_remedy():
     for event in ("APPLY_FAILED", "LOG_CONTRADICTED", "STATE_UNREADABLE", "DIVERGENCE_FOUND", "CODE_MISSING"):
         replica.health = well.after(HealthEvent[event], "why")
         kinds += [row["kind"] for row in rows_of(node)]
-    assert kinds == ["code", "log", "damaged", "diverged", "stalled"]
-    assert {*kinds, *Remedy} <= REMEDIES.keys()
+    assert kinds == ["code", "log", "only_copy", "diverged", "stalled"]
+    assert {*kinds, "damaged", *Remedy} <= REMEDIES.keys()

@@ -29,6 +29,7 @@ from tests.pump.recoveries import REASON, Bare, command, planned, recover, recov
 from tests.pump.replicas.test_last_copies import HALF, LOST, WHOLE_IN_ARCHIVE, replica, survey
 from tests.pump.replicas.test_lost_logs import SHARD, rot_entry, rot_vote
 from tests.pump.replicas.test_quorum_recovery import lose
+from tests.pump.test_unwell import rot
 from tests.pump.world import tallies
 
 THREE = ("n1", "n2", "n3")
@@ -349,3 +350,39 @@ def test_without_a_lost_node_only_an_only_voter_is_recovered():
     assert [each.source for each in plan(damaged).shards] == ["n1"]
     with pytest.raises(InvalidRequest, match="name the nodes that are lost"):
         plan(replace(damaged, voters=THREE))
+
+
+@pytest.mark.parametrize("damaged", ["record", "record beside a lost log", "unapplied entry"])
+def test_the_plan_avoids_a_survivor_with_damage_that_nobody_has_read(damaged, monkeypatch):
+    monkeypatch.setattr(survivors, "READ_BYTES", 1)  # the damage is not in the first part
+    world, client = tallies("a", "b", nodes=5, shards=1, replication_factor=5, registry=True)
+    lost, node = ("n3", "n4", "n5"), world.nodes["n2"]
+    for key in "abab":
+        assert client.insist(Kind.SEND, key, "add", {"amount": 1}).failure is None
+    world.run(50)
+    last = node.pump.replicas[SHARD].raft.last_index
+    if damaged == "unapplied entry":
+        for name in ("n2", *lost):
+            world.nodes[name].crash(lose_unsynced=False)
+        node.boot()
+        lose(world, *lost)
+        rot_entry(node, last)
+    else:
+        lose(world, *lost)
+        rot(node, "b")
+    if damaged == "record beside a lost log":
+        node.pump.replicas[SHARD].checkpoint(node.pump._turn)
+        world.run(50)
+        for each in (world.nodes["n1"], node):
+            each.crash(lose_unsynced=False)
+        rot_vote(world.nodes["n1"])
+        rot_entry(node, last - 1)  # its salvage loses nothing, so it reads no record
+        for each in (world.nodes["n1"], node):
+            each.boot()
+        world.run(3_000)
+        node.pump._lost_logs.found[SHARD] = "an entry is damaged"
+        world.run(50)
+
+    assert planned(world, *lost).shards[-1].source == "n2"
+    assert recover(world, *lost).shards[-1].source == "n1"
+    assert world.client("n1").result(Kind.READ, "b")["numbers"] == [0, 1, 1]
