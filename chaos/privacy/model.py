@@ -16,6 +16,9 @@ Origin = tuple[int, int]
 _BRING_VALUES: Final = ("write", "amend", "draft", "decide", "label")
 LONG: Final = 10
 """A hidden value is shorter than this in the first world, and at least as long in the second."""
+SHORT: Final = 3
+"""The length of a hidden value in the first world. No visible value has it, so a hidden write changes a tally in both worlds:
+that an export has changed is public by design."""
 
 
 class Step(NamedTuple):
@@ -85,9 +88,9 @@ def filled(commands: list[list[str]], chance: random.Random, *, private: bool) -
         for script in scripts:
             script.append([])
         for place, name in enumerate(steps):
-            lengths = (chance.randint(4, LONG - 1), chance.randint(LONG, 40)) if name in _BRING_VALUES else (0, 0)
+            lengths = (chance.randint(SHORT + 1, LONG - 1), chance.randint(LONG, 40)) if name in _BRING_VALUES else (0, 0)
             one, other = ("".join(chance.choices(string.ascii_lowercase, k=length)) for length in lengths)
             hidden = name in _BRING_VALUES and (number, place) not in seen
-            for script, value in zip(scripts, (one, other, one) if hidden else (one, one, other), strict=True):
+            for script, value in zip(scripts, (one[:SHORT], other, one[:SHORT]) if hidden else (one, one, other), strict=True):
                 script[-1].append(Step(name, value, hidden))
     return scripts
