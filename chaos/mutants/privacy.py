@@ -91,7 +91,7 @@ def stale_edit_tells_the_text(patch: Patch) -> None:
     original = patch.set(program, "answer_redactor", redactor)
 
 
-@mutant("an outsider who answers an ask late gets a text from behind the gate", case="text/gate/plain/read/late answer/live")
+@mutant("an outsider who answers an ask late gets a text from behind the gate", case="text/gate/plain/read/late edit/live")
 def late_answer_tells_the_text(patch: Patch) -> None:
     def refused(instance: DocumentInstance, refusal: Exception, invocation: Any, trigger: Any) -> Any:
         return original(instance, refusal, invocation, None)

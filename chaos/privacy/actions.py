@@ -16,10 +16,12 @@ A script is a list of commands of the owner, each a list of steps that one handl
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
 from chaos.privacy.classes import PLACES, RULES, TALLY, TEXT, Level, Shape
+from cluster.documents.state import StaleEdit
 from cluster.simulate import Visitor
 
 OPENING: Final = "show label write"
@@ -50,6 +52,14 @@ def _takes_edits(shape: Shape) -> bool:
     return PLACES[shape.place].leaf.type == TEXT.type and shape.in_python
 
 
+def _edit_late(viewer: Visitor, slot: str, index: int) -> None:
+    """Edit by the answer to an ask, which does not pass the gate, and by a message."""
+    for ask in viewer.asks():
+        with suppress(StaleEdit):
+            ask.answer("late")
+    viewer.send("edit", {"base": index})
+
+
 ACTIONS: Final = {
     "hidden write": Action("hide, write, amend"),
     "write and erase while hidden": Action("hide, write, erase, show"),
@@ -60,14 +70,7 @@ ACTIONS: Final = {
     "copy, then blank": Action("draft, copy wipe"),
     "move, then blank": Action("draft, move wipe"),
     "refused command": Action("write amend refuse, label"),
-    "late edit": Action(
-        "hide, write",
-        lambda viewer, slot, index: viewer.send("edit", {"base": index}),
-        _takes_edits,
-    ),
-    "late answer": Action(
-        "ask, hide, write", lambda viewer, slot, index: [ask.answer("late") for ask in viewer.asks()], _takes_edits
-    ),
+    "late edit": Action("ask, hide, write", _edit_late, _takes_edits),
     "write or not": Action("decide", fits=lambda shape: shape.in_python),
     "addition": Action("hide, amend", lambda viewer, slot, index: viewer.send(slot), _takes_additions),
 }
