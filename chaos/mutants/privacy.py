@@ -9,11 +9,12 @@ from msgspec import json, structs
 
 from chaos.mutants.documents import hidden_fields_shown, viewers_share_a_view
 from chaos.mutants.mutant import Patch, collector
-from cluster.documents.declaration import aggregates, class_reader, refusals
+from cluster.documents.declaration import aggregates, class_reader, policies, refusals
 from cluster.documents.declaration.policies import Resolved
 from cluster.documents.deploy import privacy_check
 from cluster.documents.execution import program
 from cluster.documents.execution.instance import DocumentInstance
+from cluster.documents.handlers import events
 from cluster.documents.handlers.links import DocumentLinks
 from cluster.documents.state import trace
 from cluster.documents.state.journal import ADD, REPLACE
@@ -22,6 +23,7 @@ from cluster.documents.state.trace import Trace
 from cluster.documents.views.answers import AnswerRedactor
 from cluster.documents.views.evaluator import Evaluator
 from cluster.documents.views.interval import Interval
+from cluster.pump.clients import aggregates as queries
 from cluster.shard.apply.events import EventBuffer
 from cluster.shard.model.entries import SUBSCRIBER
 from cluster.shard.reads import fanout
@@ -134,6 +136,27 @@ def annotated_marker_ignored(patch: Patch) -> None:
     patch.set(privacy_check.PrivacyCheck, "findings", lambda check: [])
 
 
+@mutant("the caller of a view chooses `who`", case="field/field policy/plain/view by NewType/hidden write/live")
+def caller_chooses_who(patch: Patch) -> None:
+    patch.set(class_reader._ClassReader, "_report", lambda reader, code, problem: None)
+
+
+@mutant(
+    "a policy takes the event for the viewer", case="field/field policy/plain/event with swapped parameters/hidden write/live"
+)
+def event_taken_for_the_viewer(patch: Patch) -> None:
+    patch.set(events, "wrong_parameters", lambda policy: None)
+
+
+@mutant(
+    "the policy of an event runs with the document in place of its record",
+    case="field/field policy/plain/event with policy of a record/hidden write/live",
+)
+def event_policy_gets_the_wrong_self(patch: Patch) -> None:
+    for module in (events, policies):
+        patch.set(module, "wrong_self", lambda policy, cls: None)
+
+
 @mutant(
     "a viewer gets an event from a time when it was shut out",
     case="field/gate/plain/event/write and erase while hidden/one batch",
@@ -239,3 +262,8 @@ def new_link_served_by_old_code(patch: Patch) -> None:
 @mutant("a new measure shows what old code exported", case="field/field policy/plain/aggregate/hidden write/opened aggregate")
 def old_export_in_new_measure(patch: Patch) -> None:
     patch.set(aggregates.AggregateDeclaration, "tells_more", lambda aggregate, other, shown: False)
+
+
+@mutant("a feed ignores `listing`", case="field/field policy/plain/aggregate/hidden write/unlisted key")
+def feed_ignores_listing(patch: Patch) -> None:
+    patch.set(queries, "check_may_list", lambda directory, space, caller: None)

@@ -17,6 +17,7 @@ from chaos.privacy.model import Script
 from chaos.privacy.watcher import NOWHERE, Watcher
 from chaos.privacy.world import World
 from cluster.documents.declaration.document import Document
+from cluster.errors import PermissionDenied
 from cluster.shard.reads.viewers import USUAL_CROWDS
 
 
@@ -140,10 +141,14 @@ def _variant(world: World, name: str) -> Any:
     return sys.modules[world.code.varied(name).__module__]
 
 
-def _deploy_while_dormant(world: World, code: type[Document]) -> None:
+def _restart(world: World) -> None:
     world.owner.drop()
     world.viewer.drop()
     world.subject.restart()
+
+
+def _deploy_while_dormant(world: World, code: type[Document]) -> None:
+    _restart(world)
     world.subject.deploy(code)
 
 
@@ -178,6 +183,24 @@ def _opened_aggregate(world: World, script: Script) -> bool:
     return not world.subject.aggregate("Totals", by=VIEWER).complete
 
 
+def _unlisted_key(world: World, script: Script) -> bool:
+    """Hidden values are the keys of documents that export nothing. The viewer may not list them, and resumes their feed."""
+    diary = _variant(world, "beside a diary").Diary
+    diaries = world.subject.beside(diary)
+    diaries.visitor(OWNER).send("publish", {"title": "open"})
+    token = diaries.feed("Diaries", by=OWNER)[-1].after
+    world.make_secure()
+    world.run_each(script)
+    for key in (step.value for steps in script for step in steps if step.is_hidden):
+        diaries.beside(diary, key=key)
+    _restart(world)  # a new leader repeats all documents that changed, also those that export nothing
+    try:
+        diaries.feed("Diaries", after=token, by=VIEWER)
+    except PermissionDenied:
+        return True
+    return False
+
+
 def _asks_members(shape: Shape) -> bool:
     return shape.in_python and RULES[shape.rule].condition == IS_MEMBER
 
@@ -203,4 +226,5 @@ CIRCUMSTANCES: Final = {
     "linked again": Circumstance(_linked_again, _asks_members, only="hidden write"),
     "late link": Circumstance(_late_link, partial(_guards, "export"), only="hidden write"),
     "opened aggregate": Circumstance(_opened_aggregate, partial(_guards, "aggregate"), only="hidden write"),
+    "unlisted key": Circumstance(_unlisted_key, partial(_guards, "aggregate"), only="hidden write"),
 }

@@ -9,6 +9,7 @@ import contextlib
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from enum import Enum, auto
+from textwrap import dedent
 from typing import Final, NamedTuple
 
 from cluster.errors import PermissionDenied
@@ -170,6 +171,9 @@ _PLAIN: Final = "class {name}({parent}):\n{policies}"
 _OPEN: Final = _BASE + "{policies}{head}{public}{rest}\nclass {name}({name}Base):\n"
 _POLICIES: Final = ("field policy", "record policy")
 _EXCLUDES: Final = "    @read.policy\n    def {0} -> bool:\n        return who != {1}\n\n"
+_BAN: Final = f'class Ban(Record):\n    label: str = "{VIEWER}"\n\n' + _EXCLUDES.format(
+    "may_see(self, who: Principal)", "self.label"
+)
 SPELLINGS: Final = {
     "plain": Spelling("class {name}({parent}):\n{policies}{head}{declared}{rest}"),
     "inherited": Spelling(_BASE + "{policies}{head}{declared}{rest}\nclass {name}({name}Base):\n    pass\n"),
@@ -194,10 +198,7 @@ SPELLINGS: Final = {
         _OPEN + '    @property\n    def secret(self) -> str:\n        return ""\n', mistaken=("private in record",)
     ),
     "policy of a record": Spelling(
-        f'class Ban(Record):\n    label: str = "{VIEWER}"\n\n'
-        + _EXCLUDES.format("may_see(self, who: Principal)", "self.label")
-        + _PLAIN
-        + '{head}    slot: str = field.visible(Ban.may_see, "")\n{rest}',
+        _BAN + _PLAIN + '{head}    slot: str = field.visible(Ban.may_see, "")\n{rest}',
         mistaken=("field policy",),
     ),
     "swapped parameters": Spelling(
@@ -216,6 +217,9 @@ class Exit:
     channel: how the viewer's recording names it. ask: what the viewer does to get it. members: of the document. before, beside:
     other classes, above and below it. after: ends each command. `source.py` fills in their braces, with a guard where the rule
     needs one: a handler or a view may show a hidden field on purpose, but no hidden field of a record.
+
+    mistaken: its guard has a mistake. It is then written only for a plain field with a policy.
+    refusable: `deploy` may refuse it.
     """
 
     channel: str
@@ -224,6 +228,8 @@ class Exit:
     before: str = ""
     beside: str = ""
     after: str = "pass"
+    mistaken: bool = False
+    refusable: bool = False
 
 
 def _query(subject: Simulation) -> None:
@@ -233,6 +239,32 @@ def _query(subject: Simulation) -> None:
             ask(name, by=VIEWER)
 
 
+def _view_of_a_chosen_viewer(kind: str) -> Exit:
+    """A view whose `who` has another type than `Principal`. The viewer asks for that of the owner."""
+    return Exit(
+        "view",
+        lambda subject: subject.visitor(VIEWER).view({"shown": {"who": OWNER}}),
+        f"@read.view\ndef shown(self, who: {kind}) -> Note | None:\n"
+        "    return self.copied() if self.may_see(Principal.parse(str(who))) else None",
+        before='from typing import NewType\n\nPlayer = NewType("Player", Principal)\n',
+        mistaken=True,
+        refusable=True,
+    )
+
+
+def _event_with_a_wrong_policy(policy: str, *, members: str = "", before: str = "") -> Exit:
+    """An event whose policy is meant to exclude the viewer. If `ctx.emit` rejects it, the handler uses a correct one."""
+    announce = (
+        "def announce(self, ctx: Command) -> None:\n"
+        f"    try:\n        ctx.emit(Changed(self.copied()), to={policy})\n"
+        "    except TypeError:\n        ctx.emit(Changed(self.copied()), to=self.may_see)"
+    )
+    return Exit(
+        "patch", members=dedent(members) + announce, before=_CHANGED + before, after="self.announce(ctx)", mistaken=True
+    )
+
+
+_CHANGED: Final = "class Changed(Event):\n    note: Note\n"
 _EXPORT: Final = "@read.export({to})\ndef exported(self) -> Note:\n    return self.copied()"
 EXITS: Final = {
     "read": Exit("view"),
@@ -241,6 +273,8 @@ EXITS: Final = {
         "view",
         members="@read.view\ndef shown(self, {who}page: int = 0) -> {view}:\n    return {viewed}",
     ),
+    "view by NewType": _view_of_a_chosen_viewer("Player"),
+    "view by str": _view_of_a_chosen_viewer("str"),
     "answer": Exit(
         "answer to tell",
         lambda subject: subject.visitor(VIEWER).send("tell"),
@@ -256,9 +290,12 @@ EXITS: Final = {
         lambda subject: subject.visitor(VIEWER).http.get("/slot"),
         '@read.http("/slot", {allow})\ndef page(self) -> {slot}:\n    return {place}',
     ),
-    "event": Exit(
-        "patch", after="ctx.emit(Changed(self.copied()), {to_self})", before="class Changed(Event):\n    note: Note\n"
+    "event": Exit("patch", after="ctx.emit(Changed(self.copied()), {to_self})", before=_CHANGED),
+    "event with swapped parameters": _event_with_a_wrong_policy(
+        "self.swapped",
+        members=_EXCLUDES.format("swapped(self, who: Principal, event: Changed)", f'Principal.parse("{VIEWER}")'),
     ),
+    "event with policy of a record": _event_with_a_wrong_policy("Ban.may_see", before=_BAN),
     "presence": Exit(
         "patch", members="cursors: Presence[Cursor] = {presence}", before="class Cursor(Record):\n    text: str\n"
     ),
@@ -293,6 +330,8 @@ class Shape(NamedTuple):
         """Whether the values can be written together."""
         rule = RULES[self.rule]
         spelling = SPELLINGS[self.spelling]
+        if EXITS[self.exit].mistaken:
+            return (self.place, self.rule, self.spelling) == ("field", "field policy", "plain")
         if spelling.mistaken:
             return self.rule in spelling.mistaken and (self.place, self.exit) == ("field", "read")
         if spelling.needs_policy and not rule.condition:
@@ -326,5 +365,6 @@ class Shape(NamedTuple):
         return (
             ("spelling",) * (self.spelling == "annotated" or (self.in_python and bool(SPELLINGS[self.spelling].mistaken)))
             + ("place",) * self.hides_its_table
+            + ("exit",) * EXITS[self.exit].refusable
             + ("rule", "exit") * hides_in_event
         )

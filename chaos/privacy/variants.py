@@ -45,6 +45,23 @@ _LATECOMER: Final = """class Latecomer(Document):
             self.kept.append(deepcopy(self.source.value))
 
 """
+_DIARY: Final = """class Diary(Document):
+    gate = anyone
+    title: str = field.public("")
+
+    @on.message
+    def publish(self, ctx: Command, title: str) -> None:
+        self.title = title
+
+    @read.export
+    def published(self) -> Step | None:
+        return Step(self.title, "") if self.title else None
+
+class Diaries(Aggregate, source=Diary.published):
+    gate = anyone
+    listed = measure.index("name")
+
+"""
 VARIANTS: Final = {
     "shared with a team": {
         "class Step(": f"{_TEAM}class Step(",
@@ -55,6 +72,7 @@ VARIANTS: Final = {
         "@read.export(to=may_see)": f"{_IS_LATE.lstrip()}    @read.export(to=is_late)",
         "class Reader(": f"{_LATECOMER}class Reader(",
     },
+    "beside a diary": {"class Totals(": f"{_DIARY}class Totals("},
     "masked and opened": {
         "-> Note:\n        return self.copied()": '-> Note:\n        return self.made("")',
         f'return who == "{OWNER}"\n\n    best': "return True\n\n    best",

@@ -21,7 +21,9 @@ from cluster.documents.state import Blob, Refused
 from cluster.errors import PermissionDenied, UnknownBlob
 from cluster.pump.clients.presence import PRESENT_INTERVAL_MS
 from cluster.session.operations import Delta, Kind, Operation, Reply
+from cluster.shard.system.program import JOIN_CHANNEL
 from cluster.simulate import simulate
+from cluster.simulate.node import NODE
 
 SESSION_BYTES: Final = 16
 
@@ -95,6 +97,11 @@ class World:
         self.subject.settle()
         node.close_stream(stream)
         self._send([[Step("show", "", is_hidden=False)]])
+
+    def make_secure(self) -> None:
+        """Register a key for the node. Only a secure cluster asks `listing`."""
+        address = {"host": "localhost", "peer_port": 1, "gossip_port": 2, "client_port": 3}
+        self.subject.node.operate(Kind.SEND, JOIN_CHANNEL, {"node": NODE, "directory": "01" * 16, "key": "01" * 32, **address})
 
     def _send(self, commands: Script) -> None:
         node, replies, operations = self.subject.node, list[Reply | Delta](), []
