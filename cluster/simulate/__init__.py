@@ -13,7 +13,7 @@ http.py        HTTP requests of a visitor
 working.py     functions that answer what a document asks
 document_time.py  the event loop on which they sleep
 worlds.py      `assert_hidden`: runs a scenario with different secrets, and compares what a viewer receives
-recording.py   records that
+recording.py   records what one viewer receives
 kit.py         all of this for tests in other languages
 importing.py   makes tests import the classes that run
 partition.py   keeps documents apart that know of each other

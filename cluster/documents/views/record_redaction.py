@@ -174,9 +174,8 @@ def _hides(kind: StateType, seen: set[RecordType], viewing: bool, *, per_viewer:
 
 
 def _record_redactor(kind: RecordType, made: dict[RecordType, _RecordRedactor], viewing: bool) -> _RecordRedactor:
-    redactor = made[kind] = _RecordRedactor(
-        _hides(kind, set(), viewing, per_viewer=True)
-    )  # stored before its fields are read: a record may contain itself
+    # A record may contain itself, so the redactor is stored before its fields are read.
+    redactor = made[kind] = _RecordRedactor(_hides(kind, set(), viewing, per_viewer=True))
     for name, field_type in kind.fields.items():
         visibility = kind.visibility_of(name, viewing=viewing)
         if visibility != "private":
