@@ -76,7 +76,7 @@ Field options. What `field.public(...)` and its like return is a `FieldOptions`;
 
 `RecordType.visibility_of` says who sees a field of a record; views/record_redaction.py hides it.
 
-Patches. `operations(root, changes, visible) -> list[dict]` takes the list of Changes that led to the present state;
+Patches. `trace.trace_of(changes, field).patch(...)` takes the list of Changes that led to the present state;
 `encode(ops)`, `apply_patch(view, ops)`, `diff(old, new)`. Wire shapes: see patch.py.
 """
 
@@ -97,7 +97,6 @@ from cluster.documents.state.sets import OrderedSet
 from cluster.documents.state.table import Table
 from cluster.documents.state.tally import Tally
 from cluster.documents.state.text import Text
-from cluster.documents.state.trace import operations
 
 __all__ = [
     "Blob",
@@ -126,6 +125,5 @@ __all__ = [
     "encode",
     "field_spec",
     "latest",
-    "operations",
     "state_type",
 ]

@@ -12,7 +12,7 @@ the text at every position in between gets the splices of such a command as they
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from itertools import chain, groupby, islice, takewhile
 from operator import itemgetter
 from typing import Any, Final
@@ -25,7 +25,6 @@ from cluster.documents.state.node import snapshot
 from cluster.documents.state.patch import Patch, encode, pointer
 from cluster.documents.state.pieces import NEW, Pieces, Run
 from cluster.documents.state.record import RecordType
-from cluster.documents.state.root import StateRoot
 from cluster.documents.state.table import TableType
 from cluster.documents.state.tally import TALLY
 from cluster.documents.state.text import TextType
@@ -39,14 +38,6 @@ STRETCHES_MAX: Final = 32
 """If edits and other commands alternate more often in one patch, a text changes by its difference: each costs a pass."""
 
 Slice = Callable[[int, int], Any]
-
-
-def operations(root: StateRoot, changes: list[Changes], visible: Iterable[str]) -> Patch:
-    """The patch for a viewer who has seen the `visible` fields all the time. changes: those that led to the present state."""
-    patch: Patch = []
-    for name in filter(root.is_set, visible):
-        patch += trace_of(changes, name).patch((name,), root.type_of(name), root.raw(name), edits=True)
-    return patch
 
 
 def trace_of(changes: list[Changes], field: str) -> Trace:

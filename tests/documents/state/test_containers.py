@@ -20,11 +20,11 @@ from cluster.documents.state import (
     Table,
     Text,
     apply_patch,
-    operations,
 )
 from cluster.documents.state.patch import same
 from cluster.documents.state.table import INSTEAD
 from cluster.ids import Principal
+from tests.documents.state.patches import operations
 
 
 class Rank(enum.Enum):

@@ -16,8 +16,8 @@ from cluster.documents.state import (
     Text,
     WriteInReadHandler,
     apply_patch,
-    operations,
 )
+from tests.documents.state.patches import operations
 
 
 class Item(Record):

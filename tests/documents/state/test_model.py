@@ -19,10 +19,10 @@ from cluster.documents.state import (
     Text,
     apply_patch,
     diff,
-    operations,
 )
 from cluster.documents.state.patch import same
 from cluster.ids import Principal
+from tests.documents.state.patches import operations
 from tests.seeds import stride
 
 

@@ -23,10 +23,10 @@ from cluster.documents.state import (
     apply_patch,
     diff,
     field_spec,
-    operations,
 )
 from cluster.documents.state.fields import FieldOptions
 from cluster.documents.state.operator_patch import OPERATIONS_MAX, check_operations, write_operations, write_scalars
+from tests.documents.state.patches import operations
 
 Patch = list[dict[str, Any]]
 

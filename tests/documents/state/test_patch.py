@@ -7,8 +7,9 @@ from typing import Any
 
 import pytest
 
-from cluster.documents.state import OrderedSet, Text, apply_patch, diff, encode, operations
+from cluster.documents.state import OrderedSet, Text, apply_patch, diff, encode
 from cluster.documents.state.patch import Patch, pointer, steps_of
+from tests.documents.state.patches import operations
 
 DECLARED: dict[str, tuple[Any, Any]] = {
     "count": (int, 0),

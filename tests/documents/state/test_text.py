@@ -9,9 +9,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from cluster.documents.state import StaleEdit, Text, operations
+from cluster.documents.state import StaleEdit, Text
 from cluster.documents.state.splices import Edit, rebase
 from cluster.documents.state.text import CHUNK_MAX, CHUNK_SIZE, SPLICE_SIZE
+from tests.documents.state.patches import operations
 
 DECLARED: dict[str, tuple[Any, Any]] = {"body": (Text, "hello world")}
 

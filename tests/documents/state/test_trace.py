@@ -21,11 +21,11 @@ from cluster.documents.state import (
     Text,
     apply_patch,
     encode,
-    operations,
 )
 from cluster.documents.state.dicts import Dict
 from cluster.documents.state.differences import diff_at
 from cluster.documents.state.lists import List
+from tests.documents.state.patches import operations
 from tests.seeds import stride
 
 
