@@ -22,6 +22,7 @@ from cluster.pump.deploy.bundles import BundleFetch
 from cluster.pump.replicas import aborts, halts, held, quorum_recovery
 from cluster.pump.replicas.failures import ReplicaFailures
 from cluster.pump.replicas.lost_logs import LostLogs
+from cluster.pump.replicas.reserves import Reserves
 from cluster.pump.replicas.survivors import Survivors
 from cluster.restore.survivors import ArchiveSource
 from cluster.shard import applying
@@ -203,6 +204,17 @@ def only_voter_given_up(patch: Patch) -> None:
 @mutant("a recovery continues from a survivor without reading its records", _in("unread-damaged-record"), checker="repairs")
 def records_of_source_unread(patch: Patch) -> None:
     patch.set(Survivors, "verify", lambda survivors, shard, after, now_ms: b"")
+
+
+@mutant("a recovery erases the other survivors at once", _in("source-lost-after-recovery"), checker="losses")
+def other_survivors_erased(patch: Patch) -> None:
+    patch.set(Reserves, "keep", lambda reserves, shard, term: False)
+
+
+@mutant("a recovery erases a survivor with a lost log at once", _in("source-lost-beside-lost-log"), checker="losses")
+def survivor_with_lost_log_erased(patch: Patch) -> None:
+    keep = Reserves.keep
+    patch.set(Reserves, "keep", lambda reserves, shard, term: shard in reserves._replicas and keep(reserves, shard, term))
 
 
 @mutant("a halted survivor counts only up to its halt", _in("halted-before-split"), checker="losses")

@@ -34,6 +34,11 @@ def has_quorum(there: frozenset[NodeId], voters: Sequence[NodeId | None], outgoi
     return all(2 * len(there.intersection(half)) > len(half) for half in (voters, outgoing) if half)
 
 
+def skips_terms(earlier: Term, later: Term) -> bool:
+    """Whether a recovery lies between two terms of a shard. Nothing else skips so many."""
+    return later - earlier > TERMS_SKIPPED // 2
+
+
 class _ByHash(Generic[Item]):
     """Finds the items whose ranges contain a hash. Each is given with its start and its end."""
 
@@ -285,7 +290,7 @@ class Sources:
                 f"{source} has halted at entry {best.halted_at}. Isolating that command loses it and all later commands of its "
                 "document, even if they were acknowledged"
             )
-        return replace(
+        order = replace(
             self._order(shard, source),
             last_term=best.last_term,
             last_index=best.last_index,
@@ -299,6 +304,10 @@ class Sources:
             saved=best.saved,
             has_replica=self._survives(shard),
         )
+        if best.detached and skips_terms(best.last_term, best.term):
+            lost = "all commands since then are lost, unless the archive supplies them"
+            return order.warned(f"the copy on {source} is from before an earlier recovery: {lost}")
+        return order
 
     def _order(self, shard: ShardId, source: NodeId) -> ShardRecovery:
         replicas, voters = self.replicas(shard), self._voters(shard)

@@ -76,7 +76,7 @@ class SurvivingReplica:
     outvoted: the documents in which it is not known to be repaired, each with the entry from which it differs. That
         includes those of which it has run a command that its log isolates.
     saved: an entry that some record contains. If records are ahead of the log, it is the newest such entry.
-    detached: whether it is no part of any quorum, because it has lost its log or has no configuration yet.
+    detached: whether it is no part of any quorum, because it has lost its log, is a reserve, or has no configuration yet.
     needs_restart: whether it cannot serve for a reason that a restart of its node may remove.
     damaged_through: the last stored entry, if those after `last_index` cannot be used because one is damaged; otherwise 0.
     loaded: whether an unfinished recovery has loaded it from the archive.

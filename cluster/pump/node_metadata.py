@@ -41,6 +41,7 @@ class Held(Struct, frozen=True, array_like=True):
     first: the configuration that an empty log starts from.
     term: this node vouches for no leader of a lower term.
     lost: the id of a replica that lost its log here, until another one votes in its place; else 0. why: how that happened.
+    reserve: whether `lost` is instead a replica that a recovery has removed, and whose data are kept.
     """
 
     shard: Shard
@@ -50,6 +51,7 @@ class Held(Struct, frozen=True, array_like=True):
     term: Term = Term(0)
     lost: ReplicaId = ReplicaId(0)
     why: str = ""
+    reserve: bool = False
 
 
 def own_store(engine: Engine, entropy: Callable[[int], bytes]) -> bytes:

@@ -316,6 +316,8 @@ async def unwell_voter_replaced(stage: Stage) -> None:
 _episode(archive=PROMPT)(survivor_episodes.survivor_without_log)
 _episode(archive=PROMPT)(survivor_episodes.damage_found_by_recovery)
 _episode(quiet=True)(survivor_episodes.unread_damaged_record)
+_episode(quiet=True)(survivor_episodes.source_lost_after_recovery)
+_episode(quiet=True)(survivor_episodes.source_lost_beside_lost_log)
 _episode(archive=PROMPT)(survivor_episodes.halted_before_split)
 _episode()(file_episodes.file_of_lost_log)
 _episode(archive=PROMPT)(file_episodes.file_after_loaded_base)

@@ -19,6 +19,7 @@ from cluster.storage.engine import Batch, Family
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage
     from cluster.pump.pump import Pump
+    from cluster.shard.replica import ShardReplica
 
 N1, N2, N3 = (NodeId(f"n{number}") for number in range(1, 4))
 FIRST = ShardId(1)
@@ -59,6 +60,37 @@ async def unread_damaged_record(stage: Stage) -> None:
     _damage(stage, Family.RECORDS, keys.record(keys.records_prefix(FIRST, generation), DocumentId(SPACE, KEYS[0])))
     await stage.try_recovery(N3)
     await stage.write(KEYS[:1])  # before a new replica can rebuild the record from the log
+
+
+async def source_lost_after_recovery(stage: Stage) -> None:
+    """Two learners outlive their only voter. The source of the recovery is destroyed as soon as the other one is removed."""
+    nodes = stage.world.nodes
+    await stage.elect(FIRST, N3)
+    await stage.write()
+    stage.expect_no_loss()
+    await stage.housekeep()  # both have received these entries
+    await stage.demote_followers(FIRST)
+    stage.destroy(N3)
+    command = stage.world.loop.begin(stage.try_recovery(N3))
+    await until(lambda: any(each.raft.configuration.lineage.forks for each in _running(stage, N1, N2)))
+    source = next(each.node for each in _running(stage, N1, N2) if each.raft.configuration.lineage.forks)
+    other = N1 if source == N2 else N2
+    await until(lambda: FIRST not in nodes[other].pump.replicas, every_s=0.001)
+    command.cancel()
+    stage.destroy(source)
+
+
+async def source_lost_beside_lost_log(stage: Stage) -> None:
+    """The other survivor has lost its log. The source is destroyed as soon as that replica no longer counts as lost."""
+    await stage.elect(FIRST, N3)
+    await stage.write()
+    await _outlive_leader(stage)
+    lost = stage.world.nodes[N2].pump._held.lost
+    await until(lambda: FIRST in lost)
+    command = stage.world.loop.begin(stage.try_recovery(N3))
+    await until(lambda: FIRST not in lost, every_s=0.001)
+    command.cancel()
+    stage.destroy(N1)
 
 
 async def halted_before_split(stage: Stage) -> None:
@@ -134,6 +166,11 @@ async def only_voter_loses_tail(stage: Stage) -> None:
         disk.sync()
 
     await _restart_after(stage, lose_tail)
+
+
+def _running(stage: Stage, *names: NodeId) -> list[ShardReplica]:
+    held = [stage.world.nodes[name].pump.replicas for name in names]
+    return [replicas[FIRST] for replicas in held if FIRST in replicas]
 
 
 async def _checkpoint(stage: Stage) -> None:

@@ -17,5 +17,6 @@
 | `survivors.py` | describes this node's replicas to a recovery, and refuses a plan that would erase more than it says |
 | `quorum_recovery.py` | makes one replica the only voter of a shard that lost its majority for good |
 | `archived_replicas.py` | before that, gives the replica what only the archive has |
+| `reserves.py` | keeps the replicas that a recovery has removed, while the shard has only one copy |
 | `unsurveyed.py` | stops a node that a recovery did not know of, before its replicas are erased |
 """

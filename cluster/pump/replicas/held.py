@@ -1,6 +1,6 @@
 """What this node holds of its replicas: the one that runs, its data on disk, and the durable record of which replica it is.
 
-`ReplicaLifecycle`, `LostLogs` and `QuorumRecovery` change all of this through `HeldReplicas`.
+`ReplicaLifecycle`, `LostLogs`, `Reserves` and `QuorumRecovery` change all of this through `HeldReplicas`.
 """
 
 from __future__ import annotations
@@ -53,6 +53,8 @@ class HeldReplicas:
         self.open = open_held
         self.lost: dict[ShardId, Held] = {}
         """The records of shards whose replica here lost its log, until another replica votes in its place."""
+        self.reserves: dict[ShardId, Held] = {}
+        """The records of replicas that a recovery has removed, and whose data are kept."""
         self.unnamed: dict[ShardId, None] = {}
         """Replicas that run here although the shard map does not name them. They may have been removed."""
         self.erased_at: dict[ShardId, int] = {}
@@ -65,22 +67,27 @@ class HeldReplicas:
         """
         for shard, record in records.items():
             self._liveness.floor_term(shard, record.term)
-            if record.lost:
-                self.lost[shard] = record
+            self._index(record)
 
     def save(self, record: Held) -> None:
         """Replace a shard's record, durably with this turn's batch."""
-        shard = record.shard.shard
-        self.records[shard] = record
-        if record.lost:
-            self.lost[shard] = record
-        else:
-            self.lost.pop(shard, None)
+        self.records[record.shard.shard] = record
+        self._index(record)
         node_metadata.remember_held(self._turn.batch, record)
+
+    def _index(self, record: Held) -> None:
+        shard = record.shard.shard
+        for index, belongs in ((self.lost, record.lost and not record.reserve), (self.reserves, record.reserve)):
+            if belongs:
+                index[shard] = record
+            else:
+                index.pop(shard, None)
 
     def has_unsettled(self) -> bool:
         """Whether this disk may have documents or entries that the records of the running replicas do not show."""
-        if self.lost or any(record.replica and shard not in self._replicas for shard, record in self.records.items()):
+        if self.lost or self.reserves:
+            return True
+        if any(record.replica and shard not in self._replicas for shard, record in self.records.items()):
             return True
         return any(map(_is_unsettled, self._replicas.values()))
 
@@ -94,7 +101,9 @@ class HeldReplicas:
         """A shard as a peer knows it, without what has left it for shards that this node holds. A replica that begins so takes
         those splits as passed, and does not create the new shards once more.
         """
-        inside = [start for start, _ in self._intervals_beside(shard.shard) if shard.start < start < shard.end]
+        starts = [start for start, _ in self._intervals_beside(shard.shard)]
+        starts += [each.shard.start for each in self.reserves.values()]
+        inside = [start for start in starts if shard.start < start < shard.end]
         return replace(shard, end=min(inside, default=shard.end))
 
     def _intervals_beside(self, shard: ShardId) -> list[Interval]:
@@ -121,6 +130,11 @@ class HeldReplicas:
         self.save(replace(record, replica=ReplicaId(0), first=Configuration(()), term=floor))
         self._liveness.floor_term(shard, floor)
 
+    def erase_reserve(self, shard: ShardId) -> None:
+        """Erase a reserve. Its id and its term are remembered."""
+        self.erase(shard)
+        self.save(replace(self.records[shard], first=Configuration(()), lost=ReplicaId(0), why="", reserve=False))
+
     def open_again(self, shard: ShardId) -> None:
         """Have a stopped replica opened from the disk, when what this turn has changed is written."""
         self.reopening[shard] = self._outbox.written
@@ -145,8 +159,10 @@ class HeldReplicas:
         known = self._router.map
         children = [child.shard for child in known.starting_in(was.start + 1, was.end)]
         children += [split.child for split in known.state.splits if split.shard == shard]
+        # The data may be older than a split, so that another replica here is copying for one of these children.
+        staged = {each.split_staging.split.child for each in self._replicas.values() if each.split_staging is not None}
         for child in children:
-            if child not in self.records:
+            if child not in self.records and child not in staged:
                 forget_staged(child, self._turn.batch)
         self.erased_at[shard] = self._outbox.written
 

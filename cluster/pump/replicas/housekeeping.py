@@ -15,6 +15,7 @@ from cluster.pump.replicas.halts import Halts
 from cluster.pump.replicas.lagging import LaggingReplicas
 from cluster.pump.replicas.lifecycle import ReplicaLifecycle
 from cluster.pump.replicas.old_logs import OldLogs
+from cluster.pump.replicas.reserves import Reserves
 from cluster.pump.snapshot.transfers import Transfers
 from cluster.raft.events import LivenessChanged
 from cluster.shard.replica import ShardReplica
@@ -31,6 +32,7 @@ class Housekeeping:
         transfers: Transfers,
         divergences: DivergenceDetector,
         lifecycle: ReplicaLifecycle,
+        reserves: Reserves,
         halts: Halts,
         lagging: LaggingReplicas,
         old_logs: OldLogs,
@@ -41,6 +43,7 @@ class Housekeeping:
         self._transfers = transfers
         self._divergences = divergences
         self._lifecycle = lifecycle
+        self._reserves = reserves
         self._halts = halts
         self._lagging = lagging
         self._old_logs = old_logs
@@ -68,6 +71,7 @@ class Housekeeping:
         if now_ms >= self.due_ms:
             self.due_ms = now_ms + EVERY_MS
             self._lifecycle.inquire(context.connected)
+            self._reserves.release()
             self._lagging.look(now_ms)
             self._old_logs.look(now_ms)
             context.schedule.begin_housekeeping()

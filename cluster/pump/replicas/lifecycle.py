@@ -9,7 +9,8 @@ old shard, and opened in the next turn, when that batch is written.
 
 Removal. Every node that knows a committed configuration without a replica tells that replica so, at once or when it next hears
 from it. The replica's data are erased, its id is remembered, and clients are redirected. A replica that misses the message
-asks, once a later shard map does not name it.
+asks, once a later shard map does not name it. If a recovery has removed it, its data stay for a while
+(`cluster.pump.replicas.reserves`).
 
 Invariant: a replica id is never used again (trap 12). Per shard the highest id that this node ever held is durable, and an
 invitation at or below it is refused. A node has one replica per shard: an invitation with a higher id proves that the present
@@ -30,6 +31,7 @@ from cluster.pump.node_metadata import Held
 from cluster.pump.outbox import Outbox
 from cluster.pump.replicas.held import HeldReplicas
 from cluster.pump.replicas.lost_logs import LostLogs
+from cluster.pump.replicas.reserves import Reserves
 from cluster.pump.replicas.unsurveyed import follows_unknown_recovery
 from cluster.raft.events import Campaign
 from cluster.raft.messages import AppendEntries, Configuration, RequestVote, SnapshotOffer
@@ -49,7 +51,9 @@ NO_MEMBERS = Configuration(())
 class ReplicaLifecycle:
     """Creates and removes the replicas of one node, and invites new replicas on other nodes."""
 
-    def __init__(self, context: PumpContext, held: HeldReplicas, lost_logs: LostLogs, outbox: Outbox) -> None:
+    def __init__(
+        self, context: PumpContext, held: HeldReplicas, lost_logs: LostLogs, reserves: Reserves, outbox: Outbox
+    ) -> None:
         self._node = context.node
         self._replicas = context.replicas
         self._router = context.router
@@ -62,6 +66,7 @@ class ReplicaLifecycle:
         self._work_for = context.work_for
         self._held = held
         self._lost_logs = lost_logs
+        self._reserves = reserves
         self._outbox = outbox
         self.absent: dict[ShardId, dict[ReplicaId, NodeId]] = {}
         """New replicas, of shards that are led here, whose nodes have answered that they do not run yet. They are invited once
@@ -137,6 +142,9 @@ class ReplicaLifecycle:
         shard = item.shard.shard
         record = self._held.records.get(shard)
         if record is not None and item.replica <= record.highest:
+            return
+        if shard in self._held.reserves:
+            self._held.erase_reserve(shard)
             return
         if record is not None and record.lost and shard not in self._replicas and shard not in self._held.erased_at:
             self._held.erase(shard)
@@ -230,7 +238,10 @@ class ReplicaLifecycle:
         return follows_unknown_recovery(shard, term, replica.raft.term, replica.replica, self._directory.decisions)
 
     def _remove(self, shard: ShardId, term: Term, leader: NodeId) -> None:
-        self._held.remove(shard, term)
+        if self._reserves.keep(shard, term):
+            self._lost_logs.forget_salvage(shard)
+        else:
+            self._held.remove(shard, term)
         if leader and leader != self._node:
             self._router.hint(shard, leader)
 

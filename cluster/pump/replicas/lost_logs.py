@@ -30,6 +30,7 @@ from cluster.pump.context import PumpContext
 from cluster.pump.node_metadata import Held
 from cluster.pump.placement.confchange import REPLACING_MS, ConfigurationChanges, status_of
 from cluster.pump.replicas.held import HeldReplicas
+from cluster.pump.replicas.reserves import NO_REPLICA, Reserves
 from cluster.raft.messages import Configuration
 from cluster.shard.health import HealthEvent
 from cluster.shard.messages.turn import LogShortItem, LossItem, LostItem
@@ -37,7 +38,6 @@ from cluster.shard.removal import why_log_is_lost
 from cluster.shard.replica import ShardReplica
 from cluster.shard.salvage import Salvage, Unsalvageable
 
-NO_REPLICA = ReplicaId(0)
 ReadSalvage = Callable[[ShardId, Configuration], Salvage | Unsalvageable]
 _WHOLE_STORE = "the node's store was damaged and all of it is lost"
 
@@ -56,13 +56,21 @@ class LostLogs:
     """blank: this node's store replaced one that was lost, so it does not know which replicas it had."""
 
     def __init__(
-        self, context: PumpContext, held: HeldReplicas, changes: ConfigurationChanges, read_salvage: ReadSalvage, *, blank: bool
+        self,
+        context: PumpContext,
+        held: HeldReplicas,
+        reserves: Reserves,
+        changes: ConfigurationChanges,
+        read_salvage: ReadSalvage,
+        *,
+        blank: bool,
     ) -> None:
         self._replicas = context.replicas
         self._liveness = context.liveness
         self._turn = context.turn
         self._replica_changed = context.replica_changed
         self._held = held
+        self._reserves = reserves
         self._changes = changes
         self._read_salvage = read_salvage
         self._blank = blank
@@ -121,13 +129,17 @@ class LostLogs:
         self._liveness.refuse(shard)
 
     def salvage(self, shard: ShardId) -> Salvage | Unsalvageable | None:
-        """What is left of a lost replica; None unless one is down and its data are still here."""
-        record = self._held.lost.get(shard)
+        """What is left of a lost replica or a reserve; None unless one is down and its data are still here."""
+        record = self._held.lost.get(shard) or self._held.reserves.get(shard)
         if record is None or record.replica or shard in self._held.erased_at:
             return None
         if shard not in self._salvages:
             self._salvages[shard] = self._read_salvage(shard, record.first)
         return self._salvages[shard]
+
+    def forget_salvage(self, shard: ShardId) -> None:
+        """Forget what was read of an earlier replica of this shard."""
+        self._salvages.pop(shard, None)
 
     def found_unreadable(self, shard: ShardId, salvage: Salvage, why: str) -> None:
         """Note that a record of a lost replica is damaged, so that no recovery continues from it."""
@@ -175,7 +187,8 @@ class LostLogs:
         if shard in self._replicas or self._held.split_will_create(item.shard):
             return
         if item.over:
-            if record is not None and record.lost == item.replica:
+            is_lost = shard in self._held.lost and self._held.lost[shard].lost == item.replica
+            if record is not None and is_lost and not self._reserves.keep(shard, item.term):
                 # The removal is committed, so leaders from this term on know it. Earlier ones may still count the lost replica.
                 term = max(record.term, item.term)
                 self._held.erase(shard)

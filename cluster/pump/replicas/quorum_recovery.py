@@ -11,7 +11,7 @@ this replica. Then the replica is opened again from disk. The entry, the term an
 leaves either the old replica or the new one. If a snapshot has just brought records that are ahead of the log, empty entries
 come first: what follows is new to every document. No replay can reproduce that state, so the archive gets a gap there.
 
-A replica whose log is lost can be the source too. It is revived first, under an id that no configuration names.
+A replica whose log is lost, or a reserve, can be the source too. It is revived first, under an id that no configuration names.
 
 Invariant: no earlier replica has the new id, and this node takes no message to an older one.
 """
@@ -128,7 +128,7 @@ class QuorumRecovery:
         decided = self._directory.decisions.shard_map
         reported = {shard.shard: shard.start for shard in decided.shards} if decided is not None else {}
         starts = {split.child: split.at for split in decided.splits} if decided is not None else {}
-        known = [*self._router.map.shards, *[record.shard for record in self._held.lost.values()]]
+        known = [*self._router.map.shards, *[record.shard for record in (self._held.lost | self._held.reserves).values()]]
         known += [replica.shard for replica in self._replicas.values()]
         starts |= {shard.shard: shard.start for shard in known} | reported
         return tuple([ShardStart(shard, start, shard in reported) for shard, start in sorted(starts.items())])
@@ -173,7 +173,7 @@ class QuorumRecovery:
         return gone
 
     def revive(self, shard: ShardId, vacated: Collection[NodeId], now_ms: float) -> bool:
-        """If the replica here has lost its log and can be salvaged, have it opened. Returns whether that is so.
+        """If the replica here is lost or a reserve, and can be salvaged, have it opened. Returns whether that is so.
 
         Its id is above those that the lost nodes may have given out, and below that of the recovered replica. Raises
         QuorumStands.
@@ -185,7 +185,7 @@ class QuorumRecovery:
         replica = ReplicaId(max(record.highest, highest_of(salvage.configuration)) + IDS_SKIPPED // 2)
         self._lost_of(shard, salvage.configuration, replica, vacated, now_ms)
         salvage.write(self._turn.batch)
-        self._held.save(msgspec.structs.replace(record, replica=replica, highest=replica))
+        self._held.save(msgspec.structs.replace(record, replica=replica, highest=replica, reserve=False))
         self._held.open_again(shard)
         return True
 

@@ -180,10 +180,11 @@ def surviving(replica: ShardReplica) -> SurvivingReplica:
 
 
 def _salvaged(record: Held, salvage: Salvage | Unsalvageable) -> SurvivingReplica:
-    """Describe a replica whose log is lost, as it is once a recovery has revived it."""
+    """Describe a replica whose log is lost, or a reserve, as it is once a recovery has revived it."""
     shard = record.shard
     if isinstance(salvage, Salvage):
-        found = _configured(shard.shard, salvage.configuration, salvage.term, salvage.last_term, salvage.last_index)
+        term = max(salvage.term, record.term)  # that of a reserve shows the recovery that removed it
+        found = _configured(shard.shard, salvage.configuration, term, salvage.last_term, salvage.last_index)
         found = dataclasses.replace(
             found, commit_index=salvage.applied, applied=salvage.applied, damaged_through=salvage.damaged_through
         )

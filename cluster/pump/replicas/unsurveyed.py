@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Set
 
 from cluster.ids import SYSTEM_SHARD, NodeId, ReplicaId, ShardId, Term
-from cluster.placement.recovery_sources import TERMS_SKIPPED
+from cluster.placement.recovery_sources import skips_terms
 from cluster.shard.model.directory import Decisions
 from cluster.shardmap.recoveries import Recovery
 
@@ -41,8 +41,8 @@ def why_stopped(node: NodeId, recovery: Recovery) -> str:
 
 def follows_unknown_recovery(shard: ShardId, term: Term, own: Term, replica: ReplicaId, known: Decisions) -> bool:
     """Whether a term shows a recovery of a shard since this replica's `own` term, of which its node has no record yet.
-    Only a recovery skips so many terms. Until the record arrives, `missed_recovery` cannot decide.
+    Until the record arrives, `missed_recovery` cannot decide.
     """
-    return term - own > TERMS_SKIPPED // 2 and not any(
+    return skips_terms(own, term) and not any(
         row.shard == shard and row.replica > replica for each in known.recoveries for row in each.shards
     )

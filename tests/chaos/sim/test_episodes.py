@@ -21,6 +21,7 @@ RARER = (
     "unwell_survivor_ignored",
     "only_voter_given_up",
     "records_of_source_unread",
+    "survivor_with_lost_log_erased",
     "entries_after_halt_ignored",
     "silent_node_ignored",
     "unsurveyed_node_joins",
