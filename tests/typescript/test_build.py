@@ -188,7 +188,8 @@ def test_links_follow_imported_files_their_own_class_and_python(installed: Path,
     purse.visitor("ann@acme").receive(coins={"count": 5})
     blue.visitor("bob@acme").hire(keys=["bob"])
     assert screen.view["linked"] == {"funds": 105, "other": 1}
-    assert (boss.charge(payer="nobody"), boss.charge(payer="ann")) == (None, 105), "a handler has the key that it has set"
+    assert boss.charge(payer="nobody") is None, "a handler has the key that it has set"
+    assert [boss.charge(payer="ann") for _ in range(2)] == [None, 105], "a link that changes back waits for the current value"
 
     boss.hire(keys=[*map(str, range(KEYS_MAX - 1)), "ann"])
     boss.call(key="ann", name="Ann Lee")
