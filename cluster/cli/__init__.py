@@ -102,6 +102,8 @@ in GROUP_TOPIC.py. Modules are imported when one of their commands is used.
     errors_page.py         prints docs/errors.md
     settings_page.py       prints docs/settings.md
     client_page.py         prints docs/authoring/python-client.md
+    commands_page.py       prints docs/cli.md
+    markdown.py            converts plain text to Markdown for generated pages
 
 No other package imports this one, except chaos/ and tests/.
 """

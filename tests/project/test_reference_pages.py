@@ -1,0 +1,55 @@
+"""The CLI reference and the gRPC reference are up to date and complete."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+from cluster.cli import commands_page
+from cluster.cli.app import COMMANDS
+from cluster.cli.lazy import Group
+from cluster.cli.markdown import inline
+from cluster.v1 import admin_pb2, documents_pb2
+from proto import reference
+
+ROOT = Path(__file__).parents[2]
+CLI = (ROOT / "docs" / "cli.md").read_text()
+GRPC = (ROOT / "docs" / "grpc-reference.md").read_text()
+
+
+def test_cli_reference_is_up_to_date() -> None:
+    assert commands_page.page() == CLI, "run `make pages`"
+
+
+def test_cli_reference_has_every_command() -> None:
+    expected = {f"moot {name}" for name in COMMANDS}
+    for name, group in COMMANDS.items():
+        if isinstance(group, Group):
+            expected |= {f"moot {name} {command}" for commands in group.modules.values() for command in commands.split()}
+    assert set(re.findall(r"^#+ (moot .+)$", CLI, flags=re.MULTILINE)) == expected
+
+
+def test_grpc_reference_is_up_to_date() -> None:
+    assert reference.page() == GRPC, "run `make pages`"
+
+
+def test_grpc_reference_has_every_method_and_field() -> None:
+    sections = dict(re.findall(r"^#+ (\w+)\n(.*?)(?=^#|\Z)", GRPC, flags=re.MULTILINE | re.DOTALL))
+    for file in (documents_pb2.DESCRIPTOR, admin_pb2.DESCRIPTOR):
+        members = {name: service.methods for name, service in file.services_by_name.items()}
+        members |= {name: message.fields for name, message in file.message_types_by_name.items()}
+        members |= {name: enum.values for name, enum in file.enum_types_by_name.items()}
+        for name, declared in members.items():
+            assert re.findall(r"^\| `(\w+)`", sections[name], flags=re.MULTILINE) == [each.name for each in declared]
+
+
+def test_make_pages_regenerates_every_generated_page() -> None:
+    sources = [path.read_text() for folder in ("cluster", "proto") for path in (ROOT / folder).rglob("*.py")]
+    generators = {found for text in sources for found in re.findall(r"python -m ([\w.]+) > (docs/\S+\.md)", text)}
+    assert ("proto.reference", "docs/grpc-reference.md") in generators
+    assert generators <= set(re.findall(r"call generate,(.+),(.+)\)", (ROOT / "Makefile").read_text()))
+
+
+def test_plain_text_is_not_read_as_markup() -> None:
+    text = "[a-z]* of <key>,\n  __init__ or `a[*]` with --dry-run, page_size"
+    assert inline(text) == r"\[a-z\]\* of &lt;key>, \_\_init\_\_ or `a[*]` with `--dry-run`, page_size"
