@@ -45,6 +45,7 @@ The folders, in the order in which a request passes them. A module imports only 
 
     logs.py           names the events of the log, and writes it for people or for programs
     errors.py         every error
+    rewording.py      clearer wording for error messages that are part of replicated answers
     config.py         the settings of a node
     access.py         who may do what in a secure cluster
     python_support.py the Python versions that run nodes and documents

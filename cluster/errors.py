@@ -20,6 +20,8 @@ import re
 from collections.abc import Callable
 from typing import ClassVar, Final
 
+from cluster.rewording import reworded
+
 
 class Applied(enum.Enum):
     """Whether the request that failed changed any state."""
@@ -56,7 +58,7 @@ class ClusterError(Exception):
     def __init__(self, message: str = "", *, retry_after_ms: int = 0, **details: object) -> None:
         super().__init__(message or (type(self).__doc__ or self.reason).partition("\n")[0])
         text_of = type(self)._moot_text_of
-        self.message = text_of(self.args[0])
+        self.message = reworded(type(self).__name__, text_of(self.args[0]))
         self.retry_after_ms = retry_after_ms
         self.details = {name: text_of(value) for name, value in details.items()}
 

@@ -22,6 +22,7 @@ from msgspec import Struct
 from cluster.errors import AskClosed, ConnectionUnchanged, HandlerRefused, NotArmed
 from cluster.ids import DocumentId, Principal
 from cluster.payloads import Payload, Redacted
+from cluster.rewording import reworded
 
 if TYPE_CHECKING:
     from cluster.documents.state import StateType
@@ -193,7 +194,8 @@ def refusal_of(body: dict[str, Any]) -> HandlerRefused:
     the class has none, and in answers of format 1.
     """
     told: dict[str, Any] = {name: msgspec.json.encode(body[name]).decode() for name in ("arguments", "names") if name in body}
-    return HandlerRefused(body.get("message", ""), name=body.get("name", ""), **told)
+    name, message = body.get("name", ""), body.get("message", "")
+    return HandlerRefused(reworded(name, message) if name == "BadRequest" else message, name=name, **told)
 
 
 class Outcome(Struct, gc=False):

@@ -30,6 +30,7 @@ from cluster.errors import (
 )
 from cluster.ids import Principal
 from cluster.pump.pump import Pump
+from cluster.rewording import reworded
 from cluster.session.failures import error_of
 from cluster.session.identity import IDENTITY_BYTES
 from cluster.session.operations import Kind, Operation, Reply
@@ -119,6 +120,7 @@ def refusal_of(refused: HandlerRefused) -> ClusterError:
     kind = getattr(errors, refused.details.get("name", ""), None)
     if isinstance(kind, type) and issubclass(kind, ClusterError):
         return kind(refused.message)
+    refused.message = reworded(refused.details.get("name", ""), refused.message)
     return refused
 
 

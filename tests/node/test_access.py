@@ -92,7 +92,7 @@ async def test_roles_count_from_the_moment_they_are_decided_and_secrets_stay_whe
                 assert (await owner.admin("ConfigureSpace", space="counter", settings={"steps_max": "5000"})).changed
                 known = await owner.admin("GetSpaceSettings", space="counter")
                 assert (known.settings[0].value, known.changes[0].by) == ("5000", "owen@staff")
-                with pytest.raises(InvalidSetting, match=r"steps_max = 5 is not legal: 1000\.\.2000000"):
+                with pytest.raises(InvalidSetting, match=r"steps_max = 5 is not valid; allowed values: 1000\.\.2000000"):
                     await owner.admin("ConfigureSpace", space="counter", settings={"history_days": "5", "steps_max": "5"})
                 others = [{"path": "chat.py", "content": example("chat").read_bytes()}]
                 foreign = (await operator.admin("DeploySpace", space="chat", files=others)).space.code_hash

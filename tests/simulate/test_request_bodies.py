@@ -81,11 +81,11 @@ def test_a_webhook_may_have_more_than_its_receiver_knows(hook: Visitor) -> None:
 @pytest.mark.parametrize(
     ("path", "body", "told"),
     [
-        ("/record", {"id": "a"}, "the body does not fit Payment: data is missing"),
-        ("/record", {"id": "a", "data": {"object": {"amount": "five"}}}, "the body does not fit Payment: data.object.amount"),
-        ("/record", [], "the body does not fit Payment"),
-        ("/texts", PAYMENT, "the body does not fit dict[str, str]: created"),
-        ("/any", [], "the body is no JSON object"),
+        ("/record", {"id": "a"}, "the body does not match Payment: data is missing"),
+        ("/record", {"id": "a", "data": {"object": {"amount": "five"}}}, "the body does not match Payment: data.object.amount"),
+        ("/record", [], "the body does not match Payment"),
+        ("/texts", PAYMENT, "the body does not match dict[str, str]: created"),
+        ("/any", [], "the body is not a JSON object"),
     ],
 )
 def test_a_body_that_does_not_fit_names_the_field(hook: Visitor, path: str, body: object, told: str) -> None:

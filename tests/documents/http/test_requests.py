@@ -529,7 +529,7 @@ def test_what_the_path_does_not_name_comes_from_the_query() -> None:
     assert site.read("/")["text"] == "10 'all' -"
     assert site.read("/", query={"count": "3", "word": "", "other": "x"})["text"] == "3 '' -"
     assert site.read("/of/ann", query={"count": ""})["text"] == "10 'all' ann", "a form sends fields that were left empty"
-    with pytest.raises(HandlerRefused, match="count is no whole number"):
+    with pytest.raises(HandlerRefused, match="count is not an integer"):
         site.read("/", query={"count": "three"})
     answers = [json.loads(site.write(Request("POST", "/", query)).answer) for query in ({"count": "-4"}, {}, {"count": "x"})]
     assert [answer.get("text", answer.get("name")) for answer in answers] == ["-4", "None", "BadRequest"]
