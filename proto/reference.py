@@ -31,8 +31,9 @@ FILES: Final = ("cluster/v1/documents.proto", "cluster/v1/admin.proto")
 _HEAD: Final = """\
 # gRPC reference
 
-This page lists the methods, messages and enums of the package `cluster.v1`: [DocumentService](#documentservice) for clients and
-[AdminService](#adminservice) for operators. `make pages` generates it from the proto files. For example calls, see [gRPC](grpc.md).
+This page lists the methods, messages and enums of the package `cluster.v1`: [DocumentService](#documentservice) for clients
+and [AdminService](#adminservice) for operators. `make pages` generates it from the proto files.
+For example calls, see [gRPC](grpc.md).
 """
 _Comments = dict[tuple[int, ...], str]
 """Comments by the path of their declaration, as `SourceCodeInfo` defines it: alternating field numbers and indexes."""

@@ -25,12 +25,13 @@ SHARED_MIN: Final = 20
 _HEAD: Final = """\
 # CLI reference
 
-This page lists every command of `moot` with its arguments and options. `make pages` generates it from the text that `--help` prints.
+This page lists every command of `moot` with its arguments and options. `make pages` generates it from the output of `--help`.
 """
 _SHARED: Final = """\
 ## Common options
 
-Many commands accept the following options, and each command lists the ones that it accepts. Every command also accepts `--help`.
+Many commands accept the following options. Each command lists the ones that it accepts.
+Every command also accepts `--help`.
 """
 _EXAMPLE: Final = "Example:"
 _Row = tuple[str, str, str]
