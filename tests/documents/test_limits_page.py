@@ -22,7 +22,7 @@ from cluster.documents.views.exports import COUNTED_BYTES_MAX, EXPORT_BYTES_MAX,
 from cluster.documents.wasm.packing import MODULE_BYTES_MAX
 from cluster.ids import KEY_BYTES_MAX, check_key
 
-SECTION = (Path(__file__).parents[2] / "docs" / "limits.md").read_text().partition("## Limits of code")[2]
+SECTION = (Path(__file__).parents[2] / "docs" / "limits.md").read_text().partition("## Limits on document code")[2]
 
 
 def test_the_page_has_the_limits_of_the_code() -> None:
