@@ -87,49 +87,50 @@ class DeclaredIndex:
 
 
 class _Measures:
-    """What an Aggregate says of all documents. `by` names a field of the exported record. It may be left out if the export is a
-    single value. Documents in which the field is None do not count for the measure. Whoever asks again when a document has
-    changed finds out its value. So the field is public, or `disclose=True` says that all who may ask may know it.
+    """The values that an Aggregate computes. `by` names a field of the exported record, and is omitted for a scalar export.
+    Documents in which that field is None are skipped. A non-public field requires `disclose=True`, because repeated queries
+    reveal individual values.
     """
 
     __slots__ = ()
 
     def count(self) -> Declared:
-        """How many documents there are."""
+        """The number of documents."""
         return Declared("count")
 
     def sum(self, by: str = "", *, disclose: bool = False) -> Declared:
-        """The sum of an `int` or a `Decimal`. It is exact."""
+        """The exact sum of an `int` or `Decimal`."""
         return Declared("sum", _name(by), disclose=_disclosed(disclose))
 
     def min(self, by: str = "", *, disclose: bool = False) -> Declared:
-        """The lowest value: a number, a text, a date or a time."""
+        """The lowest number, string, date or time."""
         return Declared("min", _name(by), 1, True, disclose=_disclosed(disclose))
 
     def max(self, by: str = "", *, disclose: bool = False) -> Declared:
-        """The highest value."""
+        """The highest number, string, date or time."""
         return Declared("max", _name(by), 1, disclose=_disclosed(disclose))
 
     def top(self, most: int, *, by: str = "", lowest: bool = False, disclose: bool = False) -> Declared:
-        """The documents with the highest values, or with the lowest, at most 1,000: their keys, and the public fields
-        of what they export.
-        """
+        """The keys and public exported fields of the `most` highest or lowest documents, at most 1,000."""
         check_option("most", most, type(most) is int and 1 <= most <= TOP_MAX, f"a number from 1 to {TOP_MAX}")
         check_option("lowest", lowest, type(lowest) is bool, "True or False")
         return Declared("top", _name(by), most, lowest, disclose=_disclosed(disclose))
 
     def group(self, by: str, of: Declared | None = None, *, disclose: bool = False) -> Declared:
-        """Counts the documents for each value of a field: a text, a number, a principal, a member of an Enum. `of` measures
-        something else: `measure.group("winner", measure.sum("points"))`. There may be 4,096 groups; with more the result is
-        None.
+        """The count, or the measure `of`, for each value of a string, number, Principal or Enum field. The result is None above
+        4,096 groups.
+
+        Example: `measure.group("winner", measure.sum("points"))`.
         """
         fits = of is None or (isinstance(of, Declared) and of.kind in ("count", "sum"))
         check_option("of", of, fits, 'measure.count() or measure.sum("points")')
         return Declared("group", _name(by), of=of, disclose=_disclosed(disclose))
 
     def index(self, *by: str, of: str = "") -> DeclaredIndex:
-        """Lists the documents in the order of these public fields, and then of their keys: `client.find` asks for pages. With
-        `of` everybody finds only their own: those that have them in this field, a Principal or a list or set of them.
+        """The documents ordered by these public fields and then by key. `of` restricts results to documents that name the
+        caller in that field.
+
+        The field of `of` is a Principal, or a list or set of them. `client.find` reads the index page by page.
         """
         named = all(type(name) is str and name != "" for name in by)
         check_option("by", by, named, 'names of fields of the exported record: "closed", "cents"')
@@ -151,11 +152,10 @@ measure: Final = _Measures()
 
 
 class Aggregate:
-    """The base class of aggregates: `class Leaderboard(Aggregate, source=Game.result)` adds up what all documents of the class
-    `Game` export as `result`. A document whose export is None does not take part.
+    """The base class of aggregates over an export of all documents: `class Leaderboard(Aggregate, source=Game.result)`.
 
-    `gate` says who may ask for it: `gate = anyone`, or a `@read.gate` that takes (self, who: Principal). Every other attribute
-    is a `measure`.
+    A document whose export is None is skipped. `gate` controls who may query the aggregate: `gate = anyone`, or a `@read.gate`
+    that takes (self, who: Principal). Every other attribute is a `measure`.
     """
 
     __slots__ = ()

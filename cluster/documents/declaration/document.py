@@ -107,31 +107,28 @@ def _routed(mark: Mark) -> Callable[[F], F]:
 
 
 class _On:
-    """Handlers that may write. Decorators can be stacked: one handler may be a message, an alarm and two HTTP requests."""
+    """Decorators for handlers, which may write. Several can be stacked on one method."""
 
     __slots__ = ()
 
     def construct(self, handler: F) -> F:
-        """The constructor: fills a new document, or refuses to create it. Its parameters after `ctx` are the parameters of
-        the creation.
-        """
+        """Initializes a new document from the creation's parameters, or refuses to create it."""
         return marked(handler, Mark("construct"))
 
     def delete(self, handler: P) -> P:
-        """Decides whether the sender may delete the document: `(self, ctx) -> bool`, asked after the gate. Without it
-        nobody may.
+        """Decides whether the sender may delete the document: `(self, ctx) -> bool`.
+
+        It runs after the gate. Without it, deletion is denied.
         """
         return marked(handler, Mark("delete"))
 
     def upgrade(self, *, since: int, record: type[Record] | None = None) -> Callable[[F], F]:
-        """Turns a document of version `since` into one of the next version, where defaults and `was` are not enough.
+        """Migrates a document or record from version `since`: `(self, ctx)` or `(self, ctx, before: Before)`.
 
-        It takes (self, ctx: Command) or (self, ctx: Command, before: Before). It must set every field that got no value
-        from the old version. A hook with several of these decorators takes documents of several versions, and
-        runs once for each document.
-
-        record: a Record of yours. The hook is then called with each old one, wherever documents of version `since` hold it:
-        it takes (self, ctx: Command, before: Before) and returns the new record. It runs before the hook of the document.
+        The hook must set every field that has no value from the old version. With several of these decorators it handles
+        several versions, and runs once per document.
+        record: a Record class. The hook then receives each old record as `before` and returns the new one. Record hooks run
+        before the document's hook.
         """
 
         check_option("since", since, type(since) is int, "the version that the hook starts from, such as since=1")
@@ -150,7 +147,10 @@ class _On:
     def message(self, /, *, allow: Callable[..., bool]) -> Callable[[F], F]: ...
 
     def message(self, handler: Any = None, /, *, allow: Callable[..., bool] | None = None) -> Any:
-        """A channel that clients can send to. `allow` is a policy that is asked after the gate."""
+        """Handles a message from a client: `(self, ctx, ...)`.
+
+        allow: a policy that is checked after the gate.
+        """
         if handler is not None:
             return marked(handler, Mark("message"))
         _check_policy("allow", allow)
@@ -161,19 +161,23 @@ class _On:
         return decorate
 
     def alarm(self, handler: F) -> F:
-        """A handler for `ctx.after`, `ctx.at` and `ctx.every`: `(self, ctx, ...)`. It runs when its time has come; clients
-        cannot send to it.
+        """Handles an alarm: `(self, ctx, ...)`.
+
+        `ctx.after`, `ctx.at` and `ctx.every` schedule it. Clients cannot call it.
         """
         return marked(handler, Mark("alarm"))
 
     def answer(self, handler: F) -> F:
-        """Takes the answer to a `ctx.ask`: `(self, ctx, value: Maybe[T])`. Its result is sent to the client that answered."""
+        """Handles the answer to an ask: `(self, ctx, value: Maybe[T])`.
+
+        The client that answered receives the handler's result.
+        """
         return marked(handler, Mark("answer"))
 
     def link(self, linked: object) -> Callable[[F], F]:
-        """Runs when something new has arrived for a link: `@on.link(card)`, `(self, ctx)`, below `card = link(...)`.
-        `ctx.cause` is the key of the document that it comes from. What has arrived stays, however the handler ends. A document
-        with such a handler gets news also while nobody uses it.
+        """Runs when the given link is updated: `(self, ctx)`. The update is kept even if the handler fails.
+
+        `ctx.cause` is the key of the source document. A document with such a handler receives updates even while it is idle.
         """
 
         def decorate(function: F) -> F:
@@ -182,15 +186,17 @@ class _On:
         return marked(decorate, Mark("link"))  # `@on.link` without a link leaves this in the class, which is refused
 
     def connect(self, handler: F) -> F:
-        """Runs when a connection begins to watch: `(self, ctx)`, once for each connection, after the gate. `ctx.sender` is
-        its principal, `ctx.cause` its name. If the handler refuses or fails, the watch is refused in the same way and
-        nothing is written.
+        """Runs when a watch opens: `(self, ctx)`.
+
+        It runs once per connection, after the gate. `ctx.sender` is the principal and `ctx.cause` the connection's name. If the
+        handler refuses or fails, the watch ends with the same error and nothing is written.
         """
         return marked(handler, Mark("connect"))
 
     def disconnect(self, handler: F) -> F:
-        """Runs when a connection is gone, for whatever reason: `(self, ctx)`, once for each connection that was connected.
-        The connection is gone however this handler ends.
+        """Runs when a watch ends: `(self, ctx)`.
+
+        It runs once per connection, whatever the cause. The connection is removed even if the handler fails.
         """
         return marked(handler, Mark("disconnect"))
 
@@ -201,42 +207,47 @@ class _On:
         method: Literal["POST", "PUT", "PATCH", "DELETE"] = "POST",
         allow: Callable[..., bool] | None = None,
     ) -> Callable[[F], F]:
-        """An HTTP request that writes: `(self, ctx, request: Request) -> Response`, one logged command like a message.
+        """Handles an HTTP request as a command: `(self, ctx, request: Request) -> Response`.
 
-        path: below the URL of the document, `"/hook"` or `"/posts/{number}"`. Names in braces are further parameters, of
-        str or int.
-        method: POST, PUT, PATCH or DELETE.
-        allow: a policy, asked after the gate.
-        Instead of a Response the handler may return a str (text), None (204), or any value that state can hold (JSON).
+        path: relative to the document's URL, such as `"/posts/{number}"`. Names in braces are further str or int parameters.
+        allow: a policy that is checked after the gate.
+        The handler may also return a str (text), None (204), or any state value (JSON).
         """
         _check_policy("allow", allow)
         return _routed(Mark("write-http", allow, method=method, path=path))
 
 
 class _Read:
-    """Functions that may only read. Decorators can be stacked: a policy may also be a view."""
+    """Decorators for read-only methods. Several can be stacked on one method."""
 
     __slots__ = ()
 
     def gate(self, function: P) -> P:
-        """Decides who may connect, read and send: `(self, who) -> bool`. An error counts as a refusal."""
+        """Decides who may connect, read and send: `(self, who) -> bool`.
+
+        An error denies access.
+        """
         return marked(function, Mark("gate"))
 
     def listing(self, function: P) -> P:
-        """Decides who may list the keys of all documents: `(self, who) -> bool`. It is asked about none of them, so it sees
-        only `who`. `listing = anyone` lets everybody. Without it only owners of the space and operators may.
+        """Decides who may list the keys of the space: `(self, who) -> bool`.
+
+        It can read only `who`. `listing = anyone` admits all principals. By default, only the space's owners and operators may
+        list.
         """
         return marked(function, Mark("listing"))
 
     def policy(self, function: P) -> P:
-        """Decides who may see a value: `(self, who)`, or `(self, row, who)` for the rows of a table. An error counts as a
-        refusal.
+        """Declares an access rule: `(self, who)`, or `(self, row, who)` for table rows.
+
+        An error denies access.
         """
         return marked(function, Mark("policy"))
 
     def view(self, function: F) -> F:
-        """A computed part of the view, under the name of the function: `(self, ...)`, the same for all viewers, or `(self,
-        who, ...)`, one for each viewer. Further parameters are arguments that a viewer gives when it reads or watches.
+        """Adds a computed value to the view: `(self, ...)`, or `(self, who, ...)` per viewer.
+
+        The value has the method's name. Viewers supply the other parameters when they read or watch.
         """
         return marked(function, Mark("view"))
 
@@ -247,12 +258,10 @@ class _Read:
     def export(self, /, *, to: Callable[..., bool]) -> Callable[[F], F]: ...
 
     def export(self, function: Any = None, /, *, to: Callable[..., bool] | None = None) -> Any:
-        """A value for other documents, which read it by a `link`: `(self) -> T`, computed from the state alone. It has at most
-        64 KiB as JSON. Clients get it only through an `Aggregate`: what a program should read is a view.
+        """Publishes a value of at most 64 KiB to other documents: `(self) -> T`. Clients see it only through an `Aggregate`.
 
-        to: the policy that is asked for each document that links to it: `(self, who)`, where `who` is
-        `document:SPACE/KEY@moot`. Without it all documents get the value; if the space has owners, those of spaces that have
-        one of them too.
+        to: a policy `(self, who)` that is checked for each linking document, where `who` is `document:SPACE/KEY@moot`. By
+        default all documents receive the value or, if the space has owners, those of spaces with an owner in common.
         """
         if function is not None:
             return marked(function, Mark("export"))
@@ -264,21 +273,22 @@ class _Read:
         return decorate
 
     def http(self, path: str, *, allow: Callable[..., bool] | None = None) -> Callable[[F], F]:
-        """Answers GET and HEAD at a path below the URL of the document: `(self, who: Principal, request: Request) ->
-        Response`. `who` and `request` may be left out. Paths, results and `allow` are like those of `on.http`.
+        """Handles GET and HEAD: `(self, who: Principal, request: Request) -> Response`.
+
+        `who` and `request` are optional. Paths, results and `allow` work as in `on.http`.
         """
         _check_policy("allow", allow)
         return _routed(Mark("read-http", allow, method="GET", path=path))
 
 
 class _Field:
-    """Declarations of state. A field without a default must be set by the constructor.
+    """Declares a field and its visibility.
 
-    key: of a Table: the field of its rows that names them.
-    index: of a Table: the fields of its rows that can be looked up by value.
-    window: of a Table: which of its rows a viewer is shown, for example `latest(50)`.
-    add: of a Tally: the policy for clients that add to it by a message.
-    was: the name of the field in the previous version.
+    key: the row field that names the rows of a Table.
+    index: the row fields by which a Table is indexed.
+    window: the rows of a Table that viewers receive, such as `latest(50)`.
+    add: the policy for clients that increment a Tally.
+    was: the field's name in the previous version.
     """
 
     __slots__ = ()
@@ -293,7 +303,7 @@ class _Field:
         add: Callable[..., bool] | None = None,
         was: str | None = None,
     ) -> Any:
-        """Visible to everyone whom the gate admits."""
+        """A field that every viewer sees."""
         return _options(default, "public", key, index, window, add, was)
 
     def private(
@@ -305,7 +315,10 @@ class _Field:
         add: Callable[..., bool] | None = None,
         was: str | None = None,
     ) -> Any:
-        """Visible to nobody. Views may show values that are computed from it."""
+        """A field that no viewer sees.
+
+        Views may show values that are computed from it.
+        """
         return _options(default, "private", key, index, None, add, was)
 
     def visible(
@@ -319,8 +332,9 @@ class _Field:
         add: Callable[..., bool] | None = None,
         was: str | None = None,
     ) -> Any:
-        """Visible to those whom the policy admits. The policy of a table may be asked for each row: `(self, row, who)`. In
-        a Record it is a policy of the record: `(self, who)`.
+        """A field that viewers see if the policy admits them.
+
+        A table's policy may take `(self, row, who)` to decide per row. In a Record, the policy is the record's: `(self, who)`.
         """
         form = "the name of a @read.policy that is defined above"
         check_option("policy", policy, inspect.isfunction(policy), form)
@@ -346,7 +360,7 @@ field: Final = _Field()
 
 
 def anyone(self: object, who: Principal) -> bool:
-    """The gate that admits everybody: `gate = anyone`."""
+    """The policy that admits every principal: `gate = anyone`."""
     return True
 
 
@@ -398,13 +412,12 @@ def _named_by(cls: type[Document], name: str, function: FunctionType) -> Functio
 
 
 class Document(metaclass=DocumentType):
-    """The base class of all documents. Authors never make instances: the runtime does, for a command or a read.
+    """The base class of document types. Only the runtime creates instances. A subclass accepts these class keywords:
 
-    `version` numbers the state, from 1: code with other fields needs a higher one, and upgrade hooks name it. With
-    `on_missing="create"`, the first principal who reads, watches or sends to a key that never existed creates the document
-    there, if constructor and gate allow it. `space` is the name under which it is deployed, by which links of other documents
-    find it: by default the name of the class in lower case. `page="static/index.html"` shows this file, and everything in
-    `static/`, to everybody at the address of each document, also where there is none: the gate is asked for data only.
+    version: the version of the state's schema, from 1.
+    on_missing: "create" creates a document on the first read, watch or message, if the constructor and gate allow it.
+    space: the space in which links find this class. Defaults to the class name in lower case.
+    page: a file such as "static/index.html". It and all of `static/` are public at every key; the gate protects only data.
     """
 
     __slots__ = ("_moot_root",)
@@ -429,18 +442,15 @@ class Document(metaclass=DocumentType):
         history: str | None = None,
         **parameters: Any,
     ) -> Simulation:
-        """For tests: a document of this class, in a cluster of one node inside this process. Time moves only when the test
-        moves it.
+        """Start a document in an in-process test cluster. `by` is the creator (None skips creation), `key` defaults to
+        "document", and `parameters` go to the constructor.
 
-        by: the principal that creates the document; None leaves that to the first visitor (`on_missing`).
-        key: of the document: without it "document", or that of the history.
-        now: where time begins. A history continues at its own end, unless this is later.
-        seed: of everything random.
-        settings: of the space.
-        history: a file of `moot doc fork` to continue from.
-        parameters: of the constructor.
-        Raises InvalidBundle with every reason why the class could not be deployed, or the error of its constructor. See
-        cluster.simulate.
+        now: the start time. Time advances only when the test advances it. A history continues from its end unless `now` is
+        later.
+        seed: the seed of all randomness.
+        settings: the settings of the space.
+        history: a file from `moot doc fork` to continue from. It also supplies the default key.
+        Raises InvalidBundle if the class cannot be deployed, or the constructor's error. See cluster.simulate.
         """
         if METER.runs and METER.semantics >= 4:
             raise TypeError("simulate is for tests: the code of a document cannot call it")
@@ -487,12 +497,12 @@ else:
 
 
 class Before(_Anything):  # type: ignore[misc]  # it is what the old class was, so `replace` makes a record of it
-    """In an upgrade hook: the fields of the document, or of the record, as the old version left them, for reading and
-    copying. Records, named tuples, frozen classes and members of an Enum are of the new class, if it still has all that
-    they had. In a hook for a record, `dataclasses.replace(before, ...)` makes the new one.
+    """The old fields of a document or record, read-only, in an upgrade hook.
 
-    When several hooks run in one command, a later hook reads fields that the document still has with the changes of the
-    earlier hooks.
+    Records, named tuples, frozen classes and Enum members are instances of the new class if it still has all their fields. In a
+    record hook, `dataclasses.replace(before, ...)` builds the new record.
+
+    When several hooks run in one command, a later hook sees the earlier hooks' changes to fields that the document still has.
     """
 
     __slots__ = ("_moot_new", "_moot_old", "_moot_record")

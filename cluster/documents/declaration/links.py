@@ -57,17 +57,14 @@ class Link:
 
 
 def link(export: Callable[[Any], T], *, key: Callable[[Any], str | Principal | None]) -> Maybe[T]:
-    """What another document exports, as it last arrived: `card = link(Profile.card, key=lambda self: self.host)`. `self.card`
-    is a Maybe, empty while nothing has arrived. Its `position` is where the other document was then. `key` says which document
-    is meant: a function of the state that returns its key, a text or a Principal, and None or an empty text for none.
+    """The last received export of another document, as a Maybe: `card = link(Profile.card, key=lambda self: self.host)`. `key`
+    returns a string or Principal; None or "" selects no document.
     """
     return Link(export, key, many=False)  # type: ignore[return-value]  # until the class is read
 
 
 def links(export: Callable[[Any], T], *, keys: Callable[[Any], Iterable[str | Principal]]) -> dict[str, Maybe[T]]:
-    """The same of several documents, at most 256: `cards = links(Profile.card, keys=lambda self: self.members)`. `self.cards`
-    has a Maybe for each key.
-    """
+    """Links to at most 256 documents, with one Maybe per key: `cards = links(Profile.card, keys=lambda self: self.members)`."""
     return Link(export, keys, many=True)  # type: ignore[return-value]
 
 

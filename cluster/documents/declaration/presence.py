@@ -37,7 +37,7 @@ _DEPTH_MAX: Final = 8
 
 
 class Presence(Generic[T]):
-    """The type of a field that clients set and see: one Record for each connection. Handlers cannot read it."""
+    """A field that holds one Record per connection. Clients write and see it; handlers cannot read it."""
 
     __slots__ = ()
 

@@ -90,9 +90,9 @@ _ADDING: Final = "class Job(Record):\n    name: str\n\n\n" + _class(
 _DIFFERING: Final = (
     Explanation(
         "ambient-time",
-        "clocks: `time`, `datetime.now()`",
+        "Clocks: `time`, `datetime.now()`",
         "`ctx.now`",
-        "Replay must see the time that the command saw. `ctx.now` is the position's time, the same on every replica.",
+        "A replay must see the same time as the original command. `ctx.now` is identical on every replica.",
         _stage("self.notes.append(str(time.time()))", top="import time"),
         _stage("self.notes.append(ctx.now.isoformat())"),
     ),
@@ -100,47 +100,47 @@ _DIFFERING: Final = (
         "randomness",
         "`random`, `secrets`",
         "`ctx.random`, `ctx.new_id()`",
-        "Replicas must draw the same. `ctx.random` and `ctx.new_id()` follow from the command's seed; no client can guess it.",
+        "Replicas must draw the same values. Both alternatives derive from the command's seed, which clients cannot guess.",
         _stage("self.notes.append(str(random.random()))", top="import random"),
         _stage("self.notes.append(str(ctx.random.below(6)))"),
     ),
     Explanation(
         "identity",
         "`id(value)`",
-        "`ctx.new_id()`, or the key of a row",
-        "`id` is an address in memory.",
+        "`ctx.new_id()`, or a row's key",
+        "`id` returns a memory address.",
         _stage("self.notes.append(str(id(self)))"),
         _stage("self.notes.append(str(ctx.new_id()))"),
     ),
     Explanation(
         "hash",
-        "`hash(value)`, except in a `__hash__`",
+        "`hash(value)` outside `__hash__`",
         "the value itself as a key",
-        "`hash` of a string differs from process to process.",
+        "The hash of a string differs between processes.",
         _stage("self.notes.append(str(hash('a')))"),
         _stage("self.notes.append('a')"),
     ),
     Explanation(
         "platform",
-        "the language, time zone and Unicode tables of a machine",
-        "UTC, or an offset that the client sends; `f'{ctx.now:%H:%M}'`",
-        "Replicas run on different machines, whose settings and tables differ.",
+        "The machine's locale, time zone and Unicode tables",
+        "UTC, or an offset from the client; `f'{ctx.now:%H:%M}'`",
+        "Replicas run on machines whose settings and tables differ.",
         _stage("self.notes.append(str(ctx.now.astimezone()))"),
         _stage("self.notes.append(f'{ctx.now:%A, %H:%M}')"),
     ),
     Explanation(
         "encoding",
-        "rare encodings, such as `cp437`",
+        "Rare encodings, such as `cp437`",
         "`utf-8`, `ascii`, `latin-1`, `cp1252` or `utf-16`",
-        "Documents have the encodings of files that people save. Others are slow, or differ between versions of Python.",
+        "Only common file encodings are supported. Others are slow or differ between Python versions.",
         _stage("self.notes.append(b'tea'.decode('cp437'))"),
         _stage("self.notes.append(b'tea'.decode('cp1252', errors='replace'))"),
     ),
     Explanation(
         "input-output",
-        "files, sockets, processes, logs",
-        "a message, or an answer to `ctx.ask`, that brings the data",
-        "A handler runs on every replica, and again in every replay. Its effects on the world would happen as often.",
+        "Files, sockets, processes, logging",
+        "a message, or `ctx.ask`",
+        "A handler runs on every replica and in every replay, so its side effects would be repeated.",
         _stage("self.notes.append(open('notes.txt').read())"),
         _class(
             "gate = anyone\n\nnotes: list[str] = field.public()\n\n"
@@ -150,8 +150,8 @@ _DIFFERING: Final = (
     Explanation(
         "secrets",
         "`hmac`",
-        "a program in front of the cluster that checks signatures",
-        "Every replica and every log would have the secret.",
+        "a proxy that verifies signatures",
+        "The secret would be stored on every replica and in every log.",
         "import hmac\n\n"
         + _class(
             "gate = anyone\n\npaid: bool = field.public(False)\n\n"
@@ -165,25 +165,25 @@ _DIFFERING: Final = (
     ),
     Explanation(
         "threads",
-        "threads, locks, queues",
+        "Threads, locks, queues",
         "plain functions",
-        "Commands of a document run one at a time; there is nothing to wait for and nothing to lock.",
+        "A document executes commands serially, so it needs no synchronization.",
         _stage("threading.Thread(target=self.notes.clear).start()", top="import threading"),
         _stage("self.notes.clear()"),
     ),
     Explanation(
         "async",
         "`async for` and `async with`",
-        "`for`, and an `await` in it",
-        "A flow waits for people, services, time and documents, and each `await` is a place at which new code can go on.",
+        "`for` with an `await` in its body",
+        "A flow can be suspended only at an explicit `await`, where later versions of the code can resume it.",
         _waiting("async for note in self.notes:\n    pass"),
         _waiting("for note in self.notes:\n    await ctx.sleep(timedelta(days=1))"),
     ),
     Explanation(
         "flow",
-        "an `await` from which a flow could not go on",
-        "the line that the finding shows",
-        "A flow that waits is data: the name of its `await`, and the variables that are read later. New code must know both.",
+        "An `await` at which a flow cannot be resumed",
+        "the form that the error suggests",
+        "A waiting flow is stored as the name of its `await` and its live variables. New code must recognize both.",
         _waiting("ctx.sleep(timedelta(days=1))"),
         _waiting("await ctx.sleep(timedelta(days=1))"),
     ),
@@ -191,65 +191,65 @@ _DIFFERING: Final = (
 _PYTHON: Final = (
     Explanation(
         "import",
-        "modules that are not in the reference, and `import *`",
-        "a copy in the bundle, and the names that you need",
-        "Only modules that are the same everywhere and have no effects can be imported.",
+        "Unlisted modules, and `import *`",
+        "a copy in the bundle, and explicit names",
+        "Only deterministic modules without side effects can be imported.",
         _stage("self.notes.append(json.dumps({}))", top="import json"),
         _stage("self.notes.append('{}')"),
     ),
     Explanation(
         "undefined-name",
-        "a name that nothing defines",
-        "its import, or the right name",
-        "The name would fail when its line runs. Mostly an import is missing.",
+        "An undefined name",
+        "an import, or the correct name",
+        "The line would fail at run time. Usually an import is missing.",
         _stage("self.notes.append(str(sqrt(2)))"),
         _stage("self.notes.append(str(sqrt(2)))", top="from math import sqrt"),
     ),
     Explanation(
         "builtin",
-        "built-in names that are not in the reference, such as `KeyboardInterrupt`",
-        "one that is",
-        "Some names end processes, or only make sense outside a document.",
+        "Unlisted built-ins, such as `KeyboardInterrupt`",
+        "a listed built-in",
+        "Some built-ins terminate the process or have no meaning in a document.",
         _stage("raise KeyboardInterrupt"),
         _stage("raise ValueError('not now')"),
     ),
     Explanation(
         "reflection",
-        "`getattr`, `eval`, `vars` and the like",
-        "the attribute or type, named in the source",
-        "Names that are made while a command runs could reach what no rule has looked at.",
+        "Reflection, such as `getattr`, `eval` and `vars`",
+        "the literal attribute or type",
+        "Names that are computed at run time would bypass the static checks.",
         _stage("getattr(self, 'notes').clear()"),
         _stage("self.notes.clear()"),
     ),
     Explanation(
         "regular-expression",
         "`re`",
-        "methods of `str`",
-        "The cost of a match cannot be bounded before it runs.",
+        "`str` methods",
+        "The cost of a match cannot be bounded in advance.",
         _stage("self.notes = [note for note in self.notes if re.match('[a-z]', note)]", top="import re"),
         _stage("self.notes = [note for note in self.notes if note[:1].islower()]"),
     ),
     Explanation(
         "special-name",
-        "names with two underscores, such as `__dict__`",
-        "a function or an operator",
-        "Names with two underscores reach the interpreter's own objects.",
+        "Dunder names, such as `__dict__`",
+        "a function or operator",
+        "Dunder names expose the interpreter's internals.",
         _stage("self.notes.append(str(ctx.__dict__))"),
         _stage("self.notes.append(type(ctx).__name__)"),
     ),
     Explanation(
         "private-name",
-        "names with an underscore that the bundle does not define",
+        "Private names from outside the bundle",
         "a public name",
-        "They belong to the runtime, which may change them.",
+        "These names are internal to the runtime and may change.",
         _stage("self.notes.append(str(ctx._seed))"),
         _stage("self.notes.append(str(ctx.index))"),
     ),
     Explanation(
         "shadowing",
-        "`list`, `str`, `self` and the like as names of your own",
+        "Rebinding names such as `list`, `str` and `self`",
         "another name",
-        "Work on built-in types is counted by their names, so the names must mean them.",
+        "Metering recognizes built-in types by name, so those names must keep their meaning.",
         _stage("list = self.notes\nlist.clear()"),
         _stage("notes = self.notes\nnotes.clear()"),
     ),
@@ -257,23 +257,23 @@ _PYTHON: Final = (
         "super",
         "`super(Class, self)`",
         "`super()`",
-        "`super()` finds its class by itself; arguments could name another.",
+        "`super()` finds the class automatically; explicit arguments could name a different one.",
         _stage("super(Stage, self).gate(ctx.sender)"),
         _stage("pass"),
     ),
     Explanation(
         "property",
-        "`property(function)`, also `staticmethod`, `classmethod`",
-        "the same as a decorator",
-        "They are decorators here, not functions to call.",
+        "Calling `property`, `staticmethod` or `classmethod`",
+        "the decorator form",
+        "Documents support these only as decorators.",
         _class("gate = anyone\n\ndef whole(self) -> int:\n    return 1\n\ntotal = property(whole)"),
         _class("gate = anyone\n\n@property\ndef total(self) -> int:\n    return 1"),
     ),
     Explanation(
         "pattern",
-        "a method of a built-in type in a `case`",
-        "the attribute, in the body of the case",
-        "Such methods are counted when they are called. A pattern would take them uncounted.",
+        "A built-in type's method in a `case` pattern",
+        "the attribute in the body of the case",
+        "Calls of these methods are metered, and a pattern would capture the unmetered method.",
         _stage("match 'x':\n    case str(join=join):\n        pass"),
         _stage("match 'x':\n    case str():\n        pass"),
     ),
@@ -281,31 +281,31 @@ _PYTHON: Final = (
         "chained-membership",
         "`a in b in c`",
         "two comparisons",
-        "It means `a in b and b in c`, which is hardly what was meant.",
+        "It means `a in b and b in c`, which is rarely intended.",
         _stage("if 'a' in self.notes in ([], []):\n    self.notes.clear()"),
         _stage("if 'a' in self.notes:\n    self.notes.clear()"),
     ),
     Explanation(
         "complex",
-        "complex numbers",
+        "Complex numbers",
         "two floats",
-        "Complex numbers are no state and have no JSON.",
+        "Complex numbers cannot be stored and have no JSON form.",
         _stage("self.notes.append(str(1j))"),
         _stage("self.notes.append(str((0.0, 1.0)))"),
     ),
     Explanation(
         "long-number",
-        "whole numbers beyond 2**2048",
-        "a shorter one",
-        "Arithmetic on numbers without a bound has a cost without a bound.",
+        "Integers beyond 2**2048",
+        "a smaller integer",
+        "Arithmetic on unbounded integers has unbounded cost.",
         _stage(f"self.notes.append(str({10**700}))"),
         _stage("self.notes.append(str(10**9))"),
     ),
     Explanation(
         "generator",
-        "`yield` in a handler, or beside a `finally`",
-        "a list, or a `yield` outside of the `try`",
-        "When a generator is forgotten before its end, its `finally` blocks run, at another time on every node.",
+        "`yield` in a handler, or with a `finally`",
+        "a list, or `yield` outside the `try`",
+        "An abandoned generator runs its `finally` blocks when it is collected, at a different time on each node.",
         _stage(
             "self.notes.extend(names())", top="def names():\n    try:\n        yield 'a'\n    finally:\n        print('done')"
         ),
@@ -315,15 +315,15 @@ _PYTHON: Final = (
         "bare-except",
         "`except:`",
         "`except Exception:`",
-        "It would catch the end of the budget. `except Exception` does not.",
+        "A bare `except` would catch the error for an exhausted budget. `except Exception` does not.",
         _stage("try:\n    self.notes.pop()\nexcept:\n    pass"),
         _stage("try:\n    self.notes.pop()\nexcept IndexError:\n    pass"),
     ),
     Explanation(
         "finally",
         "`return`, `break` or `continue` in a `finally`",
-        "the same after it",
-        "Leaving a finally block swallows what was raised, refusals and budgets included.",
+        "the same statement after the block",
+        "Jumping out of a `finally` block discards the exception, even a refusal or an exhausted budget.",
         _stage("for note in self.notes:\n    try:\n        self.notes.remove(note)\n    finally:\n        break"),
         _stage("for note in self.notes:\n    self.notes.remove(note)\n    break"),
     ),
@@ -331,31 +331,31 @@ _PYTHON: Final = (
         "exception-group",
         "`except*`",
         "`except`",
-        "Exception groups are for concurrent work, which a document does not have.",
+        "Exception groups are for concurrent work, which documents do not have.",
         _stage("try:\n    self.notes.pop()\nexcept* IndexError:\n    pass"),
         _stage("try:\n    self.notes.pop()\nexcept IndexError:\n    pass"),
     ),
     Explanation(
         "nested-class",
-        "a class inside of a function",
-        "a class of the module",
-        "A class that is made while a command runs is another one each time.",
+        "A class inside a function",
+        "a module-level class",
+        "A class that is defined at run time is a different class in each call.",
         _stage("class Note:\n    pass"),
         _stage("self.notes.append(Note('a').text)", top="class Note(Record):\n    text: str"),
     ),
     Explanation(
         "base-class",
-        "classes that derive from `list`, `dict` and the like",
-        "a `Record` that holds one",
-        "A subclass of a built-in container would step around the budget and the undo.",
+        "Subclasses of containers such as `list` and `dict`",
+        "a `Record` that holds the container",
+        "A subclass of a built-in container would bypass metering and rollback.",
         _stage("pass", top="class Notes(list):\n    pass"),
         _stage("pass", top="class Notes(Record):\n    texts: list[str]"),
     ),
     Explanation(
         "syntax",
-        "source that is not Python 3.11",
-        "older syntax",
-        "Every supported release of Python must understand the bundle in the same way.",
+        "Source that is not valid Python 3.11",
+        "Python 3.11 syntax",
+        "Every supported Python version must interpret the bundle identically.",
         "class Stage(Document)\n    gate = anyone\n",
         _class("gate = anyone"),
     ),
@@ -363,17 +363,17 @@ _PYTHON: Final = (
 _MODULES: Final = (
     Explanation(
         "top-level",
-        "modules and classes that act when they are loaded",
-        "the same in a handler",
-        "Modules and classes declare. Their actions would happen at different times on every node.",
+        "Side effects in module or class bodies",
+        "the same code in a handler",
+        "Nodes load modules at different times, so module and class bodies may contain only declarations.",
         _stage("pass", top="print('loaded')"),
         _stage("print('running')"),
     ),
     Explanation(
         "module-mutable",
-        "functions that change an object of the module",
+        "Mutating a module-level object",
         "a field, or a copy",
-        "All documents share the module. Lists, dictionaries and sets are constants there; only decorators fill them.",
+        "All documents share the module, so its containers are constants that only decorators may populate.",
         _stage("SEEN.append('a')", top="SEEN = ['b']"),
         _stage("self.notes = [*SEEN, 'a']", top="SEEN = ['b']"),
     ),
@@ -381,7 +381,7 @@ _MODULES: Final = (
         "mutable-default",
         "`def more(found=[])`",
         "`def more(found=())`",
-        "A default value is made once and shared by all calls.",
+        "A default value is created once and shared by all calls.",
         _stage("self.notes.extend(more())", top="def more(found=[]):\n    return found"),
         _stage("self.notes.extend(more())", top="def more(found=()):\n    return found"),
     ),
@@ -395,47 +395,47 @@ _MODULES: Final = (
     ),
     Explanation(
         "load",
-        "a module that raises an error when it is loaded",
-        "the corrected line",
-        "All nodes load the code before any document gets it.",
+        "A module that raises on import",
+        "a fix for the reported line",
+        "Nodes must load the code before a document can use it.",
         _stage("pass", top="LIMIT = (1, 2)[5]"),
         _stage("pass", top="LIMIT = (1, 2)[1]"),
     ),
     Explanation(
         "entry",
-        "a bundle with several document classes, or none",
+        "A bundle without exactly one document class",
         "`FILE.py:Class`",
-        "A space has documents of one class.",
+        "All documents of a space have the same class.",
         "class Note(Record):\n    text: str\n",
         _class("gate = anyone"),
     ),
     Explanation(
         "manifest",
-        "an error in `document.json`",
-        "the members that the guide to WebAssembly lists",
-        "The manifest declares the state and the handlers of a document in WebAssembly.",
+        "An invalid `document.json`",
+        "the documented members",
+        "The manifest declares the state and handlers of a WebAssembly document.",
     ),
     Explanation(
         "module",
-        "a module of WebAssembly that does not fit",
-        "one that `moot wasm build` makes",
-        "The module must run in the same way on every node, and without functions of the system.",
+        "An incompatible WebAssembly module",
+        "a module from `moot wasm build`",
+        "The module must run identically on every node, without system calls.",
     ),
 )
 _CLASSES: Final = (
     Explanation(
         "gate",
-        "a class without a gate",
+        "A class without a gate",
         "`gate = anyone`, or a `@read.gate`",
-        "A class must say who may connect, even if everybody may.",
+        "A class must declare who may connect, even if it admits all principals.",
         _class("notes: list[str] = field.public()"),
         _class("gate = anyone\n\nnotes: list[str] = field.public()"),
     ),
     Explanation(
         "construct",
-        "two constructors, or an `__init__`",
+        "Two constructors, or an `__init__`",
         "one `@on.construct`",
-        "A document is constructed one way.",
+        "A document has at most one constructor.",
         _class(
             "gate = anyone\n\n@on.construct\ndef one(self, ctx: Command) -> None:\n    pass\n\n"
             "@on.construct\ndef two(self, ctx: Command) -> None:\n    pass"
@@ -444,9 +444,9 @@ _CLASSES: Final = (
     ),
     Explanation(
         "handler",
-        "two handlers of one name",
-        "a name for each",
-        "Python forgets the first, and nobody would notice.",
+        "Two handlers with the same name",
+        "distinct names",
+        "Python would silently discard the first handler.",
         _class(
             "gate = anyone\n\n@on.message\ndef act(self, ctx: Command) -> None:\n    pass\n\n"
             "@on.message\ndef act(self, ctx: Command, text: str) -> None:\n    pass"
@@ -458,17 +458,17 @@ _CLASSES: Final = (
     ),
     Explanation(
         "decorators",
-        "a function that reads and writes, or a decorator that hides `on` or `read`",
-        "two functions, or another order",
-        "Decorators under `on` and `read` can be stacked, and each counts. A function that reads cannot also write.",
+        "Mixing `on` and `read`, or hiding them with another decorator",
+        "two functions, or another decorator order",
+        "Decorators can be stacked, but a function is either read-only or a handler.",
         _class("gate = anyone\n\n@read.view\n@on.message\ndef total(self, ctx: Command) -> int:\n    return 1"),
         _class("gate = anyone\n\n@read.view\n@read.export\ndef total(self) -> int:\n    return 1"),
     ),
     Explanation(
         "connection",
-        "two handlers for `@on.connect`, or for `@on.disconnect`",
-        "one that does both",
-        "Nothing would say in which order they run.",
+        "Two `@on.connect` or `@on.disconnect` handlers",
+        "one combined handler",
+        "Their order would be undefined.",
         _class(
             "gate = anyone\n\nguests: list[Principal] = field.public()\n\n"
             "@on.connect\ndef arrive(self, ctx: Command) -> None:\n    self.guests.append(ctx.sender)\n\n"
@@ -481,9 +481,9 @@ _CLASSES: Final = (
     ),
     Explanation(
         "http-route",
-        "two handlers for one path, or a path that is not allowed",
-        "a path for each",
-        "At most one handler takes a request. /static is for files, and names in braces are parameters.",
+        "A duplicate or invalid HTTP path",
+        "a distinct, valid path",
+        "A request must match at most one handler. /static is reserved for files, and names in braces are parameters.",
         _class(
             'gate = anyone\n\n@read.http("/feed/{page}")\ndef feed(self, page: int) -> str:\n    return "feed"\n\n'
             '@read.http("/feed/{name}")\ndef named(self, name: str) -> str:\n    return name'
@@ -495,23 +495,23 @@ _CLASSES: Final = (
     ),
     Explanation(
         "signature",
-        "parameters that a handler of this kind cannot have",
-        "`(self, ctx: Command, ...)`, each with a name",
-        "Parameters are the wire schema of a handler, so each needs a name; `ctx` comes first.",
+        "Invalid parameters for the kind of handler",
+        "`(self, ctx: Command, ...)` with named parameters",
+        "The parameters form the handler's wire schema, so each needs a name. `ctx` comes first.",
         _class("gate = anyone\n\n@on.message\ndef act(self, text: str) -> None:\n    pass"),
         _class("gate = anyone\n\n@on.message\ndef act(self, ctx: Command, text: str) -> None:\n    pass"),
     ),
     Explanation(
         "annotation",
-        "a field, parameter or result without a type that state can hold",
-        "a type from the guide to state",
-        "The types are the schema of a document.",
+        "A field, parameter or result without a supported type",
+        "a state type",
+        "The annotations form the document's schema.",
         _class("gate = anyone\n\nnotes: object = field.public()"),
         _class("gate = anyone\n\nnotes: list[str] = field.public()"),
     ),
     Explanation(
         "default",
-        "a default that has another type than its parameter",
+        "A default that does not match its parameter's type",
         "a value of that type",
         "Clients see the default in the schema.",
         _class("gate = anyone\n\n@on.message\ndef act(self, ctx: Command, count: int = 'one') -> None:\n    pass"),
@@ -519,9 +519,9 @@ _CLASSES: Final = (
     ),
     Explanation(
         "policy",
-        "a function that is not marked as a policy, where one is needed or overridden",
-        "`@read.policy` above it",
-        "A policy decides who may see a value, so it cannot write.",
+        "An undecorated function that is used as a policy or overrides one",
+        "`@read.policy`",
+        "A policy decides who may see a value, so it must be read-only.",
         _class(
             "gate = anyone\n\ndef everybody(self, who: Principal) -> bool:\n    return True\n\n"
             "notes: list[str] = field.visible(everybody)"
@@ -533,9 +533,9 @@ _CLASSES: Final = (
     ),
     Explanation(
         "view",
-        "a view with the name of a field",
+        "A view with the same name as a field",
         "another name",
-        "A view is shown beside the fields, so it needs a name of its own.",
+        "Views and fields share one namespace in the data that viewers receive.",
         _class("count: int = field.public(0)", "Base")
         + "\n\nclass Stage(Base):\n    gate = anyone\n\n    @read.view\n    def count(self) -> int:\n        return 1\n",
         _class("count: int = field.public(0)", "Base")
@@ -544,25 +544,25 @@ _CLASSES: Final = (
     ),
     Explanation(
         "channel",
-        "a handler whose name no channel can have",
+        "A handler name that is not a valid channel name",
         "a letter, then at most 62 letters, digits and underscores",
-        "The name of a handler is the name of its channel.",
+        "A handler's name is also the name of its channel.",
         _class("gate = anyone\n\n@on.message\ndef _act(self, ctx: Command) -> None:\n    pass"),
         _class("gate = anyone\n\n@on.message\ndef act(self, ctx: Command) -> None:\n    pass"),
     ),
     Explanation(
         "reserved-name",
-        "attributes named `on`, `read` or `field`",
+        "Attributes named `on`, `read` or `field`",
         "another name",
-        "They would hide the namespaces for everything below them.",
+        "They would shadow Moot's namespaces in the rest of the class body.",
         _class("gate = anyone\n\n@on.message\ndef read(self, ctx: Command) -> None:\n    pass"),
         _class("gate = anyone\n\n@on.message\ndef look(self, ctx: Command) -> None:\n    pass"),
     ),
     Explanation(
         "write-in-read",
-        "a function under `@read` that changes the state",
+        "A `@read` function that writes",
         "`@on.message`",
-        "Functions under `@read` run whenever somebody looks, on any node, and may not change anything.",
+        "`@read` functions run on any node whenever a client reads, so they must not change the state.",
         _class(
             "gate = anyone\n\nlooks: int = field.public(0)\n\n@read.view\ndef seen(self) -> int:\n"
             "    self.looks += 1\n    return self.looks"
@@ -574,9 +574,9 @@ _CLASSES: Final = (
     ),
     Explanation(
         "on-missing",
-        '`on_missing="create"` with a constructor that needs parameters',
-        "defaults for them",
-        "The first visitor of a key brings nothing but its name.",
+        '`on_missing="create"` with required constructor parameters',
+        "parameter defaults",
+        "Creation on first use supplies no constructor arguments.",
         'class Stage(Document, on_missing="create"):\n    gate = anyone\n\n    @on.construct\n'
         "    def open(self, ctx: Command, title: str) -> None:\n        pass\n",
         'class Stage(Document, on_missing="create"):\n    gate = anyone\n\n    @on.construct\n'
@@ -586,9 +586,9 @@ _CLASSES: Final = (
 _STATE: Final = (
     Explanation(
         "stored-twice",
-        "one object in two places of the state",
-        "its key in one of them, or `copy.deepcopy`",
-        "State is a tree. One object in two places would be two after the handler, and a change of one not change the other.",
+        "One object stored in two places",
+        "its key in one place, or `copy.deepcopy`",
+        "The state is a tree. Two references to one object would become independent copies after the handler.",
         "class Player(Record):\n    name: str\n    hp: int = 9\n\n"
         + _class(
             "gate = anyone\n\nplayers: dict[str, Player] = field.public()\nbest: Player | None = field.public(None)\n\n"
@@ -604,9 +604,9 @@ _STATE: Final = (
     ),
     Explanation(
         "subclass",
-        "a record of a subclass in a field of its base class",
+        "A subclass instance in a field of its base record class",
         "one class, with an Enum for the kind",
-        "A field holds records of one class, so that everybody who reads it knows what is there.",
+        "A field holds records of exactly one class, so that every reader knows their schema.",
         "class Shape(Record):\n    x: int\n\nclass Circle(Shape):\n    radius: int = 1\n\n"
         + _stage("self.shapes.append(Circle(1))", fields="    shapes: list[Shape] = field.public()\n"),
         "from enum import Enum\n\nclass Kind(Enum):\n    POINT = 'point'\n    CIRCLE = 'circle'\n\n"
@@ -615,18 +615,18 @@ _STATE: Final = (
     ),
     Explanation(
         "table-method",
-        "methods of lists and dictionaries that a `Table` lacks",
+        "List or dictionary methods that `Table` does not have",
         "`put(row)`, `order_by(...)`, `name_of(row)`",
-        "A `Table` names its rows by their key, or by an id. No method puts a row at a position, or under another name.",
+        "A `Table` names its rows by key or id. Rows cannot be inserted at a position or under another name.",
         _ADDING.format(put="append"),
         _ADDING.format(put="put"),
     ),
     Explanation(
         "privacy",
-        "a visibility marker that would be ignored, or a table that shows rows under a private key",
+        "A visibility marker that would be ignored, or visible rows with a private key",
         "`pin: int = field.private()`; another key, or no key and an index",
-        "A marker counts only as the value of a field of a Document or Record, and a record that declares a hidden field again "
-        "must repeat it. Everybody who sees the rows of a table sees their keys, also in a result.",
+        "A marker is valid only as the value of a Document or Record field, and a record that redeclares a hidden field must "
+        "repeat it. Viewers of a table's rows also see their keys, even in a result.",
         "class Vote(Record):\n    who: str = field.private()\n    choice: str = field.public()\n\n"
         + _class("gate = anyone\n\nvotes: Table[Vote] = field.public(key='who')"),
         "class Vote(Record):\n    who: str = field.private()\n    choice: str = field.public()\n\n"
@@ -634,9 +634,9 @@ _STATE: Final = (
     ),
     Explanation(
         "blob",
-        "a `Blob` as parameter of an alarm or a view",
+        "A `Blob` parameter of an alarm or view",
         "its `hash`",
-        "Arguments of alarms and views are in no field, and only fields keep the bytes of files.",
+        "Only fields retain the bytes of a file, and these arguments are not stored in a field.",
         "from datetime import timedelta\n\n"
         + _class(
             "gate = anyone\n\n@on.message\ndef hang(self, ctx: Command, picture: Blob) -> None:\n"
@@ -654,17 +654,17 @@ _STATE: Final = (
     ),
     Explanation(
         "event",
-        "an `Event` with private fields",
+        "An `Event` with private fields",
         "`ctx.emit(event, to=policy)`",
-        "Everybody who hears of an event hears all of it.",
+        "Every recipient of an event receives all its fields.",
         "class Rolled(Event):\n    face: int\n    seed: int = field.private(0)\n\n" + _class("gate = anyone"),
         "class Rolled(Event):\n    face: int\n\n" + _class("gate = anyone"),
     ),
     Explanation(
         "presence",
-        "code that reads a `Presence`",
-        "a message that says what the handler should know",
-        "Presence is in no log. Code that looked at it would be no function of its commands.",
+        "Reading a `Presence` field",
+        "a message that carries the value",
+        "Presence is not logged, so code that read it could not be replayed.",
         "class Cursor(Record):\n    at: int\n\n"
         + _class(
             "gate = anyone\n\ncursors: Presence[Cursor] = field.public()\n\n"
@@ -680,9 +680,9 @@ _STATE: Final = (
 _OTHERS: Final = (
     Explanation(
         "link",
-        "a link to something that is not exported",
-        "an `@read.export`",
-        "A link has what another document exports. Other functions and fields are for the document itself, and for people.",
+        "A link to a value that is not exported",
+        "a `@read.export`",
+        "Other documents can read only a document's exports.",
         ""
         + _class("gate = anyone\n\nname: str = field.public('')", "Profile")
         + _class("gate = anyone\n\nhost = link(Profile.name, key=lambda self: 'ann')"),
@@ -696,9 +696,9 @@ _OTHERS: Final = (
     ),
     Explanation(
         "aggregate",
-        "a measure of something that is not exported, or of another type",
+        "A measure over an unexported field or an unsuitable type",
         "a field of the export",
-        "An aggregate uses fields that its documents export. Its sums are exact: of whole numbers, or of `Decimal`.",
+        "An aggregate reads only exported fields. Sums are exact, so they require `int` or `Decimal`.",
         _SCORED + _aggregate("total = measure.sum('player')"),
         _SCORED + _aggregate("total = measure.sum('points')"),
     ),
@@ -706,9 +706,9 @@ _OTHERS: Final = (
 _VERSIONS: Final = (
     Explanation(
         "upgrade",
-        "a change of fields that could lose something",
+        "A schema change that needs a hook or would lose data",
         "a default, `was=`, or an `@on.upgrade` hook",
-        "Documents that exist get the new code, and nobody else says what becomes of their state.",
+        "Existing documents receive the new code, so it must define how their state is migrated.",
         _VERSION.format(2) + "    price: float = field.public(0.0)\n",
         _VERSION.format(2) + "    price: float = field.public(0.0)\n\n    @on.upgrade(since=1)\n"
         "    def in_euros(self, ctx: Command, before: Before) -> None:\n        self.price = before.price / 100\n",
@@ -716,35 +716,35 @@ _VERSIONS: Final = (
     ),
     Explanation(
         "version",
-        "other fields under the same version number, or a lower one",
-        "`version=` with a higher number; in TypeScript `document({ version: 2, ... })`",
-        "Hooks name the version that they start from, so each version has one set of fields.",
+        "Changed fields without a version increase, or a lower version",
+        "a higher `version=`; in TypeScript, `document({ version: 2, ... })`",
+        "Hooks name their source version, so each version must have exactly one schema.",
         _VERSION.format(1) + "    name: str = field.public('')\n    stars: int = field.public(0)\n",
         _VERSION.format(2) + "    name: str = field.public('')\n    stars: int = field.public(0)\n",
         deployed=_VERSION.format(1) + "    name: str = field.public('')\n",
     ),
     Explanation(
         "message",
-        "a handler or parameter that clients still use, and that is gone or changed",
-        "the old one beside it, or `--force`",
-        "Clients of the old code would be refused.",
+        "A removed or incompatibly changed handler or parameter",
+        "the old form alongside the new one, or `--force`",
+        "Messages from clients of the old code would be rejected.",
         _VERSION.format(1) + "\n    @on.message\n    def act(self, ctx: Command, text: str) -> None:\n        pass\n",
         _VERSION.format(1) + "\n    @on.message\n    def act(self, ctx: Command, text: str = '') -> None:\n        pass\n",
         deployed=_VERSION.format(1) + "\n    @on.message\n    def act(self, ctx: Command) -> None:\n        pass\n",
     ),
     Explanation(
         "armed",
-        "a handler that a pending alarm or question needs, and that is gone",
-        "the handler, until nothing waits for it",
-        "The alarm would ring for nobody.",
+        "Removing a handler that a pending alarm or ask needs",
+        "the old handler, until nothing is pending",
+        "The alarm would fire without a handler.",
         _ARMED.format("chime") + _ALARM.format("chime"),
         _ARMED.format("chime") + _ALARM.format("chime") + _ALARM.format("ring"),
         deployed=_ARMED.format("ring") + _ALARM.format("ring"),
     ),
 )
 GROUPS: Final = {
-    "Things that differ between nodes": _DIFFERING,
-    "Python that documents lack": _PYTHON,
+    "Nondeterminism": _DIFFERING,
+    "Unsupported Python": _PYTHON,
     "Modules and bundles": _MODULES,
     "Document classes": _CLASSES,
     "State": _STATE,
@@ -757,17 +757,17 @@ EXPLANATIONS: Final = {each.code: each for group in GROUPS.values() for each in 
 def page() -> str:
     """docs/authoring/refusals.md, as Markdown."""
     lines = [
-        "# Refused code",
+        "# Deployment checks",
         "",
-        "`moot space deploy` checks a bundle as a whole. It prints every reason with its code, file and line, and what to",
-        "write instead, and changes nothing. `moot space explain CODE` has the purpose of a rule and an example. Most rules",
-        "exist because every replica, and every replay, must come to the same bytes.",
+        "`moot space deploy` checks the whole bundle. If a check fails, it changes nothing and prints every violation:",
+        "its code, file, line and suggested fix. `moot space explain CODE` gives a rule's rationale and an example. Most rules",
+        "exist because every replica and every replay must produce the same bytes.",
         "",
-        "See also the [modules and built-in names](reference.md#other-modules) that documents have, the [types](state.md) of",
-        "the state, the [manifest](wasm.md#the-manifest) of a document in WebAssembly, and [new versions](versions.md).",
+        "See also the [available modules and built-ins](reference.md#standard-library-and-built-ins), the",
+        "[state types](state.md#types), the [WebAssembly manifest](wasm.md#the-manifest), and [versioning](versions.md).",
     ]
     for title, group in GROUPS.items():
-        lines += ["", f"## {title}", "", "| code | refused | instead |", "|---|---|---|"]
+        lines += ["", f"## {title}", "", "| Code | Rejected | Write instead |", "|---|---|---|"]
         lines += [f"| `{each.code}` | {each.refused} | {each.instead} |" for each in group]
     return "\n".join(lines) + "\n"
 

@@ -1,12 +1,13 @@
-"""Makes docs/authoring/reference.md: every name that an author can import, with its parameters and its docstring.
+"""Generates docs/authoring/reference.md: the signature and docstring summary of every name that an author can import.
 
-A test compares `page()` with the file, so no name stays without an explanation.
+A test compares `page()` with the file, so every name stays documented.
 """
 
 from __future__ import annotations
 
 import inspect
 import re
+import textwrap
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
@@ -20,17 +21,58 @@ from cluster.documents.handlers.outbox import ITEM_BYTES
 from cluster.documents.meter import PRINTED_CHARACTERS_MAX
 from cluster.documents.runtime import READ_BYTES_MAX, Settings
 from cluster.documents.sandbox.author_builtins import BUILTIN_NAMES
+from cluster.documents.state.errors import Refused
 from cluster.documents.state.fields import ABSENT
 
 _NAMED: Final = re.compile(r"(?:\A|(?<=\n)|(?<=\. ))([a-z_]+(?:, [a-z_]+)*|[A-Z_]{3,}): ")
 """The beginning of what a docstring says about a parameter or an attribute."""
 GROUPS: Final[dict[str, tuple[str, ...]]] = {
-    "Classes that authors derive from": ("Document", "Record", "Event", "Refused", "Aggregate"),
+    "Base classes": ("Document", "Record", "Event", "Refused", "Aggregate"),
     "Declarations": ("field", "on", "read", "anyone", "latest", "link", "links", "measure"),
-    "What handlers are given": ("Command", "Cancelled", "Random", "Maybe", "Before", "Request", "Principal", "InvalidName"),
+    "Handler arguments": ("Command", "Cancelled", "Random", "Maybe", "Before", "Request", "Principal", "InvalidName"),
     "State": ("Table", "Text", "OrderedSet", "Tally", "Blob", "Presence", "StaleEdit"),
-    "What HTTP handlers answer": ("Response", "BadRequest"),
+    "HTTP responses": ("Response", "BadRequest"),
 }
+_GUIDES: Final = {
+    "Document.simulate": "testing.md",
+    "Record": "state.md#fields-and-records",
+    "Event": "presence.md#events",
+    "Aggregate": "queries.md#aggregates",
+    "field": "privacy.md",
+    "on.alarm": "time.md",
+    "on.answer": "asking.md",
+    "on.connect": "presence.md#connections",
+    "on.disconnect": "presence.md#connections",
+    "on.http": "web.md",
+    "on.link": "together.md#links",
+    "on.upgrade": "versions.md#upgrade-hooks",
+    "read.export": "together.md#links",
+    "read.gate": "privacy.md",
+    "read.http": "web.md",
+    "read.listing": "privacy.md",
+    "read.policy": "privacy.md#policies",
+    "read.view": "privacy.md#views",
+    "latest": "privacy.md#table-windows-and-pagination",
+    "link": "together.md#links",
+    "measure": "queries.md#aggregates",
+    "measure.index": "queries.md#indexes",
+    "Command.after": "time.md",
+    "Command.ask": "asking.md",
+    "Command.emit": "presence.md#events",
+    "Command.send": "together.md#sending-something",
+    "Command.start": "flows.md",
+    "Cancelled": "flows.md",
+    "Before": "versions.md#upgrade-hooks",
+    "Request": "web.md",
+    "Table": "state.md#tables",
+    "Text": "text.md",
+    "Tally": "state.md#tallies",
+    "Blob": "state.md#files",
+    "Presence": "presence.md#presence",
+    "Response": "web.md",
+}
+"""The guide that explains a name or member."""
+_WIDTH: Final = 160
 _RECEIVERS: Final[dict[str, str]] = {
     "Command": "ctx",
     "Random": "ctx.random",
@@ -56,85 +98,101 @@ _SHORTER: Final = {
 
 
 PYTHON: Final = (
-    "## Python in documents",
+    "## Differences from CPython",
     "",
-    "Handlers are ordinary Python: 480 small functions and 24 programs are run in CPython and as handlers, and must agree in",
-    "their results, exceptions and printed text. So must 200 idioms on lists, dictionaries and records of the state.",
-    "What cannot be the same on every node is [refused](refusals.md) when it is deployed. These few things are accepted and",
-    "differ:",
+    "Handlers are ordinary Python. Moot's tests run 480 small functions and 24 programs, plus 200 idioms on state containers",
+    "and records, both in CPython and as handlers, and compare results, exceptions and output. Nondeterministic code is",
+    "[rejected at deployment](refusals.md). Accepted code differs from CPython as follows:",
     "",
-    "- When a handler ends, each record, list and dictionary of the state has [one place](state.md#one-place).",
-    "- `copy.copy` and `dataclasses.replace` copy the lists and dictionaries of a record too.",
-    "- `cached_property` and `functools.cache` keep values until the command ends. Equal frozen values share a property.",
-    "- Sets are in insertion order. CPython's order changes from process to process.",
-    "- Objects, functions and generators without a text of their own are shown without their address: `<Game>`.",
-    "- Errors that you raise keep their text. Those that Python raises have one if all its versions agree on it, like",
-    "  `KeyError`, `IndexError` and `int('x')`; `str(error)` of others is the name of their class.",
-    "- Whole numbers end at 2**2048, and decimals have 34 digits. `sum` adds floats one by one, as Python 3.11 does.",
-    "- Powers, and functions such as `exp` and `sin`, are rounded correctly. CPython leaves that to the machine, and its last",
-    "  digit is sometimes another one.",
-    "- Letters that are newer than Unicode 3.2 are no letters for `isalpha`, `upper` and the like. `repr` shows them all.",
-    "- Python's types have the attributes of Python 3.11, whichever version runs. `fromisoformat` follows Python 3.13.",
+    "- The state [cannot contain aliases](state.md#aliasing) when a handler returns.",
+    "- `copy.copy` and `dataclasses.replace` also copy a record's lists and dictionaries.",
+    "- `cached_property` and `functools.cache` keep values for one command. Equal frozen values share a cached property.",
+    "- Sets iterate in insertion order.",
+    "- Default representations omit the memory address: `<Game>`.",
+    "- Exceptions that you raise keep their message. For those that Python raises, `str(error)` is the class name unless all",
+    "  Python versions use the same message, as for `KeyError`, `IndexError` and `int('x')`.",
+    "- Integers are limited to 2**2048 and decimals to 34 digits. `sum` adds floats sequentially, as in Python 3.11.",
+    "- Powers and functions such as `exp` and `sin` are correctly rounded, so the last digit can differ from CPython's.",
+    "- `isalpha`, `upper` and similar methods recognize only the letters of Unicode 3.2. `repr` shows newer letters unescaped.",
+    "- Built-in types have the attributes of Python 3.11 on every interpreter. `fromisoformat` follows Python 3.13.",
 )
 
 
 _SETTINGS: Final = Settings()
 _LIMITS: Final = (
-    ("steps", _SETTINGS.steps_max, "work of one command or view. A step of Python is about one statement, call or element"),
-    ("depth", _SETTINGS.call_depth_max, "calls inside each other"),
-    ("state", _SETTINGS.state_bytes_max, "bytes of a document, approximately"),
-    ("answer", _SETTINGS.answer_bytes_max, "bytes of the result of a handler"),
-    ("alarms", _SETTINGS.alarms_max, "alarms that are set"),
-    ("asks", _SETTINGS.asks_bytes_max, f"bytes of open questions; each has {ASK_BYTES} more"),
-    ("request", _SETTINGS.answer_bytes_max, "bytes of what `ctx.ask` sends"),
-    ("read", READ_BYTES_MAX, "bytes of a field that [TypeScript](typescript.md#what-fits) reads at once, approximately"),
-    ("flows", FLOWS_MAX, "flows that wait"),
-    ("variables", VARIABLES_BYTES_MAX, "bytes of the variables that a flow keeps while it waits"),
-    ("links", KEYS_MAX, "documents that one `links` names"),
-    ("connections", _SETTINGS.connections_max, "connections, if the class has `@on.connect` or `@on.disconnect`"),
-    ("outbox", _SETTINGS.outbox_bytes_max, f"bytes of messages on their way to other documents; each has {ITEM_BYTES} more"),
-    ("events", EVENTS_MAX, f"events of one command, with {EVENTS_BYTES_MAX // 1024} KiB together"),
+    ("steps", _SETTINGS.steps_max, "Steps per command or view. In Python, a step is about one statement, call or element"),
+    ("depth", _SETTINGS.call_depth_max, "Nested calls"),
+    ("state", _SETTINGS.state_bytes_max, "Approximate bytes of a document"),
+    ("answer", _SETTINGS.answer_bytes_max, "Bytes of a handler's result"),
+    ("alarms", _SETTINGS.alarms_max, "Pending alarms"),
+    ("asks", _SETTINGS.asks_bytes_max, f"Bytes of open asks, including {ASK_BYTES} of overhead each"),
+    ("request", _SETTINGS.answer_bytes_max, "Bytes of a `ctx.ask` request"),
+    ("read", READ_BYTES_MAX, "Approximate bytes of a field that [TypeScript](typescript.md#execution-limits) reads in full"),
+    ("flows", FLOWS_MAX, "Waiting flows"),
+    ("variables", VARIABLES_BYTES_MAX, "Bytes of a waiting flow's variables"),
+    ("links", KEYS_MAX, "Documents per `links` declaration"),
+    ("connections", _SETTINGS.connections_max, "Connections, if the class has `@on.connect` or `@on.disconnect`"),
+    ("outbox", _SETTINGS.outbox_bytes_max, f"Bytes in flight to other documents, including {ITEM_BYTES} per message"),
+    ("events", EVENTS_MAX, f"Events per command, at most {EVENTS_BYTES_MAX // 1024} KiB in total"),
 )
 
 
 def _limits() -> Iterator[str]:
     yield from ("", "## Limits", "")
-    yield "A command beyond one of these limits is rolled back, and answered with `BUDGET_EXCEEDED` and the name of the limit."
-    yield "`moot space errors NAME` shows the line of Python, or the handler of another language."
-    yield "Tests can try others: `Game.simulate(settings=Settings(steps_max=1_000))`,"
-    yield "with `from moot.simulate import Settings`."
-    yield from ("", "| limit | at most | what |", "|---|---|---|")
+    yield "A command that exceeds a limit is rolled back with `BUDGET_EXCEEDED` and the limit's name. `moot space errors NAME`"
+    yield "shows the line, or the handler in other languages. Tests can override limits with `moot.simulate.Settings`:"
+    yield "`Game.simulate(settings=Settings(steps_max=1_000))`."
+    yield from ("", "| Limit | Maximum | Measures |", "|---|---|---|")
     yield from (f"| `{name}` | {most:,} | {what} |" for name, most, what in _LIMITS)
     message, printed = _SETTINGS.payload_bytes_max, PRINTED_CHARACTERS_MAX
-    yield from ("", f"A message of more than {message:,} bytes is refused with `TOO_LARGE`.")
-    yield f"Of what a command prints, the first {printed:,} characters are kept."
+    yield from ("", f"A message above {message:,} bytes is rejected with `TOO_LARGE`.")
+    yield f"A command's printed output is truncated to {printed:,} characters."
 
 
 def page() -> str:
     """docs/authoring/reference.md, as Markdown."""
     lines = [
-        "# Reference",
+        "# Document API reference",
         "",
-        "Everything that `from moot import ...` gives an author. Lists, dictionaries and sets of the state also have what "
-        "`MutableSequence`, `MutableMapping` and `MutableSet` promise. Simulations are described in [testing.md](testing.md), "
-        "clients in [clients.md](clients.md).",
+        "This page summarizes every name that document code can import, the differences from CPython, and the limits of a "
+        "command. The linked guides and the docstrings have the details. Lists, dictionaries and sets in the state also "
+        "implement `MutableSequence`, `MutableMapping` and `MutableSet`.",
     ]
     for title, names in GROUPS.items():
         lines += ["", f"## {title}"]
         for name in names:
-            lines += ["", f"### {name}", "", *described(AUTHOR_NAMES[name])]
-            members = list(_members(name))
-            if members:
-                lines += ["", "| | |", "|---|---|", *members]
-    lines += ["", "## Other modules", "", "A bundle may import its own modules and, of Python's library, these names:", ""]
+            lines += ["", f"### {name}", "", _summary(name, AUTHOR_NAMES[name])]
+            if attributes := [line for line in described(AUTHOR_NAMES[name]) if line.startswith("- ")]:
+                lines += ["", *attributes]
+            if members := list(_members(name)):
+                lines += ["", "| Member | Description |", "|---|---|", *members]
+    lines += ["", "## Standard library and built-ins", "", "A bundle can import its own modules and these names:", ""]
     lines += [
         f"- `{module}`: {', '.join(f'`{name}`' for name in names) or 'for annotations'}"
         for module, names in NAMES.items()
         if module not in ("moot", "cluster")
     ]
-    lines += ["", f"Of Python's built-in names: {', '.join(f'`{name}`' for name in sorted(BUILTIN_NAMES) if name[0] != '_')}."]
+    lines += ["", f"The built-in names are {', '.join(f'`{name}`' for name in sorted(BUILTIN_NAMES) if name[0] != '_')}."]
     lines += ["", *PYTHON, *_limits()]
-    return "\n".join(lines) + "\n"
+    return "\n".join(map(_wrapped, lines)) + "\n"
+
+
+def _wrapped(line: str) -> str:
+    """The line folded to the page's width, unless it is a table row."""
+    if line.startswith("|"):
+        return line
+    indent = "  " if line.startswith("- ") else ""
+    return textwrap.fill(line, _WIDTH, subsequent_indent=indent, break_long_words=False, break_on_hyphens=False)
+
+
+def _summary(name: str, value: object) -> str:
+    """The first paragraph of a docstring, with a link to the guide."""
+    paragraphs = (inspect.getdoc(value) or "").split("\n\n")
+    if inspect.isclass(value) and issubclass(value, Refused):
+        del paragraphs[0]  # a refusal's first line is its default message, which histories record, so it cannot be reworded
+    text = " ".join(paragraphs[0].split())
+    assert text, f"{name} has no docstring"
+    return f"{text} ([Guide]({_GUIDES[name]}))" if name in _GUIDES else text
 
 
 def described(value: object) -> list[str]:
@@ -165,8 +223,7 @@ def _members(name: str) -> Iterator[str]:
         function = _function(defined)
         if member.startswith("_") or function is None:
             continue
-        text = " ".join((function.__doc__ or "").split())
-        assert text, f"{name}.{member} has no docstring"
+        text = _summary(f"{name}.{member}", function)
         call = "" if isinstance(defined, property) else _signature(function)
         yield f"| `{receiver}.{member}{call}` | {text} |".replace("||", "\\|\\|")
 
@@ -204,7 +261,8 @@ def _parameter(parameter: inspect.Parameter) -> str:
     kind = "" if annotation in _DECORATED or stars else f": {annotation}"
     if parameter.default is parameter.empty:
         return f"{stars}{parameter.name}{kind}"
-    return f"{parameter.name}{kind} = {'...' if parameter.default is ABSENT else repr(parameter.default)}"
+    default = "..." if parameter.default is ABSENT else repr(parameter.default)
+    return f"{parameter.name}{kind} = {default}" if kind else f"{parameter.name}={default}"
 
 
 if __name__ == "__main__":

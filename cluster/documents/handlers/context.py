@@ -85,8 +85,8 @@ class Stream:
 
 
 class Random:
-    """`ctx.random`: random numbers from the command's seed. Every draw costs steps. Nobody can predict them without the
-    seed.
+    """The type of `ctx.random`. Its values derive from the command's seed and are unpredictable without it. Each draw costs
+    steps.
     """
 
     __slots__ = ("_stream",)
@@ -95,7 +95,10 @@ class Random:
         self._stream = Stream(seed, b"moot.random")
 
     def below(self, stop: int) -> int:
-        """A number in 0 .. stop - 1, each equally likely. Raises ValueError when stop is not positive."""
+        """An integer from 0 to `stop - 1`.
+
+        The distribution is uniform. Raises ValueError if `stop` is not positive.
+        """
         if stop <= 0:
             raise ValueError("the range to draw from is empty")
         bits = (stop - 1).bit_length()
@@ -109,27 +112,30 @@ class Random:
             charge(1)
 
     def integer(self, low: int, high: int) -> int:
-        """A number in low .. high, both included."""
+        """An integer from `low` to `high`, inclusive."""
         return low + self.below(high - low + 1)
 
     def randint(self, low: int, high: int) -> int:
-        """The same, under the name that it has in Python's `random`."""
+        """An alias of `integer`."""
         check_newer()
         return self.integer(low, high)
 
     def randrange(self, start: int, stop: int | None = None, step: int = 1) -> int:
-        """One of the numbers of `range(start, stop, step)`, or of `range(start)`."""
+        """An element of the `range` with these arguments."""
         check_newer()
         numbers = range(start) if stop is None else range(start, stop, step)
         return numbers[self.below(len(numbers))]
 
     def uniform(self, low: float, high: float) -> float:
-        """A float between low and high."""
+        """A float between `low` and `high`."""
         check_newer()
         return low + (high - low) * self.random()
 
     def choices(self, items: Collection[T], weights: Sequence[int] | None = None, *, k: int = 1) -> list[T]:
-        """`k` items, each drawn from all of them. weights: whole numbers, how likely each item is."""
+        """`k` items, with replacement.
+
+        weights: the relative probability of each item, as integers.
+        """
         check_newer()
         items = _in_order(items)
         check_affordable(2 * len(items) // ITEMS_PER_STEP)
@@ -144,26 +150,32 @@ class Random:
         return [items[bisect(ends, self.below(ends[-1] if ends else 0))] for _ in range(k)]
 
     def random(self) -> float:
-        """A number in [0, 1) with 53 random bits."""
+        """A float in [0, 1) with 53 random bits."""
         charge(2)
         return float(self._stream.integer(7) >> 3) / (1 << 53)
 
     def bytes(self, count: int) -> bytes:
-        """`count` random bytes."""
+        """Random bytes."""
         if count < 0 and METER.semantics >= 4:  # a negative charge would add to the budget
             raise ValueError("the number of bytes is negative")
         charge_items(16 + count)
         return self._stream.read(count)
 
     def choice(self, items: Collection[T]) -> T:
-        """One of the items of a sequence, a Table or an OrderedSet. Raises IndexError when there is none."""
+        """One item of a sequence, Table or OrderedSet.
+
+        Raises IndexError if it is empty.
+        """
         if not items:
             raise IndexError("nothing to choose from")
         items = _in_order(items)
         return items[self.below(len(items))]
 
     def shuffle(self, items: MutableSequence[T]) -> None:
-        """Put the items in a random order, in place (Fisher and Yates, from the end)."""
+        """Shuffle in place.
+
+        The algorithm is Fisher-Yates, from the end.
+        """
         if isinstance(items, Table | OrderedSet) and METER.semantics >= 2:
             raise TypeError(f"{type(items).__name__} keeps its order: shuffle a list of its items")
         for at in range(len(items) - 1, 0, -1):
@@ -171,7 +183,10 @@ class Random:
             items[at], items[other] = items[other], items[at]
 
     def sample(self, items: Collection[T], count: int) -> list[T]:
-        """`count` different items in random order. Raises ValueError when there are not that many."""
+        """`count` items, without replacement.
+
+        Their order is random. Raises ValueError if there are too few.
+        """
         if not 0 <= count <= len(items):
             raise ValueError("there are not so many items to choose from")
         charge_items(len(items))
@@ -192,12 +207,12 @@ def _in_order(items: Collection[T]) -> Sequence[T]:
 
 @dataclass(frozen=True)
 class Maybe(Generic[T]):
-    """A value, or nothing: the argument of @on.answer handlers, and what a link has. Works in `match`: `case Maybe(None)`,
-    `case Maybe(str() as receipt)`.
+    """An optional value, used for answers and links. It supports patterns such as `case Maybe(None)` and `case Maybe(str() as
+    receipt)`.
 
-    value: None when there is no value.
+    value: the value, or None.
     present: whether there is a value, which may itself be None.
-    position: of a link: the `epoch` and `index` at which the other document began to show this. None for everything else.
+    position: for a link, the `epoch` and `index` at which the source began to export this value. Otherwise None.
     """
 
     value: T | None = None
@@ -209,7 +224,7 @@ class Maybe(Generic[T]):
         return METER.semantics < 2 or bool(self.value)
 
     def get(self, default: D) -> T | D:
-        """The value if there is one, else `default`."""
+        """The value if present, otherwise `default`."""
         return self.value if self.present else default  # type: ignore[return-value]
 
 
@@ -235,15 +250,11 @@ class OwnDocument(Protocol):
 
 
 class Command(FlowCalls):
-    """The running command.
+    """The context of the running command, which handlers receive as `ctx`.
 
-    sender: the principal that sent it.
-    now: the time of the command, aware, in UTC.
-    index: the number of the command in the document.
-    key: the document's own name in its space: "lobby" in chat/lobby.
-    random: see Random.
-    cause: what called the handler: the id of the alarm, the ask or what was sent, the name of the connection, or the key of the
-    document that a link has news of. Empty in other handlers.
+    sender: the principal that sent the command.
+    index: the command's index in the document's history.
+    cause: the id of the alarm, ask or sent message, the connection's name, or the linked document's key. Otherwise empty.
     """
 
     __slots__ = (
@@ -282,24 +293,24 @@ class Command(FlowCalls):
 
     @property
     def now(self) -> datetime:
-        """The time of the command, aware, in UTC. It is the same in every replay."""
+        """The command's time in UTC, identical in every replay."""
         return EPOCH + timedelta(milliseconds=self._moot_invocation.now_ms)
 
     @property
     def key(self) -> str:
-        """The document's own name in its space: "lobby" in chat/lobby. Views have no `ctx`: store it if they need it."""
+        """The document's key: "lobby" in chat/lobby. Store it in a field if views need it."""
         check_newer()
         return self._moot_document.key
 
     @property
     def random(self) -> Random:
-        """Random numbers from the command's seed."""
+        """The command's random number generator."""
         if self._random is None:
             self._random = Random(self._moot_invocation.seed)
         return self._random
 
     def new_id(self) -> UUID:
-        """A new id (a version 8 UUID), derived from the seed."""
+        """A new version 8 UUID, derived from the command's seed."""
         charge(4)
         if self._ids is None:
             self._ids = Stream(self._moot_invocation.seed, b"moot.id")
@@ -314,10 +325,10 @@ class Command(FlowCalls):
         *args: *Arguments,
         id: str | None = None,
     ) -> str:
-        """Run an @on.alarm handler `delay` from now, with these arguments. Returns the alarm's id.
+        """Schedule an alarm after `delay`, replacing any with the same `id`, and return its id.
 
-        id: a name of your own; an alarm of the same id is replaced. Without it, each call arms another alarm. The alarm is
-        undone if the command is rolled back. The handler runs as a command of its own. Raises TypeError or ValueError.
+        Without `id`, each call schedules another alarm. The @on.alarm handler runs as a separate command. The alarm is
+        discarded if this command is rolled back. Raises TypeError or ValueError.
         """
         return self._arm(self._moot_invocation.now_ms + milliseconds(delay), 0, handler, args, id)
 
@@ -328,7 +339,10 @@ class Command(FlowCalls):
         *args: *Arguments,
         id: str | None = None,
     ) -> str:
-        """Like `after`, at a moment with a time zone. A moment in the past is due at once."""
+        """Like `after`, at a time with a time zone.
+
+        A time in the past is due immediately.
+        """
         return self._arm(moment_ms(moment, EPOCH), 0, handler, args, id)
 
     def every(
@@ -339,10 +353,10 @@ class Command(FlowCalls):
         id: str | None = None,
         start: datetime | None = None,
     ) -> str:
-        """Like `after`, but repeated until it is cancelled; the first time is one interval from now. Missed times are
-        skipped. Raises ValueError for less than 100 ms.
+        """Like `after`, repeating at an interval of at least 100 ms. A `start` in the past advances by whole intervals.
 
-        start: the first time, such as 9 o'clock of some day. If it has passed, the next one that follows from it.
+        By default, the alarm first fires one interval from now. Missed times are skipped. Raises ValueError for a shorter
+        interval.
         """
         every_ms = milliseconds(interval)
         if interval < EVERY_MIN:
@@ -355,10 +369,9 @@ class Command(FlowCalls):
         return self._arm(due_ms, every_ms, handler, args, id)
 
     def cancel(self, what: str | Callable[..., object]) -> int:
-        """Cancel an alarm, ask or flow by its id, or all alarms and asks of a handler. Returns how many.
+        """Cancel an alarm, ask, flow or undelivered message by id, or all alarms and asks of a handler. Returns their number.
 
-        With the id of something that was sent: take it back if it has not run. `then` is told in any case. A flow that waits
-        for what is cancelled gets Cancelled there.
+        The `then` handler of a message runs in either case. A flow that awaits the cancelled item receives Cancelled.
         """
         charge(4)
         flows = None if self._armed is None else self._armed.flows
@@ -372,9 +385,7 @@ class Command(FlowCalls):
         return self._moot_document.take_back(what)
 
     def due(self, what: str | Callable[..., object]) -> datetime | None:
-        """When an alarm will run, or the time for an ask is up, by its id; or the first one of a handler. None if nothing is
-        pending.
-        """
+        """The deadline of an alarm or ask, or a handler's earliest one. None if nothing is pending."""
         check_newer()
         charge(4)
         due_ms = None if self._armed is None else self._armed.next_ms(what)
@@ -427,14 +438,12 @@ class Command(FlowCalls):
         *,
         step: str = "",
     ) -> str | Asked[Maybe[T]]:
-        """Ask a principal for something. The @on.answer handler `then` gets the first answer, or an empty Maybe if none
-        came `within` that time. Returns the ask's id, which nobody can guess.
+        """Send a request to a principal and return the ask's id. The handler `then` receives the first answer, or an empty
+        Maybe on timeout. In a flow, pass the answer's type as `then` and await the call.
 
-        In a flow, the type of the answer takes the place of the handler: `answer = await ctx.ask(who, request, str, ...)`.
+        request: a Record or a plain value. A record is sent with all its fields, including private ones.
         step: see `sleep`.
-
-        request: a Record or a plain value. A record is sent with all its fields, also private ones. The ask is undone if the
-        command is rolled back. Raises TypeError or ValueError.
+        The id cannot be guessed. The ask is discarded if the command is rolled back. Raises TypeError or ValueError.
         """
         charge(8)
         if step:
@@ -460,14 +469,14 @@ class Command(FlowCalls):
         on_missing: Literal["refuse", "create"] = "refuse",
         step: str = "",
     ) -> Sent[T]:
-        """Send a message to another document: `ctx.send(Purse.receive, "ann", 5, then=self.paid)`. It runs there once, after
-        everything that this document sent there before. Returns an id for `ctx.cancel`.
+        """Send a message to another document, exactly once and in order. The handler `then` receives the result; a flow can
+        await it.
 
-        then: the @on.answer handler that is told what came of it: a Maybe with the answer, or an empty one if it did not run or
-        was undone. `ctx.refused` then names the refusal, and `ctx.sender` is the other document.
-        within: after this time it is taken back, unless it has run.
-        on_missing: "create" creates the other document if there never was one.
-        In a flow, `await ctx.send(...)` gives the Maybe itself.
+        Example: `ctx.send(Purse.receive, "ann", 5, then=self.paid)`. Returns an id for `ctx.cancel`.
+        then: an @on.answer handler. Its Maybe is empty if the message did not run or was rolled back; `ctx.refused` then names
+        the refusal. `ctx.sender` is the other document.
+        within: the time after which the message is withdrawn unless it has run.
+        on_missing: "create" creates the other document if it never existed.
         Nothing is sent if the command is rolled back. Raises TypeError, ValueError or InvalidName.
         """
         check_newer()
@@ -491,8 +500,8 @@ class Command(FlowCalls):
 
     @property
     def refused(self) -> str:
-        """Why an @on.answer handler gets no answer: the name of the refusal of another document, or the reason that a worker
-        gave. Empty if there is an answer, and if the time was up.
+        """In an @on.answer handler, the refusal name or worker's reason for a missing answer. Empty after an
+        answer or timeout.
         """
         check_newer()
         return self._moot_refused
@@ -500,11 +509,11 @@ class Command(FlowCalls):
     # Events
 
     def emit(self, event: Event, to: Callable[..., bool] | None = None) -> None:
-        """Show an event once to those who watch, when this command has ended in OK. It is not stored.
+        """Send an event to the current viewers that `to` admits, if the command succeeds.
 
-        event: of a class of yours that derives from Event. Viewers get its name and fields, with this command's position.
-        to: a @read.policy, (self, who) or (self, event, who), which runs on the state at delivery; None for all who watch.
-        A command emits at most 32 events and 16 KiB: budget `events`. Raises TypeError.
+        The event is not stored. Viewers receive its name and fields with this command's position.
+        to: a @read.policy, (self, who) or (self, event, who), which runs on the state at delivery. None admits all viewers.
+        A command emits at most 32 events and 16 KiB (the limit `events`). Raises TypeError.
         """
         events.emit(event, to)
 

@@ -31,7 +31,7 @@ VARIABLES_BYTES_MAX: Final = 64 * 1024
 
 
 class Cancelled(Exception):
-    """Somebody has cancelled this flow: raised where it waits. It may still clear up, and wait for that too."""
+    """Raised at the await of a flow that is cancelled. The flow may still clean up, and may await while it does."""
 
 
 class Waiting(Protocol[T_co]):
@@ -93,8 +93,9 @@ class FlowCalls:
         _armed: PendingHandlers | None
 
     def start(self, flow: Callable[[Command, *Arguments], Coroutine[Any, Any, object]], *args: *Arguments) -> str:
-        """Start a flow, an `async def` of this document: `ctx.start(self.checkout, "A1")`. It runs to its first await at once,
-        as a part of this command. Returns its id, for `ctx.cancel`.
+        """Start a flow, run it to its first await within this command, and return its id.
+
+        A flow is an `async def` of the document: `ctx.start(self.checkout, "A1")`. `ctx.cancel` takes the id.
         """
         check_newer(3)
         flows = None if self._armed is None else self._armed.flows
@@ -103,11 +104,11 @@ class FlowCalls:
         return flows.start(self, flow, args)  # type: ignore[arg-type]  # the whole of `ctx`
 
     def sleep(self, delay: timedelta, *, step: str = "") -> Pause:
-        """Let time pass: `await ctx.sleep(timedelta(days=2))`. step: a name for this await, for later versions of the code."""
+        """In a flow, wait for `delay`. Here and elsewhere, `step` names the await for later versions of the code."""
         _refuse_outside("sleep")
 
     def until(self, moment: datetime, *, step: str = "") -> Pause:
-        """The same, until a moment with a time zone."""
+        """In a flow, wait until a time with a time zone."""
         _refuse_outside("until")
 
     @overload
@@ -122,8 +123,8 @@ class FlowCalls:
     ) -> Waiting[tuple[A, B, C]]: ...
 
     def all(self, *waits: Any, step: str = "") -> Any:
-        """Wait for all of several things: `await ctx.all([...])` gives a list of their results, in this order, and
-        `await ctx.all(one, other)` a tuple. If one raises, the others are cancelled, and the await raises the same.
+        """In a flow, wait for all results: a list for a list argument, otherwise a tuple. An exception cancels the rest and
+        propagates.
         """
         check_newer(3)
         return Group("tuple", list(waits)) if _are_alone(waits) else Group("list", list_of(waits[0]))
@@ -142,7 +143,7 @@ class FlowCalls:
     ) -> Waiting[tuple[Literal[0], A] | tuple[Literal[1], B] | tuple[Literal[2], C]]: ...
 
     def first(self, *waits: Any, step: str = "") -> Any:
-        """Wait for the first of several things: `place, result = await ctx.first([...])`. The others are cancelled."""
+        """In a flow, wait for the first result, cancel the rest, and return `(index, result)`."""
         check_newer(3)
         group = Group("first", list(waits) if _are_alone(waits) else list_of(waits[0]))
         if not group.parts:

@@ -90,7 +90,10 @@ _MEDIA_TYPE: Final = re.compile(r' *[^ ()<>@,;:\\"/\[\]?=]+/[^ ()<>@,;:\\"/\[\]?
 
 
 class BadRequest(Refused):
-    """The handler cannot read the request. Answered with status 400; other refusals have 409."""
+    """The handler cannot read the request. Answered with status 400; other refusals have 409.
+
+    The refusal of an invalid HTTP request. It produces status 400, whereas other refusals produce 409.
+    """
 
     # Answers are replicated: nodes of all releases must make the same one, so this text never changes.
     def __init__(self, message: str = "the request can not be read") -> None:
@@ -122,14 +125,14 @@ class Headers(dict[str, str]):
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """What an HTTP handler is given.
+    """The request that an HTTP handler receives. Its methods raise BadRequest for an invalid body.
 
     method: GET, POST, PUT, PATCH or DELETE.
-    path: behind the document's key, decoded, "/" for the document itself.
-    query: values by name. Of a repeated name the last value counts.
-    headers: those of a fixed list that were sent, with names in lower case. To look one up, write it as you like.
-    body: the bytes as sent.
-    media_type: of the body, in lower case and without parameters; empty when the request has none.
+    path: the decoded path after the document's key, or "/".
+    query: the query parameters. The last value of a repeated name wins.
+    headers: the allowlisted headers, with lower-case names. Lookup is case-insensitive.
+    body: the raw bytes.
+    media_type: the body's type in lower case and without parameters, or empty.
     """
 
     method: str
@@ -140,7 +143,10 @@ class Request:
     media_type: str = ""
 
     def text(self) -> str:
-        """The body as UTF-8. Raises BadRequest."""
+        """The body as UTF-8.
+
+        Raises BadRequest.
+        """
         charge_items(len(self.body))
         try:
             return self.body.decode("utf-8")
@@ -148,7 +154,10 @@ class Request:
             raise BadRequest("the body is not UTF-8") from None
 
     def form(self) -> dict[str, str]:
-        """The fields of an HTML form. Of a file it has the name, and `files` the rest. Raises BadRequest."""
+        """The fields of a form. A file field holds the file's name.
+
+        Raises BadRequest.
+        """
         if self.media_type == MULTIPART_MEDIA_TYPE and METER.semantics >= 3:
             return {name: part if isinstance(part, str) else part.name for name, part in self._parts().items()}
         if self.media_type != FORM_MEDIA_TYPE:
@@ -157,7 +166,10 @@ class Request:
         return fields_of(self.body)
 
     def files(self) -> dict[str, Blob]:
-        """The files of an HTML form (enctype="multipart/form-data") by the names of their fields. Raises BadRequest."""
+        """The files of a multipart form, by field name.
+
+        Raises BadRequest.
+        """
         check_newer(3)
         return {name: part.file for name, part in self._parts().items() if not isinstance(part, str)}
 
@@ -177,10 +189,9 @@ class Request:
     def json(self, kind: type[T]) -> T: ...
 
     def json(self, kind: Any = Any) -> Any:
-        """The body as JSON: dictionaries, lists, texts and numbers as they were sent. Raises BadRequest.
+        """The body as JSON, optionally converted to a state type. A Record ignores unknown fields.
 
-        kind: a type that state can hold: a Record, a frozen dataclass, `dict[str, int]`. A Record takes the fields that it
-        knows, and leaves out others.
+        Raises BadRequest.
         """
         kind = TYPES_BY_GUARD.get(kind, kind)
         plain = METER.semantics >= 3 and _is_plain(kind)
@@ -234,13 +245,13 @@ def _misfit(kind: StateType, value: Any) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Response:
-    """What an HTTP handler answers. Raises TypeError or ValueError for what cannot be sent.
+    """The response of an HTTP handler. Invalid arguments raise TypeError or ValueError.
 
-    body: text or bytes.
-    status: 200 to 599, by default 200.
-    media_type: `text/plain; charset=utf-8` for text unless given, for example `text/html; charset=utf-8`.
-    headers: cache-control, content-disposition, content-language, etag, last-modified, link, location, preference-applied
-    or retry-after.
+    body: a string or bytes.
+    status: 200 (the default) to 599.
+    media_type: defaults to `text/plain; charset=utf-8` for a string.
+    headers: any of cache-control, content-disposition, content-language, etag, last-modified, link, location,
+    preference-applied and retry-after.
     """
 
     body: str | bytes = ""

@@ -32,9 +32,8 @@ def known_as(name: str) -> Callable[[type[T]], type[T]]:
 class Refused(Exception):
     """A refusal that the document's author declares by subclassing: rolled back, answered, raised again at the client.
 
-    The client gets the arguments of the constructor: `error.days` after `raise Late(3)`, if `days` is the parameter or the
-    field of a dataclass. `str(error)` is the text that the refusal was given, or else the first line of its docstring and
-    the fields.
+    The base class of refusals. Raising one rolls back the command and raises it again in the client, with the constructor's
+    arguments as attributes. `str(error)` is the message passed to it, or else the docstring's first line and the fields.
     """
 
     _moot_given: tuple[tuple[Any, ...], dict[str, Any]]
@@ -82,7 +81,9 @@ class StaleEdit(Refused):
     """A Text edit was made on a text that is too old: later splices are no longer retained. The client rebases its edit and
     sends it again.
 
-    text: the current text. Empty if the class has any `Text` that some viewer may not see, or if the gate was not asked.
+    The refusal of an edit whose `base` is older than the retained splices. The client rebases the edit and retries.
+
+    text: the current text. Empty if any `Text` of the class is hidden from some viewer, or if the gate was not checked.
     index: the document index of the current text.
     """
 

@@ -43,10 +43,9 @@ class Window:
 
 
 def latest(count: int, *, at_most: int | None = None) -> Window:
-    """The window of the `count` rows that were put last: `field.visible(may_see, window=latest(50))`.
+    """A window of the `count` newest rows of a table: `latest(50)`. Raises ValueError for a count out of range.
 
-    at_most: the most rows that a viewer may ask for (`{"messages": {"latest": 200}}`): 1,000, or `count` if that is more.
-    Raises ValueError for counts out of range.
+    at_most: the most rows that a viewer may request. Defaults to 1,000, or `count` if that is larger.
     """
     check_option("latest", count, type(count) is int, "the number of rows, such as latest(50)")
     check_option("at_most", at_most, at_most is None or type(at_most) is int, "the most rows that a viewer may ask for")

@@ -35,9 +35,7 @@ _REQUIRED: Final = FieldOptions(visibility="public")
 
 @dataclass_transform()
 class Record(Node):
-    """The base class of an author's value classes. Raises TypeError or ValueError when a field is set to a value of another
-    type.
-    """
+    """The base class of mutable structured values. Assigning a value of the wrong type raises TypeError or ValueError."""
 
     __slots__ = ("__dict__",)
 
@@ -522,7 +520,7 @@ def _declarations(cls: type[Record]) -> dict[str, Declaration]:
 
 
 class Event(Record):
-    """The base class of events: `ctx.emit(Rolled(4))` shows it once to those who watch, under the name of its class."""
+    """The base class of events. Viewers receive an event under its class name."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         # An event is sent as it is. What it was made of may change afterwards, for the next one.

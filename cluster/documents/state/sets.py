@@ -44,7 +44,7 @@ def _listed(values: Iterable[T]) -> list[T]:
 
 
 class OrderedSet(Keyed, MutableSet[T], Generic[T]):
-    """A set in insertion order. Operations with other sets yield new ordered sets: the order of the left, then the right."""
+    """A set in insertion order. Set operations return an OrderedSet with the left operand's values first."""
 
     __slots__ = ("_type",)
 
@@ -73,7 +73,7 @@ class OrderedSet(Keyed, MutableSet[T], Generic[T]):
     __hash__ = None  # type: ignore[assignment]
 
     def add(self, value: T) -> None:
-        """Add a value; one that is there stays where it is."""
+        """Add a value; an existing value keeps its place."""
         journal = self._writing()
         admitted = value if self._type is None else self._type.item.admit(value)
         if admitted in self._items:
@@ -86,7 +86,7 @@ class OrderedSet(Keyed, MutableSet[T], Generic[T]):
         self._insert(admitted, None, journal)
 
     def discard(self, value: T) -> None:
-        """Remove a value if it is there."""
+        """Remove a value if present."""
         journal = self._writing()
         if value not in self._items:
             return
@@ -99,7 +99,10 @@ class OrderedSet(Keyed, MutableSet[T], Generic[T]):
         self._delete(admitted, journal)
 
     def pop(self) -> T:
-        """Remove and return the oldest value. Raises KeyError when there is none."""
+        """Remove and return the oldest value.
+
+        Raises KeyError if the set is empty.
+        """
         self._check_live()
         if not self._items:
             raise KeyError("the set is empty")
@@ -117,7 +120,7 @@ class OrderedSet(Keyed, MutableSet[T], Generic[T]):
         self._reset(journal)
 
     def update(self, *others: Iterable[T]) -> None:
-        """Add everything of others, in their order."""
+        """Add the values of `others` in order."""
         for other in others:
             refuse_builtin_set(other)
             for value in list(_paid(other, changes=True)):
@@ -180,7 +183,7 @@ class OrderedSet(Keyed, MutableSet[T], Generic[T]):
         return self
 
     def union(self, *others: Iterable[T]) -> OrderedSet[T]:
-        """What is here or in others, in order of first appearance."""
+        """The union, in order of first appearance."""
         result = OrderedSet(self)
         result.update(*others)
         return result

@@ -79,7 +79,7 @@ class RowIdType(KeyType):
 
 
 class Table(Keyed, Generic[R]):
-    """Rows of one Record class. Iteration yields live rows in insertion order; `in` takes a name or a live row."""
+    """A collection of rows of one Record class, in insertion order. `in` takes a row or its name."""
 
     __slots__ = ("_indexes", "_key_field", "_type")
 
@@ -126,13 +126,13 @@ class Table(Keyed, Generic[R]):
         return row  # type: ignore[no-any-return]
 
     def get(self, name: Any, default: R | None = None) -> R | None:
-        """The row of this name, or the default."""
+        """The named row, or `default`."""
         self._check_live()
         row = self._moot_named(name)[1]
         return default if row is None else hand_out(row, self._lifetime)
 
     def names(self) -> list[Any]:
-        """The names of all rows, in insertion order."""
+        """All row names."""
         self._check_live()
         self._charge(len(self._items))
         if self._key_field is None and METER.semantics >= 2:
@@ -140,12 +140,12 @@ class Table(Keyed, Generic[R]):
         return list(self._items)
 
     def keys(self) -> list[Any]:
-        """The names of all rows, like `names`."""
+        """An alias of `names`."""
         check_newer()
         return self.names()
 
     def values(self) -> list[R]:
-        """All rows, in insertion order."""
+        """All rows."""
         check_newer()
         charge_visited(len(self))
         rows, lifetime = list(self._items.values()), self._lifetime
@@ -155,14 +155,12 @@ class Table(Keyed, Generic[R]):
         return rows
 
     def items(self) -> list[tuple[Any, R]]:
-        """The name and the row of each row, in insertion order."""
+        """All (name, row) pairs."""
         check_newer()
         return list(zip(self.names(), self, strict=True))
 
     def name_of(self, row: R) -> str:
-        """The id of a live row, as views show it; in a table with a key, that key. Raises StaleHandle when the row is not in
-        this table.
-        """
+        """The row's key or id. Raises StaleHandle if the row is not in this table."""
         name = self._moot_name_of(row)
         if name is None:
             raise StaleHandle("the row is no longer in its table")
@@ -184,14 +182,19 @@ class Table(Keyed, Generic[R]):
     # queries
 
     def where(self, **equals: Any) -> list[R]:
-        """The rows whose fields have these values, in insertion order. With an index on one of the fields the cost follows
-        the rows that are found, else the size of the table. Raises TypeError for an undeclared field.
+        """The rows whose fields equal these values.
+
+        Rows are in insertion order. With an index on one of the fields, the cost is proportional to the rows found, otherwise
+        to the table's size. Raises TypeError for an undeclared field.
         """
         lifetime = self._lifetime
         return [hand_out(row, lifetime) for row in self._matching(equals)]
 
     def find(self, **equals: Any) -> R | None:
-        """The first row whose fields have these values. With an index on one field alone, the others cost nothing."""
+        """The first matching row.
+
+        With an index on the only given field, the other rows cost nothing.
+        """
         names = self._moot_by_one_index(equals)
         if names is not None:
             if not names:
@@ -204,15 +207,20 @@ class Table(Keyed, Generic[R]):
         return hand_out(found[0], self._lifetime) if found else None
 
     def count(self, **equals: Any) -> int:
-        """How many rows have these values. With an index on one field alone, they cost nothing."""
+        """The number of matching rows.
+
+        With an index on the only given field, the matching rows cost nothing.
+        """
         names = self._moot_by_one_index(equals)
         if names is not None:
             return len(names)
         return len(self._matching(equals)) if equals else len(self)
 
     def order_by(self, name: str, *, reverse: bool = False, limit: int | None = None, **equals: Any) -> list[R]:
-        """The rows that have these values, sorted by a field (falling with `reverse`). Rows of equal value are in insertion
-        order. limit: only the first so many. Raises TypeError for an undeclared field or values without an order.
+        """The matching rows, sorted by a field.
+
+        The sort is stable, and descending with `reverse`. `limit` truncates the result. Raises TypeError for an undeclared
+        field or unordered values.
         """
         if name not in self._type.row.fields:
             raise TypeError(f"{self._type.row.name} declares no field {name!r}")
@@ -223,7 +231,10 @@ class Table(Keyed, Generic[R]):
         return [hand_out(row, lifetime) for row in (found if limit is None else found[: max(limit, 0)])]
 
     def latest(self, count: int = 1) -> list[R]:
-        """The `count` rows that were put last, in insertion order. The cost follows `count`."""
+        """The last `count` rows inserted, oldest first.
+
+        The cost is proportional to `count`.
+        """
         self._check_live()
         count = min(max(count, 0), len(self._items))
         self._charge(count)
@@ -306,8 +317,9 @@ class Table(Keyed, Generic[R]):
     # writing
 
     def put(self, row: R) -> R:
-        """Insert a row and return it. With a key, a row of the same key is overwritten in place, field by field. Without a key,
-        every put is a new row with a new id.
+        """Insert a row, or overwrite the row with the same key in place, and return it.
+
+        In a table without a key, every call inserts a row with a new id.
         """
         journal = self._writing()
         table_type = self._type
@@ -344,7 +356,7 @@ class Table(Keyed, Generic[R]):
         return new if new._lifetime is self._lifetime else hand_out(new, self._lifetime)  # type: ignore[no-any-return]
 
     def setdefault(self, name: Any, row: R) -> R:
-        """The row of this name. If there is none, `row` is put first, whose key must be this name."""
+        """The named row. If it is missing, insert `row`, whose key must be `name`."""
         check_newer()
         found = self.get(name)
         if found is not None:
@@ -385,7 +397,7 @@ class Table(Keyed, Generic[R]):
         return drawn
 
     def remove(self, row: Any) -> None:
-        """Remove a row, given by name or as a live row. Raises KeyError when it is not here."""
+        """Remove a row, given itself or its name. Raises KeyError if it is missing."""
         journal = self._writing()
         if isinstance(row, Record):
             name, present = self._moot_name_of(row), row
@@ -415,7 +427,7 @@ class Table(Keyed, Generic[R]):
         self.remove(name)
 
     def discard(self, row: Any) -> bool:
-        """Remove a row if it is here. Returns whether it was."""
+        """Remove a row and return whether it existed."""
         if row not in self:
             return False
         self.remove(row)
@@ -428,7 +440,7 @@ class Table(Keyed, Generic[R]):
     def pop(self, name: Any, default: D) -> R | D: ...
 
     def pop(self, name: Any, default: Any = ABSENT) -> Any:
-        """Remove the row of this name and return it. If there is none, return the default, or raise KeyError without one."""
+        """Remove and return the named row, like `dict.pop`."""
         if default is not ABSENT:
             check_newer()
             if name not in self:

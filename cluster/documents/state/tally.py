@@ -28,7 +28,7 @@ _INTEGER = IntType("int")
 
 
 class Tally(Node):
-    """A sum. `value` reads it, `add`, `+=` and `-=` change it; it compares with numbers."""
+    """A 64-bit counter that supports `+=`, `-=` and comparison with numbers."""
 
     __slots__ = ("_value",)
 
@@ -41,12 +41,15 @@ class Tally(Node):
 
     @property
     def value(self) -> int:
-        """The sum so far."""
+        """The current sum."""
         self._check_live()
         return self._value
 
     def add(self, amount: int = 1) -> int:
-        """Add `amount`, which may be negative, and return the sum. Raises TypeError, or ValueError beyond 64 bits."""
+        """Add `amount`, which may be negative, and return the sum.
+
+        Raises TypeError, or ValueError if the sum exceeds 64 bits.
+        """
         journal = self._writing()
         old = self._value
         if type(amount) is not int or not (INT_MIN <= amount <= INT_MAX and INT_MIN <= (new := old + amount) <= INT_MAX):

@@ -46,7 +46,7 @@ Retained = tuple[int, int, int, int]
 
 
 class Text(Node):
-    """A string that is edited by splices. `str(text)` reads it, `+=` adds at the end. It can be compared with str and Text."""
+    """A string that is edited by splices. It supports `str(text)`, `+=`, and comparison with str and Text."""
 
     __slots__ = ("_chunks", "_cursor", "_cursor_start", "_floor", "_joined", "_length", "_retained")
 
@@ -112,11 +112,11 @@ class Text(Node):
     # writing
 
     def splice(self, at: int, delete: int = 0, insert: str = "", *, base: int | None = None) -> int:
-        """Delete `delete` code points at `at` and insert `insert` there. Returns where the inserted text begins.
+        """Replace `delete` code points at `at` with `insert`, and return the resulting offset. Offsets refer to the text at
+        index `base`, by default the current text. Raises IndexError for invalid offsets, ValueError for a future `base`, or
+        StaleEdit.
 
-        base: the document index of the text that the offsets are of; None for the text as it is now.
-        Raises IndexError when the offsets are outside that text, ValueError when base is in the future, StaleEdit (a refusal
-        with the current text) when splices after base are no longer retained. Nothing is changed then.
+        StaleEdit means that the splices after `base` are no longer retained. After an error, the text is unchanged.
         """
         journal = self._writing()
         if type(at) is not int or type(delete) is not int:
@@ -139,9 +139,9 @@ class Text(Node):
         return edit.point
 
     def edit(self, splices: Iterable[tuple[int, int, str]], *, base: int) -> None:
-        """Apply splices (at, delete, insert) that were made one after the other, the first on the text at index `base`.
+        """Atomically apply consecutive (at, delete, insert) splices that were made on the text at index `base`.
 
-        Raises what `splice` raises; nothing is changed then.
+        Raises the same errors as `splice`, and then changes nothing.
         """
         journal = self._writing()
         own = [(at, delete, insert) for at, delete, insert in affordable_list(splices)]
@@ -163,7 +163,7 @@ class Text(Node):
                 self._write(start, count, insert if inserts else "", journal, first)
 
     def append(self, text: str) -> None:
-        """Add at the end."""
+        """Append a string."""
         self.splice(self._length, 0, text)
 
     def __iadd__(self, text: str) -> Text:
@@ -174,7 +174,7 @@ class Text(Node):
 
     @property
     def earliest_base(self) -> int:
-        """The earliest document index that an edit may give as its base."""
+        """The oldest document index that an edit can use as `base`."""
         return self._floor
 
     def _later(self, base: int, journal: Journal) -> tuple[list[Splice], int]:
