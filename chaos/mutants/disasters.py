@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import in_episode as _in
 from cluster.errors import ApplyHalted, LossIncomplete
-from cluster.ids import LogIndex, ReplicaId, ShardId
+from cluster.ids import LogIndex, ReplicaId, ShardId, Term
 from cluster.overview import findings, recovery, recovery_messages
 from cluster.placement import recovery as planner
 from cluster.placement import recovery_ranges
@@ -20,6 +20,7 @@ from cluster.pump.archiving.lost_code import LostCode
 from cluster.pump.deploy import decisions
 from cluster.pump.deploy.bundles import BundleFetch
 from cluster.pump.replicas import aborts, halts, held, quorum_recovery
+from cluster.pump.replicas.aside import ReservesAside
 from cluster.pump.replicas.failures import ReplicaFailures
 from cluster.pump.replicas.lost_logs import LostLogs
 from cluster.pump.replicas.reserves import Reserves
@@ -209,6 +210,20 @@ def records_of_source_unread(patch: Patch) -> None:
 @mutant("a recovery erases the other survivors at once", _in("source-lost-after-recovery"), checker="losses")
 def other_survivors_erased(patch: Patch) -> None:
     patch.set(Reserves, "keep", lambda reserves, shard, term: False)
+
+
+@mutant("a node erases its reserve when it is invited to the shard", _in("source-lost-during-rebuild"), checker="losses")
+def reserve_erased_at_invitation(patch: Patch) -> None:
+    patch.set(ReservesAside, "set_aside", lambda aside, shard: aside._held.erase_reserve(shard))
+
+
+@mutant("a recovery erases a halted survivor at once", _in("source-lost-beside-halted"), checker="losses")
+def halted_survivor_erased(patch: Patch) -> None:
+    def keep(reserves: Reserves, shard: ShardId, term: Term) -> Any:
+        replica = reserves._replicas.get(shard)
+        return not (replica is not None and replica.health.halted) and before(reserves, shard, term)
+
+    before = patch.set(Reserves, "keep", keep)
 
 
 @mutant("a recovery erases a survivor with a lost log at once", _in("source-lost-beside-lost-log"), checker="losses")

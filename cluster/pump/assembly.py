@@ -42,6 +42,7 @@ from cluster.shardmap.map import MapState, ShardMap, bootstrap
 from cluster.storage import refused_heals
 from cluster.storage.bundles import BundleStore
 from cluster.storage.engine import Batch, Engine
+from cluster.storage.shard_copy import copy_shard
 
 if TYPE_CHECKING:
     import random
@@ -176,6 +177,7 @@ def open_pump(around: PumpSurroundings) -> Pump:
         liveness=liveness,
         replicas=_opened(held, open_held, around.engine, now_ms),
         held=held,
+        aside=node_metadata.aside(around.engine),
         open_held=open_held,
         blank=node_metadata.is_blank(around.engine),
         bundles=BundleFetch(bundles, directory),
@@ -189,6 +191,7 @@ def open_pump(around: PumpSurroundings) -> Pump:
         divergence_reports=node_metadata.divergence_reports(around.engine),
         refused_heals=lambda: refused_heals.stored(around.engine),
         read_salvage=partial(read_salvage, around.engine),
+        copy_shard=partial(copy_shard, around.engine),
         now_ms=now_ms,
     )
     return system.pump

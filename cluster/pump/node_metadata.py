@@ -7,13 +7,14 @@ that was wiped and comes back under its old name. It is a new node: it must not 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, MutableMapping
+from enum import IntEnum
 from functools import lru_cache
 
 import msgspec
 from msgspec import Struct
 
 from cluster.errors import StorageDamaged
-from cluster.ids import NodeId, ReplicaId, ShardId, Term
+from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.raft.messages import Configuration
 from cluster.shard.messages.divergence import Divergence
 from cluster.shardmap.map import PLACES_SHARED_MAX, Placement, Shard, ShardMap
@@ -26,6 +27,7 @@ _STORE = b"\x00store"
 _DIRECTORY = b"\x00directory"
 _PEER_STORE = b"\x00peer-store/"
 _HELD = b"\x00held/"
+_ASIDE = b"\x00aside/"
 _BEGUN = b"\x00begun"
 _BLANK = b"\x00blank"
 _BARRED = b"\x00barred/"
@@ -42,6 +44,7 @@ class Held(Struct, frozen=True, array_like=True):
     term: this node vouches for no leader of a lower term.
     lost: the id of a replica that lost its log here, until another one votes in its place; else 0. why: how that happened.
     reserve: whether `lost` is instead a replica that a recovery has removed, and whose data are kept.
+    halted_at: the entry with the command that had halted this reserve; otherwise 0.
     """
 
     shard: Shard
@@ -52,6 +55,22 @@ class Held(Struct, frozen=True, array_like=True):
     lost: ReplicaId = ReplicaId(0)
     why: str = ""
     reserve: bool = False
+    halted_at: LogIndex = LogIndex(0)
+
+
+class Phase(IntEnum):
+    """Where the complete copy of a reserve is: under its shard's keys while it is leaving, otherwise under `keys.aside`."""
+
+    LEAVING = 1
+    ASIDE = 2
+    RETURNING = 3
+
+
+class Aside(Struct, frozen=True, array_like=True):
+    """The record of a reserve that makes way for a new replica of its shard."""
+
+    reserve: Held
+    phase: Phase
 
 
 def own_store(engine: Engine, entropy: Callable[[int], bytes]) -> bytes:
@@ -205,6 +224,24 @@ def _configuration_of(replicas: tuple[Placement, ...]) -> Configuration:
 
 def remember_held(batch: Batch, one: Held) -> None:
     _put(batch, _HELD + one.shard.shard.to_bytes(4, "big"), msgspec.msgpack.encode(one))
+
+
+def aside(engine: Engine) -> dict[ShardId, Aside]:
+    """The reserves that are set aside, or on their way. Raises StorageDamaged."""
+    pairs = engine.scan(_META, _ASIDE, keys.after_prefix(_ASIDE))
+    try:
+        found = [msgspec.msgpack.decode(keys.unseal(_META, key, value), type=Aside) for key, value in pairs]
+    except msgspec.DecodeError as error:
+        raise StorageDamaged(f"the records of this node's reserves cannot be read: {error}") from error
+    return {each.reserve.shard.shard: each for each in found}
+
+
+def remember_aside(batch: Batch, one: Aside) -> None:
+    _put(batch, _ASIDE + one.reserve.shard.shard.to_bytes(4, "big"), msgspec.msgpack.encode(one))
+
+
+def forget_aside(batch: Batch, shard: ShardId) -> None:
+    batch.delete(_META, _ASIDE + shard.to_bytes(4, "big"))
 
 
 def directory(engine: Engine) -> bytes | None:

@@ -9,7 +9,7 @@ Invariant: a salvage changes no record.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 
@@ -144,6 +144,9 @@ class Salvage:
             body = self.records.transfer_note(keys.SHARD_LACKING)
             first = self.last_index if body is None else msgspec.msgpack.decode(body, type=Lacking).first
         return Lacking(min(first, self.last_index), self.saved, b"")
+
+
+ReadSalvage = Callable[[ShardId, Configuration], Salvage | Unsalvageable]
 
 
 def read_salvage(engine: Engine, shard: ShardId, first: Configuration) -> Salvage | Unsalvageable:

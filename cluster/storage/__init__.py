@@ -5,6 +5,7 @@
     log           a shard's Raft log, with the hard state and the snapshot position
     records       the documents' records, in generations, and the index of those that wait for something
     history       the commands of each document
+    shard_copy    copies all of these to another shard id
     refused_heals the documents in which this node was outvoted, until they are repaired
     bundles       deployed code, by its hash
     files         large files, in parts

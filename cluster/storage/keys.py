@@ -30,6 +30,8 @@ refuses control characters), so keys also sort by name.
                                                             size:u64 of a large file that the document names
              shard:u32 generation:u32 0x09 space 0x00 key   an empty value: the document is frozen until an operator repairs it
 
+A shard id with its highest bit set names no shard: these keys have a reserve that is set aside (`aside`).
+
 Invariant: every value except a bundle begins with a crc32 over (family, key, body). It detects a damaged value and a value of
 another key. It cannot detect a missing value or an older value of the same key; code that expects a key checks that itself
 (cluster/storage/log.py does so for entries).
@@ -81,6 +83,8 @@ _U32 = struct.Struct(">I")
 _SHARD_KIND = struct.Struct(">BIB")
 _TERM_START = struct.Struct(">BIQ")
 
+_ASIDE = 0x8000_0000
+
 SHARD_MAX = 0xFFFF_FFFF
 GENERATION_MAX = 0xFFFF_FFFF
 EPOCH_MAX = (1 << 53) - 1
@@ -117,6 +121,19 @@ def shard_of(family: Family, key: bytes) -> ShardId | None:
     if family is Family.BUNDLES or (family is Family.META and key[0] == 0):
         return None
     return ShardId(int.from_bytes(key[1:5] if family is Family.META else key[:4]))
+
+
+def shard_prefixes(shard: ShardId) -> list[tuple[Family, bytes]]:
+    """The prefixes of all keys that belong to a shard."""
+    number = _U32.pack(shard)
+    others = (Family.LOG, Family.RECORDS, Family.HISTORY, Family.WAITS)
+    return [(Family.META, b"\x01" + number), (Family.META, b"\x02" + number), *[(family, number) for family in others]]
+
+
+def aside(shard: ShardId) -> ShardId:
+    """The id under which a reserve is stored beside a new replica of its shard (`cluster.pump.replicas.aside`)."""
+    assert shard < _ASIDE - 1, "no shard has such an id"
+    return ShardId(_ASIDE + shard)
 
 
 def shard_meta(shard: ShardId, kind: int) -> bytes:

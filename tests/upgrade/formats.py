@@ -79,6 +79,8 @@ _SINCE_4 = {
     **dict.fromkeys(("isolat* *", "SHARD_ISOLATIONS"), "0.4.0: only with log semantics 4, which older releases refuse"),
     **dict.fromkeys(("amnesia note", "SHARD_AMNESIA", "power record"), "0.4.0: older releases neither read nor write them"),
     "Held.reserve": "0.4.0: an older release takes a reserve for a replica that lost its log, and erases it",
+    "Held.halted_at": "0.4.0: likewise",
+    "reserve aside": "0.4.0: older releases neither read nor write it",
     "SHARD_SAVED": "0.4.0: older releases neither read nor write it",
     **dict.fromkeys(("AbortQuery", "AbortReply", "Record.aborted_ms"), "0.4.0: only with log semantics 4"),
     "stuck read": "0.4.0: older releases neither read nor write it",
@@ -544,6 +546,12 @@ def _isolations(entries: str) -> Iterator[Format]:
         yield _json("stuck read", STORE, at("cluster.node.stuck_reads:StuckRead"))
 
 
+def _recoveries() -> Iterator[Format]:
+    """What a node stores during a recovery; not in releases before 0.4."""
+    with suppress(AttributeError, ImportError, KeyError):
+        yield _packed("reserve aside", STORE, "cluster.pump.node_metadata:Aside")
+
+
 def _archive() -> Iterator[Format]:
     """What is in the objects of an archive. Log entries and records are there as nodes store them."""
     try:
@@ -653,6 +661,7 @@ def formats() -> list[Format]:
         Format("history row", STORE, at(f"{entries}:HistoryRow"), at(f"{entries}:encode_row"), at(f"{entries}:decode_row")),
         *_first_rows(entries),
         *_isolations(entries),
+        *_recoveries(),
         _packed("node identity", STORE, "cluster.storage.format:NodeIdentity"),
         _packed("held replica", STORE, "cluster.pump.node_metadata:Held"),
         Format(

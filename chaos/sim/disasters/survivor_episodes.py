@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from chaos.sim.disasters.plan_episodes import propose_burst
 from chaos.sim.disasters.strikes import LOOK_S, until
@@ -64,20 +64,36 @@ async def unread_damaged_record(stage: Stage) -> None:
 
 async def source_lost_after_recovery(stage: Stage) -> None:
     """Two learners outlive their only voter. The source of the recovery is destroyed as soon as the other one is removed."""
-    nodes = stage.world.nodes
+    command, source, _ = await _recover_from_learners(stage)
+    command.cancel()
+    stage.destroy(source)
+
+
+async def source_lost_during_rebuild(stage: Stage) -> None:
+    """The same, but the source is destroyed as soon as the other node has a new, empty replica. That node then restarts."""
+    command, source, other = await _recover_from_learners(stage)
+    await until(lambda: bool(_running(stage, other)), every_s=0.0002)
+    command.cancel()
+    stage.destroy(source)
+    await stage.housekeep()  # the new replica is durable
+    stage.restart(other)
+
+
+async def source_lost_beside_halted(stage: Stage) -> None:
+    """The other survivor has halted at a command. The source is destroyed as soon as that replica is removed."""
     await stage.elect(FIRST, N3)
+    await stage.demote_followers(FIRST)
+    stage.postpone_rebuilds(N1)
+    number = await stage.halt(FIRST, [N1])
     await stage.write()
     stage.expect_no_loss()
     await stage.housekeep()  # both have received these entries
-    await stage.demote_followers(FIRST)
     stage.destroy(N3)
     command = stage.world.loop.begin(stage.try_recovery(N3))
-    await until(lambda: any(each.raft.configuration.lineage.forks for each in _running(stage, N1, N2)))
-    source = next(each.node for each in _running(stage, N1, N2) if each.raft.configuration.lineage.forks)
-    other = N1 if source == N2 else N2
-    await until(lambda: FIRST not in nodes[other].pump.replicas, every_s=0.001)
+    await until(lambda: not _running(stage, N1), every_s=0.001)
     command.cancel()
-    stage.destroy(source)
+    stage.destroy(N2)
+    stage.remove_cause(number)
 
 
 async def source_lost_beside_lost_log(stage: Stage) -> None:
@@ -166,6 +182,22 @@ async def only_voter_loses_tail(stage: Stage) -> None:
         disk.sync()
 
     await _restart_after(stage, lose_tail)
+
+
+async def _recover_from_learners(stage: Stage) -> tuple[asyncio.Future[Any], NodeId, NodeId]:
+    """N3 is destroyed as the only voter. Returns the running recovery, its source, and the node that it has just removed."""
+    await stage.elect(FIRST, N3)
+    await stage.write()
+    stage.expect_no_loss()
+    await stage.housekeep()  # both have received these entries
+    await stage.demote_followers(FIRST)
+    stage.destroy(N3)
+    command = stage.world.loop.begin(stage.try_recovery(N3))
+    await until(lambda: any(each.raft.configuration.lineage.forks for each in _running(stage, N1, N2)))
+    source = next(each.node for each in _running(stage, N1, N2) if each.raft.configuration.lineage.forks)
+    other = N1 if source == N2 else N2
+    await until(lambda: not _running(stage, other), every_s=0.001)
+    return command, source, other
 
 
 def _running(stage: Stage, *names: NodeId) -> list[ShardReplica]:

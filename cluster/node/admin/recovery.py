@@ -185,8 +185,12 @@ async def append_archived(context: AdminContext, request: Row) -> Row:
 
 
 async def _revive(context: AdminContext, shard: ShardId, vacated: tuple[NodeId, ...]) -> None:
-    """Open the replica of a shard if it has lost its log. Raises QuorumStands."""
+    """Open the replica of a shard if it has lost its log, or is a reserve. Raises QuorumStands."""
     recovery = context.pump.recovery
+    recovery.put_back(shard, vacated, context.monotonic_ms())
+    if recovery.is_putting_back(shard):
+        await make_durable(context)
+        await wait_until(lambda: not recovery.is_putting_back(shard))
     if recovery.revive(shard, vacated, context.monotonic_ms()):
         await make_durable(context)
         await wait_until(lambda: recovery.is_settled)

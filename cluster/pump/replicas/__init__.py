@@ -18,5 +18,6 @@
 | `quorum_recovery.py` | makes one replica the only voter of a shard that lost its majority for good |
 | `archived_replicas.py` | before that, gives the replica what only the archive has |
 | `reserves.py` | keeps the replicas that a recovery has removed, while the shard has only one copy |
+| `aside.py` | moves such a reserve out of the way of a new replica, and back |
 | `unsurveyed.py` | stops a node that a recovery did not know of, before its replicas are erased |
 """

@@ -9,11 +9,11 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from cluster.ids import ReplicaId, ShardId, Term
+from cluster.ids import LogIndex, ReplicaId, ShardId, Term
 from cluster.pump import node_metadata
 from cluster.pump.clients.document_streams import DocumentStreams
 from cluster.pump.context import PumpContext
-from cluster.pump.node_metadata import Held, HeldShards
+from cluster.pump.node_metadata import Aside, Held, HeldShards
 from cluster.pump.outbox import Outbox
 from cluster.pump.snapshot.transfers import Transfers
 from cluster.raft.messages import Configuration
@@ -29,6 +29,7 @@ class HeldReplicas:
     """Records, stops and erases the replicas of one node.
 
     records: what is durable about each shard of which this node holds a replica, or has held one.
+    aside: the reserves that make way for new replicas. `ReservesAside` changes this.
     open: opens the replica that a record describes, from what is on disk.
     """
 
@@ -36,6 +37,7 @@ class HeldReplicas:
         self,
         context: PumpContext,
         records: HeldShards,
+        aside: dict[ShardId, Aside],
         open_held: Callable[[Held, float], ShardReplica],
         transfers: Transfers,
         outbox: Outbox,
@@ -50,6 +52,7 @@ class HeldReplicas:
         self._outbox = outbox
         self._document_streams = document_streams
         self.records = records
+        self.aside = aside
         self.open = open_held
         self.lost: dict[ShardId, Held] = {}
         """The records of shards whose replica here lost its log, until another replica votes in its place."""
@@ -83,13 +86,18 @@ class HeldReplicas:
             else:
                 index.pop(shard, None)
 
+    @property
+    def reserved(self) -> list[Shard]:
+        """The shards of which this node has a reserve, in place or set aside, with the ranges that the reserves have."""
+        return [each.shard for each in (*[each.reserve for each in self.aside.values()], *self.reserves.values())]
+
     def has_unsettled(self) -> bool:
         """Whether this disk may have documents or entries that the records of the running replicas do not show."""
-        if self.lost or self.reserves:
+        if self.lost or self.reserves or self.aside:
             return True
         if any(record.replica and shard not in self._replicas for shard, record in self.records.items()):
             return True
-        return any(map(_is_unsettled, self._replicas.values()))
+        return any(map(is_unsettled, self._replicas.values()))
 
     def split_will_create(self, shard: Shard) -> bool:
         """Whether a replica of another shard here still owns the beginning of this one. That shard's log then has the entry
@@ -102,7 +110,7 @@ class HeldReplicas:
         those splits as passed, and does not create the new shards once more.
         """
         starts = [start for start, _ in self._intervals_beside(shard.shard)]
-        starts += [each.shard.start for each in self.reserves.values()]
+        starts += [each.start for each in self.reserved]
         inside = [start for start in starts if shard.start < start < shard.end]
         return replace(shard, end=min(inside, default=shard.end))
 
@@ -133,7 +141,8 @@ class HeldReplicas:
     def erase_reserve(self, shard: ShardId) -> None:
         """Erase a reserve. Its id and its term are remembered."""
         self.erase(shard)
-        self.save(replace(self.records[shard], first=Configuration(()), lost=ReplicaId(0), why="", reserve=False))
+        record = self.records[shard]
+        self.save(Held(record.shard, ReplicaId(0), record.highest, Configuration(()), record.term))
 
     def open_again(self, shard: ShardId) -> None:
         """Have a stopped replica opened from the disk, when what this turn has changed is written."""
@@ -167,7 +176,14 @@ class HeldReplicas:
         self.erased_at[shard] = self._outbox.written
 
 
-def _is_unsettled(replica: ShardReplica) -> bool:
+def halted_at(replica: ShardReplica) -> LogIndex:
+    """The entry with the command that has halted a replica, if nothing else is wrong with it; otherwise 0."""
+    health = replica.health
+    has_halted = health.suspected_offset is not None and health.may_vote and not (health.damaged or health.diverged)
+    return replica.next_index if has_halted else LogIndex(0)
+
+
+def is_unsettled(replica: ShardReplica) -> bool:
     """Whether a replica's records cannot be trusted, or a recovery has given it entries that it has not applied yet."""
     health, configuration = replica.health, replica.raft.configuration
     awaits_entries = configuration.loaded or max(replica.applied, replica.raft.snapshot.index) < configuration.lineage.fork

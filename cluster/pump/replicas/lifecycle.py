@@ -29,9 +29,11 @@ from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.pump.context import PumpContext
 from cluster.pump.node_metadata import Held
 from cluster.pump.outbox import Outbox
+from cluster.pump.replicas.aside import ReservesAside
 from cluster.pump.replicas.held import HeldReplicas
 from cluster.pump.replicas.lost_logs import LostLogs
 from cluster.pump.replicas.reserves import Reserves
+from cluster.pump.replicas.survivors import Survivors
 from cluster.pump.replicas.unsurveyed import follows_unknown_recovery
 from cluster.raft.events import Campaign
 from cluster.raft.messages import AppendEntries, Configuration, RequestVote, SnapshotOffer
@@ -52,7 +54,14 @@ class ReplicaLifecycle:
     """Creates and removes the replicas of one node, and invites new replicas on other nodes."""
 
     def __init__(
-        self, context: PumpContext, held: HeldReplicas, lost_logs: LostLogs, reserves: Reserves, outbox: Outbox
+        self,
+        context: PumpContext,
+        held: HeldReplicas,
+        lost_logs: LostLogs,
+        reserves: Reserves,
+        aside: ReservesAside,
+        survivors: Survivors,
+        outbox: Outbox,
     ) -> None:
         self._node = context.node
         self._replicas = context.replicas
@@ -67,6 +76,8 @@ class ReplicaLifecycle:
         self._held = held
         self._lost_logs = lost_logs
         self._reserves = reserves
+        self._aside = aside
+        self._survivors = survivors
         self._outbox = outbox
         self.absent: dict[ShardId, dict[ReplicaId, NodeId]] = {}
         """New replicas, of shards that are led here, whose nodes have answered that they do not run yet. They are invited once
@@ -128,12 +139,26 @@ class ReplicaLifecycle:
 
     def on_invite(self, node: NodeId, item: InviteItem, now_ms: float) -> None:
         """Create an empty replica. If an older replica of the shard runs here, or its data are not erased yet, this invitation
-        only removes it. The leader invites again.
+        only removes it, or moves it aside. The leader invites again.
         """
         shard = item.shard.shard
         may_create = self._lost_logs.may_create(shard) and not self._held.split_will_create(item.shard)
-        if may_create and not self._awaits_record(shard, item.term):
+        if may_create and not self._awaits_record(shard, item.term) and not self._moves_reserve(item):
             self.create(item, now_ms)
+
+    def _moves_reserve(self, item: InviteItem) -> bool:
+        """Begin to set aside the reserve that is in the way of an invited replica. Returns whether there is one."""
+        shard = item.shard.shard
+        record = self._held.records.get(shard)
+        if record is None or record.replica or item.replica <= record.highest:
+            return False
+        if shard in self._held.lost:  # the invitation may be the first sign of the recovery
+            self._reserves.keep(shard, item.term)
+        # After two recoveries, the earlier reserve may be the better one.
+        if shard not in self._held.reserves or self._survivors.prefers_aside(shard):
+            return False
+        self._aside.set_aside(shard)
+        return True
 
     def create(self, item: InviteItem, now_ms: float) -> None:
         """The same on the order of a recovery. No leader is left that could tell a blank node what it had, and a parent
@@ -142,6 +167,8 @@ class ReplicaLifecycle:
         shard = item.shard.shard
         record = self._held.records.get(shard)
         if record is not None and item.replica <= record.highest:
+            return
+        if shard in self._held.reopening or self._aside.is_returning(shard):
             return
         if shard in self._held.reserves:
             self._held.erase_reserve(shard)

@@ -18,7 +18,6 @@ no leader counts the node for a read that the lost replica would have refused. T
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import dataclass
 
 import msgspec
@@ -36,9 +35,8 @@ from cluster.shard.health import HealthEvent
 from cluster.shard.messages.turn import LogShortItem, LossItem, LostItem
 from cluster.shard.removal import why_log_is_lost
 from cluster.shard.replica import ShardReplica
-from cluster.shard.salvage import Salvage, Unsalvageable
+from cluster.shard.salvage import ReadSalvage, Salvage, Unsalvageable
 
-ReadSalvage = Callable[[ShardId, Configuration], Salvage | Unsalvageable]
 _WHOLE_STORE = "the node's store was damaged and all of it is lost"
 
 

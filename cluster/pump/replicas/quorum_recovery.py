@@ -12,6 +12,7 @@ leaves either the old replica or the new one. If a snapshot has just brought rec
 come first: what follows is new to every document. No replay can reproduce that state, so the archive gets a gap there.
 
 A replica whose log is lost, or a reserve, can be the source too. It is revived first, under an id that no configuration names.
+A reserve that is set aside is put back before that.
 
 Invariant: no earlier replica has the new id, and this node takes no message to an older one.
 """
@@ -37,6 +38,7 @@ from cluster.placement.recovery_sources import IDS_SKIPPED, has_quorum
 from cluster.placement.surveys import Ceilings, ShardStart, Survey
 from cluster.pump import node_metadata
 from cluster.pump.context import PumpContext
+from cluster.pump.replicas.aside import ReservesAside
 from cluster.pump.replicas.held import HeldReplicas
 from cluster.pump.replicas.lost_logs import LostLogs
 from cluster.pump.replicas.survivors import Survivors, surviving
@@ -59,6 +61,7 @@ class QuorumRecovery:
         context: PumpContext,
         held: HeldReplicas,
         lost_logs: LostLogs,
+        aside: ReservesAside,
         survivors: Survivors,
     ) -> None:
         self._node = context.node
@@ -73,6 +76,7 @@ class QuorumRecovery:
         self._replica_changed = context.replica_changed
         self._held = held
         self._lost_logs = lost_logs
+        self._aside = aside
         self._survivors = survivors
 
     @property
@@ -128,7 +132,7 @@ class QuorumRecovery:
         decided = self._directory.decisions.shard_map
         reported = {shard.shard: shard.start for shard in decided.shards} if decided is not None else {}
         starts = {split.child: split.at for split in decided.splits} if decided is not None else {}
-        known = [*self._router.map.shards, *[record.shard for record in (self._held.lost | self._held.reserves).values()]]
+        known = [*self._router.map.shards, *self._held.reserved, *[record.shard for record in self._held.lost.values()]]
         known += [replica.shard for replica in self._replicas.values()]
         starts |= {shard.shard: shard.start for shard in known} | reported
         return tuple([ShardStart(shard, start, shard in reported) for shard, start in sorted(starts.items())])
@@ -171,6 +175,20 @@ class QuorumRecovery:
         if not (self._barred or is_alone) or (voters and has_quorum(there, voters, outgoing)):
             raise QuorumStands(f"shard {shard} has a majority without those who are lost", shard=shard)
         return gone
+
+    def put_back(self, shard: ShardId, vacated: Collection[NodeId], now_ms: float) -> None:
+        """If the best copy here is a reserve that is set aside, begin to put it in the place of the unfinished replica.
+        Raises QuorumStands and StaleConfiguration.
+        """
+        salvage = self._aside.salvage(shard)
+        if isinstance(salvage, Salvage) and self._survivors.prefers_aside(shard):
+            self._lost_of(shard, salvage.configuration, NOBODY, vacated, now_ms)
+            self._aside.put_back(shard)
+            self._lost_logs.forget_salvage(shard)
+
+    def is_putting_back(self, shard: ShardId) -> bool:
+        """Whether `revive` has to wait for `put_back`."""
+        return self._aside.is_returning(shard)
 
     def revive(self, shard: ShardId, vacated: Collection[NodeId], now_ms: float) -> bool:
         """If the replica here is lost or a reserve, and can be salvaged, have it opened. Returns whether that is so.

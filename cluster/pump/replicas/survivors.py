@@ -1,6 +1,7 @@
 """Describes what this node has on its disk to a recovery, and refuses a plan that would erase more than it says.
 
-A replica counts whether or not it runs, and whether or not it knows its configuration.
+A replica counts whether or not it runs, and whether or not it knows its configuration. If a reserve is set aside for it, the
+one with the newer log counts.
 
 Invariant: a recovery goes on only if no replica here has more of a hash range than the source with which that range continues,
 unless the plan names the replica as forfeited. The check does not rely on how the planner has chosen.
@@ -21,7 +22,8 @@ from cluster.placement.surveys import DocumentEntry, LoggedSplit, SurvivingRepli
 from cluster.pump.context import PumpContext
 from cluster.pump.divergence.reports import DivergenceReports
 from cluster.pump.node_metadata import Held
-from cluster.pump.replicas.held import HeldReplicas
+from cluster.pump.replicas.aside import ReservesAside
+from cluster.pump.replicas.held import HeldReplicas, halted_at
 from cluster.pump.replicas.lost_logs import LostLogs
 from cluster.raft.configuration import highest_of, members_of
 from cluster.raft.core import Raft
@@ -49,6 +51,7 @@ class Survivors:
         context: PumpContext,
         held: HeldReplicas,
         lost_logs: LostLogs,
+        aside: ReservesAside,
         reports: DivergenceReports,
         refused_heals: Callable[[], list[RefusedHeal]],
     ) -> None:
@@ -58,6 +61,7 @@ class Survivors:
         self._replica_changed = context.replica_changed
         self._held = held
         self._lost_logs = lost_logs
+        self._aside = aside
         self._reports = reports
         self._refused_heals = refused_heals
 
@@ -92,7 +96,7 @@ class Survivors:
         Raises NoReplica, or StorageDamaged: then later surveys report the damage.
         """
         replica = self._replicas.get(shard)
-        if replica is None:
+        if replica is None or self.prefers_aside(shard):
             return self._verify_salvage(shard, after)
         try:
             if not after:
@@ -110,17 +114,35 @@ class Survivors:
 
     def _verify_salvage(self, shard: ShardId, after: bytes) -> bytes:
         """A salvage has read all its entries."""
-        salvage = self._lost_logs.salvage(shard)
+        is_aside = self.prefers_aside(shard)
+        salvage = self._aside.salvage(shard) if is_aside else self._lost_logs.salvage(shard)
         if not isinstance(salvage, Salvage):
             raise NoReplica(f"node {self._node} has no usable replica of shard {shard}")
         try:
             return _read_records(salvage.records, after)
         except StorageDamaged as error:
-            self._lost_logs.found_unreadable(shard, salvage, error.message)
+            if is_aside:
+                self._aside.found_unreadable(shard, error.message)
+            else:
+                self._lost_logs.found_unreadable(shard, salvage, error.message)
             raise
+
+    def prefers_aside(self, shard: ShardId) -> bool:
+        """Whether a reserve that is set aside is this node's best copy of a shard. Raises what `_stored` raises."""
+        return self._better_aside(shard) is not None
+
+    def _better_aside(self, shard: ShardId) -> SurvivingReplica | None:
+        salvage = self._aside.salvage(shard)
+        if not isinstance(salvage, Salvage) or not salvage.last_index:
+            return None
+        found, successor = _salvaged(self._held.aside[shard].reserve, salvage), self._in_place(shard)
+        return found if successor is None or found.newness >= successor.newness else None
 
     def _stored(self, shard: ShardId) -> SurvivingReplica | None:
         """None if the disk has nothing of the shard. Raises StaleConfiguration while its replica is about to be opened."""
+        return self._better_aside(shard) or self._in_place(shard)
+
+    def _in_place(self, shard: ShardId) -> SurvivingReplica | None:
         record, replica = self._held.records.get(shard), self._replicas.get(shard)
         if record is None:
             return None
@@ -137,14 +159,15 @@ class Survivors:
         return found if found.extent.index or not found.detached else None
 
     def _detailed(self, found: SurvivingReplica, refused: list[RefusedHeal]) -> SurvivingReplica:
-        replica = self._replicas.get(found.shard)
-        if replica is not None:
+        replica, is_aside = self._replicas.get(found.shard), self.prefers_aside(found.shard)
+        if replica is not None and not is_aside:
             outvoted = *self._outvoted(replica.shard, replica.cache.stored, refused), *_overruled_commands(replica)
             return dataclasses.replace(found, splits=tuple(_unapplied_splits(replica)), outvoted=outvoted)
-        salvage = self._lost_logs.salvage(found.shard)
+        salvage = self._aside.salvage(found.shard) if is_aside else self._lost_logs.salvage(found.shard)
         if not isinstance(salvage, Salvage):
             return found
-        shard, read = self._held.records[found.shard].shard, partial(salvage.records.get, salvage.records.generation)
+        record = self._held.aside[found.shard].reserve if is_aside else self._held.records[found.shard]
+        shard, read = record.shard, partial(salvage.records.get, salvage.records.generation)
         splits = tuple([LoggedSplit(at, index) for at, index in salvage.splits if at > shard.start])
         return dataclasses.replace(found, splits=splits, outvoted=tuple(self._outvoted(shard, read, refused)))
 
@@ -164,18 +187,18 @@ def surviving(replica: ShardReplica) -> SurvivingReplica:
     """Describe a replica that runs, so that the plan can choose the newest of those that survived."""
     raft, health = replica.raft, replica.health
     now, is_sound = raft.configuration, not (health.damaged or health.diverged)
-    has_halted = health.suspected_offset is not None and health.may_vote and is_sound
+    halted = halted_at(replica)
     return dataclasses.replace(
         _configured(replica.id, now, raft.term, raft.term_of(raft.last_index), raft.last_index),
         commit_index=raft.commit_index,
         unwell="" if health.may_lead else health.cause,
         end=replica.cache.interval[1],
         silent=not health.may_vote,
-        halted_at=replica.next_index if has_halted else LogIndex(0),
+        halted_at=halted,
         electing=now.voters == (replica.replica,) and not now.outgoing and health.may_lead and not replica.leads,
         applied=max(replica.applied, raft.snapshot.index),
         saved=max(replica.cache.written_through, replica.stored.newest_entry if replica.stored.ahead_of_log else LogIndex(0)),
-        needs_restart=is_sound and not (health.may_lead or has_halted),
+        needs_restart=is_sound and not (health.may_lead or halted),
     )
 
 
@@ -188,6 +211,8 @@ def _salvaged(record: Held, salvage: Salvage | Unsalvageable) -> SurvivingReplic
         found = dataclasses.replace(
             found, commit_index=salvage.applied, applied=salvage.applied, damaged_through=salvage.damaged_through
         )
+        if record.reserve and record.halted_at:
+            found = dataclasses.replace(found, unwell=f"it has halted at entry {record.halted_at}", halted_at=record.halted_at)
     else:
         found = _configured(shard.shard, Configuration(()), record.term, Term(0), LogIndex(0))
         found = dataclasses.replace(found, unwell=salvage.why, line=salvage.line)

@@ -22,6 +22,8 @@ RARER = (
     "only_voter_given_up",
     "records_of_source_unread",
     "survivor_with_lost_log_erased",
+    "halted_survivor_erased",
+    "other_survivors_erased",
     "entries_after_halt_ignored",
     "silent_node_ignored",
     "unsurveyed_node_joins",

@@ -7,8 +7,10 @@ import json
 import pytest
 
 from cluster.ids import NodeId
+from cluster.pump.node_metadata import Phase
 from cluster.session.operations import Kind
-from tests.pump.moving import KEY, SHARD, move, replica_at
+from cluster.storage import keys, shard_copy
+from tests.pump.moving import KEY, SHARD, move, replica_at, step_of
 from tests.pump.recoveries import recover
 from tests.pump.replicas.test_quorum_recovery import lose
 from tests.pump.world import World, tallies
@@ -27,7 +29,16 @@ def numbers(world: World, node: str) -> list[int]:
 
 
 def has_reserve(world: World) -> bool:
-    return SHARD in world.nodes[NodeId("n1")].pump._held.reserves
+    return any(each.shard == SHARD for each in world.nodes[NodeId("n1")].pump._held.reserved)
+
+
+def phase(world: World) -> Phase | None:
+    aside = world.nodes[NodeId("n1")].pump._held.aside.get(SHARD)
+    return None if aside is None else aside.phase
+
+
+def has_keys_aside(world: World) -> bool:
+    return any(shard_copy.copy_shard(world.nodes[NodeId("n1")].engine, keys.aside(SHARD), SHARD))
 
 
 def recovered(nodes: int = 5) -> World:
@@ -70,5 +81,52 @@ def test_a_reserve_is_erased_when_the_shard_has_a_second_voter_elsewhere() -> No
 def test_a_new_replica_takes_the_place_of_a_reserve() -> None:
     world = recovered()
     move(world, None, "n1")
-    assert not has_reserve(world)
+    world.run_until(lambda: not has_reserve(world))
+    assert not has_keys_aside(world)
     assert numbers(world, "n1") == [0, 1, 2]
+
+
+def invited(monkeypatch: pytest.MonkeyPatch) -> World:
+    """n1 has begun to set its reserve aside, one value in each turn."""
+    monkeypatch.setattr(shard_copy, "SLICE_BYTES", 1)
+    world = recovered()
+    step_of(world, None, "n1")
+    world.run_until(lambda: phase(world) is Phase.LEAVING and has_keys_aside(world))
+    return world
+
+
+def restart(world: World) -> None:
+    node = world.nodes[NodeId("n1")]
+    node.crash(lose_unsynced=False)
+    node.boot()
+
+
+def test_a_reserve_that_is_half_set_aside_is_still_usable(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = invited(monkeypatch)
+    pump = world.nodes[NodeId("n1")].pump
+    pump.set_room("the disk is full", world.now_ms)
+    lose(world, "n2")
+    assert phase(world) is Phase.LEAVING, "a full disk pauses the copy"
+    assert pump.recovery.revive(SHARD, (), world.now_ms)
+    pump.set_room("", world.now_ms)
+    world.run_until(lambda: SHARD in pump.replicas)
+    recover(world, "n2", *LOST, dated=True)
+    assert numbers(world, "n1") == [0, 1]
+    assert not has_keys_aside(world)
+
+
+def test_a_reserve_survives_restarts_on_its_way_aside_and_back(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = invited(monkeypatch)
+    node = world.nodes[NodeId("n1")]
+    restart(world)
+    world.run_until(lambda: SHARD in node.pump.replicas)
+    lose(world, "n2")
+    node.pump.recovery.put_back(SHARD, (), world.now_ms)
+    for _ in range(3):
+        node.turn()
+    assert any(shard_copy.copy_shard(node.engine, SHARD, SHARD)), "a part is back"
+    restart(world)
+    assert phase(world) is Phase.RETURNING
+    recover(world, "n2", *LOST, dated=True)
+    assert numbers(world, "n1") == [0, 1]
+    assert not has_keys_aside(world)

@@ -1,0 +1,31 @@
+"""A shard's keys are copied to another id with new checksums, which must not hide damage."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.errors import StorageDamaged
+from cluster.ids import ShardId
+from cluster.storage import keys
+from cluster.storage.engine import Batch
+from cluster.storage.memory import MemoryEngine
+from cluster.storage.shard_copy import copy_shard
+
+SHARD, NEIGHBOUR = ShardId(1), ShardId(2)
+
+
+def test_a_copy_has_the_sound_and_the_damaged_values_of_one_shard() -> None:
+    engine, batch, target = MemoryEngine(), Batch(), keys.aside(SHARD)
+    for family, prefix in keys.shard_prefixes(SHARD) + keys.shard_prefixes(NEIGHBOUR):
+        batch.put(family, prefix + b"sound", keys.seal(family, prefix + b"sound", prefix))
+        batch.put(family, prefix + b"damaged", keys.seal(family, prefix + b"damaged", b"a")[:-1] + b"b")
+    engine.write(batch)
+    slices = list(copy_shard(engine, SHARD, target))
+    assert sum(len(each.operations) for each in slices) == len(batch.operations) // 2
+    for each in slices:
+        engine.write(each)
+    for (family, old), (_, new) in zip(keys.shard_prefixes(SHARD), keys.shard_prefixes(target), strict=True):
+        (damaged, sound) = engine.scan(family, new, keys.after_prefix(new))
+        assert keys.unseal(family, *sound) == old
+        with pytest.raises(StorageDamaged):
+            keys.unseal(family, *damaged)
