@@ -190,7 +190,7 @@ def project() -> dict[str, dict[str, list[str]]]:
     return document
 
 
-LOCKS = (ROOT / "requirements.lock", ROOT / "deploy" / "requirements.lock")
+LOCKS = (ROOT / "requirements.lock", ROOT / "deploy" / "requirements.lock", ROOT / "docs" / "site" / "requirements.lock")
 
 
 def lock(path: Path = LOCKS[0]) -> dict[str, Version]:
