@@ -168,15 +168,14 @@ def anchors(page: Path) -> set[str]:
     return {re.sub(r"[^\w\- ]", "", heading.strip().lower()).replace(" ", "-") for heading in headings}
 
 
-def test_every_decision_record_has_its_five_parts() -> None:
+def test_every_decision_record_has_its_four_parts() -> None:
     records = sorted((ROOT / "docs" / "decisions").glob("[0-9]*.md"))
     assert records
     for record in records:
         text = record.read_text()
-        parts = re.findall(r"^(?:## |\*\*)(Context|Decision|Alternatives|Consequences|Evidence)\b", text, flags=re.MULTILINE)
-        assert parts == ["Context", "Decision", "Alternatives", "Consequences", "Evidence"], record.name
-        superseding = [each for each in records if f"\nStatus: superseded by {each.name[:4]}\n" in text]
-        assert superseding or "Status:" not in text, record.name
+        parts = re.findall(r"^(?:## |\*\*)(Context|Decision|Alternatives|Consequences)\b", text, flags=re.MULTILINE)
+        assert parts == ["Context", "Decision", "Alternatives", "Consequences"], record.name
+        assert "Status:" not in text, f"{record.name}: a superseded record is rewritten or deleted"
 
 
 def test_every_decision_record_is_in_the_index() -> None:

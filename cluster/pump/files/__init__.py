@@ -1,4 +1,4 @@
-"""Large files, whose bytes are beside the documents that name them (decision 0045). In the order in which a file meets them:
+"""Large files, whose bytes are beside the documents that name them (decision 0025). In the order in which a file meets them:
 
 part.py        what gives the others their turn
 promises.py    the leader asks the other voters to keep an uploaded file, and they answer when they have it on their disks
