@@ -207,6 +207,11 @@ def records_of_source_unread(patch: Patch) -> None:
     patch.set(Survivors, "verify", lambda survivors, shard, after, now_ms: b"")
 
 
+@mutant("a recovery sees no other copy in a parent shard", _in("damaged-child-beside-parent"), checker="repairs")
+def copy_in_parent_overlooked(patch: Patch) -> None:
+    before = patch.set(recovery, "displacing_survivors", lambda plan, surveys, archived: before(plan, (), archived))
+
+
 @mutant("a recovery erases the other survivors at once", _in("source-lost-after-recovery"), checker="losses")
 def other_survivors_erased(patch: Patch) -> None:
     patch.set(Reserves, "keep", lambda reserves, shard, term: False)

@@ -31,6 +31,7 @@ from cluster.overview.recovery_messages import (
 )
 from cluster.overview.words import numbers
 from cluster.placement.recovery import plan_recovery
+from cluster.placement.recovery_copies import displacing_survivors
 from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
 from cluster.placement.surveys import Survey
 from cluster.restore.catalog import Archive, sound
@@ -216,7 +217,8 @@ class Recovery:
         """
         plan, room = self._planned(surveys, line), asyncio.Semaphore(AT_ONCE_MAX)
         able = {survey.node for survey in surveys if survey.ceilings is not None}
-        sources = [(each.source, each.shard) for each in plan.shards if each.source in able and self._displaces_copy(each)]
+        displacing = displacing_survivors(plan, surveys, () if self._source is None else self._source.histories)
+        sources = [(each.source, each.shard) for each in displacing if each.source in able]
 
         async def one(node: NodeId, shard: ShardId) -> str:
             async with room:
@@ -226,12 +228,6 @@ class Recovery:
         if problem := next(filter(None, problems), ""):
             raise StaleConfiguration(problem)
         return plan
-
-    def _displaces_copy(self, order: ShardRecovery) -> bool:
-        """Whether a survivor continues although there is another copy. An only copy is better than none, even if damaged."""
-        histories = () if self._source is None else self._source.histories
-        is_archived = any(each.complete and each.shard == order.shard for each in histories)
-        return order.origin is Origin.SURVIVOR and (bool(order.rebuilt) or is_archived)
 
     async def _verify(self, node: NodeId, shard: ShardId) -> str:
         """Have a node read its replica. Returns what is wrong with it; empty if nothing is."""

@@ -27,5 +27,6 @@ Continuing without a lost majority, at an operator's decision:
     recovery_ranges    gives every hash range one source, also in a restore
     recovery_sources   the best source of one shard
     recovery_omissions names the copies that have more than a plan keeps
+    recovery_copies    finds the sources that take the place of another copy
     recovery_plan      its output
 """

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from cluster.pump.pump import Pump
     from cluster.shard.replica import ShardReplica
 
-N1, N2, N3 = (NodeId(f"n{number}") for number in range(1, 4))
+N1, N2, N3, N4 = (NodeId(f"n{number}") for number in range(1, 5))
 FIRST = ShardId(1)
 NOTICE_MS = 3_000.0
 """How long the operator looks for a gap in `moot status`."""
@@ -60,6 +60,23 @@ async def unread_damaged_record(stage: Stage) -> None:
     _damage(stage, Family.RECORDS, keys.record(keys.records_prefix(FIRST, generation), DocumentId(SPACE, KEYS[0])))
     await stage.try_recovery(N3)
     await stage.write(KEYS[:1])  # before a new replica can rebuild the record from the log
+
+
+async def damaged_child_beside_parent(stage: Stage) -> None:
+    """The only survivor of a child has a damaged record that nobody has read. A parent from before the split has it sound."""
+    await stage.elect(FIRST, N3)
+    await stage.write()
+    stage.expect_no_loss()
+    await stage.housekeep()  # N1 has received these entries
+    stage.partition(N1)
+    child = await stage.split(FIRST, HASH_SPACE // 2)
+    await stage.move(child, N1, N4)
+    node, key = stage.world.nodes[N4], stage.key_in(child)
+    record = keys.record(keys.records_prefix(child, node.pump.replicas[child].cache.generation), DocumentId(SPACE, key))
+    stage.destroy(N2, N3)
+    node.disk.flip_bit(Family.RECORDS, stage.world.streams.named("disasters/damage"), [record])
+    if await stage.try_recovery(N2, N3) is not None:
+        stage.destroy(N4)  # the refusal says to stop it
 
 
 async def source_lost_after_recovery(stage: Stage) -> None:

@@ -23,6 +23,7 @@ RARER = (
     "records_of_source_unread",
     "survivor_with_lost_log_erased",
     "halted_survivor_erased",
+    "copy_in_parent_overlooked",
     "other_survivors_erased",
     "entries_after_halt_ignored",
     "silent_node_ignored",

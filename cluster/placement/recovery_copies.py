@@ -1,0 +1,33 @@
+"""Finds the sources of a recovery that take the place of another copy. The command reads these in full before it erases one."""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Sequence
+
+from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
+from cluster.placement.surveys import ArchivedHistory, Survey
+
+
+def displacing_survivors(
+    plan: RecoveryPlan, surveys: Sequence[Survey], archived: Sequence[ArchivedHistory]
+) -> list[ShardRecovery]:
+    """The shards that continue from a survivor although some of its documents have another copy: on a node or in the archive,
+    in the same shard or in a parent or child. An only copy is better than none, even if it is damaged.
+    """
+    survivors = [each for each in plan.shards if each.origin is Origin.SURVIVOR]
+    complete = [each for each in archived if each.complete]
+    found = {each.shard for each in survivors if each.rebuilt} | {each.shard for each in complete}
+    by_start = {each.start: each.shard for each in survivors if each.end}
+    ranged = sorted([each for each in plan.shards if each.end], key=lambda each: each.start)
+    starts, ends = [each.start for each in ranged], [each.end for each in ranged]
+    known = {each.shard: each.start for survey in surveys for each in survey.starts}
+    held = [each for survey in surveys for each in survey.replicas if each.shard in known]
+    copies = {(each.shard, known[each.shard], each.end) for each in held}
+    copies |= {(each.shard, each.start, each.end) for each in complete}
+    for shard, start, end in copies:
+        for each in ranged[bisect_right(ends, start) : bisect_left(starts, end)]:
+            # A range that is split off again comes from the survivor whose log begins at `log_start`.
+            if each.origin in (Origin.SURVIVOR, Origin.PARENT) and (source := by_start[each.log_start]) != shard:
+                found.add(source)
+    return [each for each in survivors if each.shard in found]
