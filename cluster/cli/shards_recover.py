@@ -70,6 +70,9 @@ def recover(
     skip_unreadable: Annotated[
         bool, typer.Option("--skip-unreadable", help="Continue even if unreadable objects of the archive may have more.")
     ] = False,
+    accept_less: Annotated[
+        bool, typer.Option("--accept-less", help="Continue an interrupted recovery even if the new plan keeps less.")
+    ] = False,
     listed: Annotated[bool, typer.Option("--list", help="List earlier recoveries.")] = False,
 ) -> None:
     """Restore shards that have lost the majority of their voters for good. Commands may be lost.
@@ -86,7 +89,8 @@ def recover(
     If the only voter of a shard has lost a part of its log, no node is lost: pass --shard without --lost.
 
     You may interrupt it at any time; the same command continues with a new plan, and asks first if it runs in a terminal.
-    Afterwards the cluster rebuilds the other replicas. Until then each shard has only one copy (moot status --wait-healthy).
+    Elsewhere it refuses a plan that keeps less than the interrupted one, unless you add --accept-less. Afterwards the cluster
+    rebuilds the other replicas. Until then each shard has only one copy (moot status --wait-healthy).
 
     Exit codes: 0 every shard with a survivor serves, or --dry-run has made a plan. 1 not finished: run it again. 2 --unsafe or
     --reason is missing. 3 no node answers. 4 refused, nothing changed.
@@ -111,7 +115,8 @@ def recover(
         _check_none_dead(plan, offer=not archive and work.archives)
     _show(plan, work.lost_erasures, offer=not archive and work.archives)
     if not dry_run and not plan.done:
-        _confirm_again(plan)
+        if not accept_less:
+            _confirm_again(plan)
         out.print()
         plan = _carry_out(work, plan, reason)
     if not dry_run:
@@ -163,7 +168,14 @@ def _confirm_again(plan: RecoveryPlan) -> None:
     """Ask before an interrupted recovery continues. The operator typed `--unsafe` for the first plan, and a source may have
     been lost since then. Raises Refused.
     """
-    if not (plan.barred and plan.shards and in_terminal()) or wants_json():
+    asks = in_terminal() and not wants_json()
+    if plan.lowered and not asks:
+        raise Refused(
+            f"this plan keeps less of {numbers(plan.lowered)} than that of the interrupted run",
+            next_step="bring back what the plan lacks, or read it with --dry-run and add --accept-less",
+            reason=NothingSurvives.reason,
+        )
+    if not (plan.barred and plan.shards and asks):
         return
     if not typer.confirm("An earlier run was interrupted, and this plan may keep less than that one. Continue?", err=True):
         raise Refused(

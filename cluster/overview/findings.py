@@ -99,6 +99,11 @@ def _shards(data: dict[str, Any]) -> Iterator[Finding]:
             f"there {'is' if copies == 1 else 'are'} only {counted(copies, 'copy', 'copies')} of some shards, and not {wanted}"
         )
         yield _finding("warning", "copies", text, "add nodes, and copies are made by themselves: moot node invite")
+    for node, shards in sorted(data.get("reserves", {}).items()):
+        text = f"{node} keeps a reserve of {numbers(shards)} from before a recovery"
+        yield _finding(
+            "warning", "reserves", text, f"keep the disk of {node}: it deletes each reserve once there are two copies"
+        )
     lagging = {(row["shard"], row["node_id"]) for row in data["replicas_lagging"]}
     for row in data["halted"]:
         if (row["shard"], row["node_id"]) in lagging:

@@ -8,7 +8,16 @@ from typing import Any
 
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.placement.recovery_plan import RecoveryPlan, ShardRecovery
-from cluster.placement.surveys import Ceilings, DocumentEntry, LoggedSplit, ShardStart, Survey, SurvivingReplica
+from cluster.placement.surveys import (
+    Ceilings,
+    Continuation,
+    DocumentEntry,
+    Extent,
+    LoggedSplit,
+    ShardStart,
+    Survey,
+    SurvivingReplica,
+)
 from cluster.pump.archiving.evidence import Evidence, LogEvidence
 from cluster.pump.archiving.survey import Fingerprint
 from cluster.raft.lineage import UNFORKED, Lineage
@@ -38,7 +47,14 @@ def survey_of(answer: Any) -> Survey:
         tuple([ShardStart(ShardId(each.shard_id), each.start, each.reported) for each in answer.starts]),
         Ceilings(ReplicaId(told.replica_id), Term(told.term), told.version) if answer.HasField("ceilings") else None,
         _names(answer.peers),
+        tuple([_continuation(each) for each in answer.agreed]),
     )
+
+
+def _continuation(each: Any) -> Continuation:
+    extent = Extent(each.line, Term(each.last_term), LogIndex(each.last_index))
+    forfeited = tuple(map(NodeId, each.forfeited))
+    return Continuation(ShardId(each.shard_id), each.hash_begin, each.hash_end, each.log_begin, extent, forfeited)
 
 
 def _names(nodes: Iterable[str]) -> frozenset[NodeId]:

@@ -45,6 +45,7 @@ from cluster.placement.surveys import NOWHERE, ArchivedHistory, Ceilings, ShardS
 
 SHARD_IDS_SKIPPED = 100_000
 """The lost majority of the system shard may have given out further shard ids, so new ones begin at a multiple of this."""
+_LOWERED = "this plan keeps less than that of the interrupted run"
 
 
 def plan_recovery(
@@ -96,10 +97,14 @@ def plan_recovery(
         raise QuorumStands(f"every shard has a majority of its voters without {names}: what it held is rebuilt by itself")
     possible = [each for each in ranged if sources.ceilings is not None or each.origin is Origin.SURVIVOR]
     shards = name_omissions(sources, (*system, *sorted(possible, key=lambda each: each.shard)))
+    lowered = _lowered(shards, survivors) if lost <= begun else ()
+    shards = tuple([each.warned(_LOWERED) if each.shard in lowered else each for each in shards])
     unreported = tuple([ShardStart(each.shard, each.start) for each in ranged if each.shard not in sources.reported])
     # A source from before an earlier recovery still counts on the nodes that were lost then.
     earlier = begun if system or unrecorded else begun.intersection(node for each in shards for node in each.voters)
-    plan = RecoveryPlan(tuple(sorted(lost | earlier)), bool(begun & lost), removed, shards, dead, unrecorded, unreported)
+    plan = RecoveryPlan(
+        tuple(sorted(lost | earlier)), bool(begun & lost), removed, shards, dead, unrecorded, unreported, lowered=lowered
+    )
     if plan.done and (electing := [each.shard for survey in survivors for each in survey.replicas if each.electing]):
         raise StaleConfiguration(f"shard {min(electing)} has yet to elect its leader")
     return plan if sources.ceilings is None else replace(plan, next_shard=next_shard, version=sources.ceilings.version + 1)
@@ -115,6 +120,13 @@ def plan_without_survivors(starts: Mapping[ShardId, int], archived: Sequence[Arc
     blank = Survey(NodeId(""), nobody, nobody, nobody, (), 0, {}, nobody, NOWHERE, known, unused)
     sources = Sources([blank], nobody, archived)
     return plan_ranges(sources, ShardId(max(sources.shard_ids) + 1), frozenset(), adopts=False)
+
+
+def _lowered(shards: Sequence[ShardRecovery], survivors: Sequence[Survey]) -> tuple[ShardId, ...]:
+    """See `RecoveryPlan.lowered`."""
+    orders = {each.shard: each for each in shards}
+    agreed = [each for survey in survivors for each in survey.agreed if each.shard in orders]
+    return tuple(sorted({each.shard for each in agreed if orders[each.shard].falls_short_of(each)}))
 
 
 def _plan_system(

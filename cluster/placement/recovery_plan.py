@@ -8,7 +8,16 @@ from enum import StrEnum
 
 from cluster.errors import NothingSurvives, StaleConfiguration
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, Term
-from cluster.placement.surveys import NOWHERE, UNKNOWN_TERM, ArchivedHistory, Extent, LoggedSplit, Recency, ShardStart
+from cluster.placement.surveys import (
+    NOWHERE,
+    UNKNOWN_TERM,
+    ArchivedHistory,
+    Continuation,
+    Extent,
+    LoggedSplit,
+    Recency,
+    ShardStart,
+)
 from cluster.raft.configuration import MEMBERS_MAX
 from cluster.shardmap.map import MapState, Placement
 
@@ -36,18 +45,6 @@ class Cession:
     at: int
     child: ShardId
     creates: bool
-
-
-@dataclass(frozen=True, slots=True)
-class Continuation:
-    """What takes the place of a range's replicas. Each node checks it against its own disk. See `ShardRecovery`."""
-
-    shard: ShardId
-    start: int
-    end: int
-    log_start: int
-    extent: Extent
-    forfeited: tuple[NodeId, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,6 +137,14 @@ class ShardRecovery:
         ends_in_older_term = is_same_log and self.extent.term < other.extent.term < UNKNOWN_TERM
         return self.recency < other.recency or self.reach < other.reach or ends_in_older_term
 
+    def falls_short_of(self, agreed: Continuation) -> bool:
+        """Whether it keeps less than an earlier run's plan for this shard, or deletes a copy that this plan did not name."""
+        told = agreed.extent
+        if self.reach[:2] != (told.line, agreed.log_start):
+            return self.reach[:2] < (told.line, agreed.log_start)
+        has_less = self.extent.index < told.index or self.extent.term < told.term < UNKNOWN_TERM
+        return has_less or not set(self.forfeited) <= set(agreed.forfeited)
+
     @property
     def needs_loading(self) -> bool:
         """Whether the source must be given a state or entries first."""
@@ -166,6 +171,7 @@ class RecoveryPlan:
     unreported: the shards without a quorum that the map does not show yet.
     next_shard, version: the system shard continues above these shard ids and versions of its decisions, which the lost nodes
         may have used. 0 if a survivor has a release before 0.4.
+    lowered: the shards of which it keeps less than the plan of an interrupted run.
     """
 
     lost: tuple[NodeId, ...]
@@ -177,6 +183,7 @@ class RecoveryPlan:
     unreported: tuple[ShardStart, ...] = ()
     next_shard: int = 0
     version: int = 0
+    lowered: tuple[ShardId, ...] = ()
 
     @property
     def done(self) -> bool:

@@ -34,6 +34,18 @@ class Extent:
 
 
 @dataclass(frozen=True, slots=True)
+class Continuation:
+    """What takes the place of a range's replicas. Each node checks it against its own disk. See `ShardRecovery`."""
+
+    shard: ShardId
+    start: int
+    end: int
+    log_start: int
+    extent: Extent
+    forfeited: tuple[NodeId, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class LoggedSplit:
     """After entry `index`, a log has no commands for the hashes from `at` on."""
 
@@ -158,6 +170,7 @@ class Survey:
     starts: of the shards that it holds, routes to, or knows a plan for.
     ceilings: None for a node before release 0.4, which can only continue a shard as its replica has it.
     peers: the other nodes that belong to the cluster, as far as it knows; empty before release 0.4.
+    agreed: by shard, the last plan that it has accepted since it last barred a node.
     """
 
     node: NodeId
@@ -172,6 +185,7 @@ class Survey:
     starts: tuple[ShardStart, ...]
     ceilings: Ceilings | None = None
     peers: frozenset[NodeId] = frozenset()
+    agreed: tuple[Continuation, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

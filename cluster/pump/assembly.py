@@ -183,6 +183,7 @@ def open_pump(around: PumpSurroundings) -> Pump:
         bundles=BundleFetch(bundles, directory),
         transfers=_transfers(around.pump, directory, liveness, now_ms),
         barred=barred,
+        agreed=node_metadata.agreed(around.engine),
         stores=node_metadata.peer_stores(around.engine),
         config=around.pump,
         clock=around.clock,

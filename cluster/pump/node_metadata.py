@@ -15,6 +15,7 @@ from msgspec import Struct
 
 from cluster.errors import StorageDamaged
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
+from cluster.placement.surveys import Continuation
 from cluster.raft.messages import Configuration
 from cluster.shard.messages.divergence import Divergence
 from cluster.shardmap.map import PLACES_SHARED_MAX, Placement, Shard, ShardMap
@@ -31,6 +32,7 @@ _ASIDE = b"\x00aside/"
 _BEGUN = b"\x00begun"
 _BLANK = b"\x00blank"
 _BARRED = b"\x00barred/"
+_AGREED = b"\x00agreed"
 _CLUSTER_AHEAD = b"\x00cluster-ahead"
 _DIVERGENCES = b"\x00divergences"
 
@@ -138,6 +140,19 @@ def barred(engine: Engine) -> set[NodeId]:
 
 def remember_barred(batch: Batch, node: NodeId) -> None:
     _put(batch, _BARRED + node.encode(), b"")
+
+
+def agreed(engine: Engine) -> list[Continuation]:
+    """The recovery plans that this node has accepted (`Survey.agreed`). Raises StorageDamaged."""
+    stored = _get(engine, _AGREED)
+    try:
+        return [] if stored is None else msgspec.msgpack.decode(stored, type=list[Continuation])
+    except msgspec.DecodeError as error:
+        raise StorageDamaged(f"the plan of the last recovery cannot be read: {error}") from error
+
+
+def remember_agreed(batch: Batch, continuations: list[Continuation]) -> None:
+    _put(batch, _AGREED, msgspec.msgpack.encode(continuations))
 
 
 def cluster_ahead(engine: Engine) -> int:

@@ -426,6 +426,7 @@ class GetStatusResponse(_message.Message):
     PYTHON_VERSION_FIELD_NUMBER: _builtins.int
     VOTERS_MISSING_FIELD_NUMBER: _builtins.int
     RECOVERY_UNFINISHED_FIELD_NUMBER: _builtins.int
+    SHARDS_RESERVED_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     """The cluster's identity, minted when it was made."""
     node_id: _builtins.str
@@ -524,6 +525,10 @@ class GetStatusResponse(_message.Message):
     def recovery_unfinished(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The lost nodes of a quorum recovery that was interrupted before this node had done its part."""
 
+    @_builtins.property
+    def shards_reserved(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """The shards of which the answering node keeps a reserve: its copy from before a quorum recovery."""
+
     def __init__(
         self,
         *,
@@ -558,10 +563,11 @@ class GetStatusResponse(_message.Message):
         python_version: _builtins.str = ...,
         voters_missing: _abc.Iterable[_builtins.str] | None = ...,
         recovery_unfinished: _abc.Iterable[_builtins.str] | None = ...,
+        shards_reserved: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["archive", b"archive", "maintenance", b"maintenance", "recent_work", b"recent_work", "secrets", b"secrets"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["alarms_held", b"alarms_held", "archive", b"archive", "cluster_id", b"cluster_id", "copies", b"copies", "copies_wanted", b"copies_wanted", "documents_ahead_ms", b"documents_ahead_ms", "documents_in_memory", b"documents_in_memory", "documents_right_in_ms", b"documents_right_in_ms", "expiries", b"expiries", "failure_domains", b"failure_domains", "failures_tolerated", b"failures_tolerated", "healthy", b"healthy", "maintenance", b"maintenance", "node_id", b"node_id", "nodes_alive", b"nodes_alive", "nodes_total", b"nodes_total", "peer_problems", b"peer_problems", "python_version", b"python_version", "recent_work", b"recent_work", "recovery_unfinished", b"recovery_unfinished", "replicas_lagging", b"replicas_lagging", "secrets", b"secrets", "shard_map_version", b"shard_map_version", "shards_changing", b"shards_changing", "shards_leaderless", b"shards_leaderless", "shards_total", b"shards_total", "shards_under_replicated", b"shards_under_replicated", "shards_without_quorum", b"shards_without_quorum", "uptime_ms", b"uptime_ms", "version", b"version", "voters_missing", b"voters_missing"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["alarms_held", b"alarms_held", "archive", b"archive", "cluster_id", b"cluster_id", "copies", b"copies", "copies_wanted", b"copies_wanted", "documents_ahead_ms", b"documents_ahead_ms", "documents_in_memory", b"documents_in_memory", "documents_right_in_ms", b"documents_right_in_ms", "expiries", b"expiries", "failure_domains", b"failure_domains", "failures_tolerated", b"failures_tolerated", "healthy", b"healthy", "maintenance", b"maintenance", "node_id", b"node_id", "nodes_alive", b"nodes_alive", "nodes_total", b"nodes_total", "peer_problems", b"peer_problems", "python_version", b"python_version", "recent_work", b"recent_work", "recovery_unfinished", b"recovery_unfinished", "replicas_lagging", b"replicas_lagging", "secrets", b"secrets", "shard_map_version", b"shard_map_version", "shards_changing", b"shards_changing", "shards_leaderless", b"shards_leaderless", "shards_reserved", b"shards_reserved", "shards_total", b"shards_total", "shards_under_replicated", b"shards_under_replicated", "shards_without_quorum", b"shards_without_quorum", "uptime_ms", b"uptime_ms", "version", b"version", "voters_missing", b"voters_missing"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -5370,6 +5376,7 @@ class SurveyReplicasResponse(_message.Message):
     PEERS_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     EVIDENCE_FIELD_NUMBER: _builtins.int
+    AGREED_FIELD_NUMBER: _builtins.int
     node_id: _builtins.str
     """The node that answered."""
     shard_map_version: _builtins.int
@@ -5420,6 +5427,10 @@ class SurveyReplicasResponse(_message.Message):
     def evidence(self) -> Global___ArchiveEvidence:
         """The answer to the request's `archive`. Not set before release 0.4."""
 
+    @_builtins.property
+    def agreed(self) -> _containers.RepeatedCompositeFieldContainer[Global___Continuation]:
+        """What the plans have kept that this node has accepted since it last barred a node. Empty before release 0.4."""
+
     def __init__(
         self,
         *,
@@ -5437,10 +5448,11 @@ class SurveyReplicasResponse(_message.Message):
         peers: _abc.Iterable[_builtins.str] | None = ...,
         codes: _abc.Iterable[_builtins.bytes] | None = ...,
         evidence: Global___ArchiveEvidence | None = ...,
+        agreed: _abc.Iterable[Global___Continuation] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["ceilings", b"ceilings", "evidence", b"evidence"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["barred", b"barred", "ceilings", b"ceilings", "codes", b"codes", "evidence", b"evidence", "heard", b"heard", "known", b"known", "node_id", b"node_id", "peers", b"peers", "recorded", b"recorded", "removed", b"removed", "replicas", b"replicas", "shard_map_version", b"shard_map_version", "shards", b"shards", "starts", b"starts"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agreed", b"agreed", "barred", b"barred", "ceilings", b"ceilings", "codes", b"codes", "evidence", b"evidence", "heard", b"heard", "known", b"known", "node_id", b"node_id", "peers", b"peers", "recorded", b"recorded", "removed", b"removed", "replicas", b"replicas", "shard_map_version", b"shard_map_version", "shards", b"shards", "starts", b"starts"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

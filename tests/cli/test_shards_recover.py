@@ -54,6 +54,20 @@ async def test_only_a_repeated_recovery_asks_in_a_terminal(
     assert "keeps entries to" in done.out
 
 
+@pytest.mark.parametrize(("agreed", "flags", "refused"), [(4, (), True), (4, ("--accept-less",), False), (3, (), False)])
+async def test_without_a_terminal_a_repeated_recovery_keeps_no_less_than_was_agreed(
+    node: ScriptedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, agreed: int, flags: tuple[str, ...], refused: bool
+) -> None:
+    carried_out = []
+    monkeypatch.setattr(shards_recover, "_carry_out", lambda work, plan, reason: carried_out.append(plan) or plan)
+    replica = {"shard_id": 1, "voters": ["n1", "n2"], "last_index": 3}
+    survey = {"node_id": "n1", "known": ["n1", "n2"], "barred": ["n2"], "replicas": [replica]}
+    node.answers["GetStatus"] = [{"node_id": "n1", "version": "0.3.0"}]
+    node.answers["SurveyReplicas"] = [{**survey, "agreed": [{"shard_id": 1, "last_index": agreed}]}]
+    done = await asyncio.to_thread(called, *RECOVER, *flags, "--address", node.address, cwd=tmp_path)
+    assert (done.code, len(carried_out)) == ((Exit.REFUSED, 0) if refused else (Exit.DONE, 1)), done.err
+
+
 def test_an_archive_of_other_clusters_is_no_help(tmp_path: Path) -> None:
     (tmp_path / ("0" * 32)).mkdir()
     with pytest.raises(WrongUsage, match="this cluster has no archive there"):

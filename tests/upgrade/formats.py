@@ -80,7 +80,7 @@ _SINCE_4 = {
     **dict.fromkeys(("amnesia note", "SHARD_AMNESIA", "power record"), "0.4.0: older releases neither read nor write them"),
     "Held.reserve": "0.4.0: an older release takes a reserve for a replica that lost its log, and erases it",
     "Held.halted_at": "0.4.0: likewise",
-    "reserve aside": "0.4.0: older releases neither read nor write it",
+    **dict.fromkeys(("reserve aside", "agreed plan"), "0.4.0: older releases neither read nor write them"),
     "SHARD_SAVED": "0.4.0: older releases neither read nor write it",
     **dict.fromkeys(("AbortQuery", "AbortReply", "Record.aborted_ms"), "0.4.0: only with log semantics 4"),
     "stuck read": "0.4.0: older releases neither read nor write it",
@@ -550,6 +550,7 @@ def _recoveries() -> Iterator[Format]:
     """What a node stores during a recovery; not in releases before 0.4."""
     with suppress(AttributeError, ImportError, KeyError):
         yield _packed("reserve aside", STORE, "cluster.pump.node_metadata:Aside")
+        yield _packed("agreed plan", STORE, "cluster.placement.surveys:Continuation")
 
 
 def _archive() -> Iterator[Format]:

@@ -13,8 +13,8 @@ from cluster.errors import InvalidRequest, NodeAlive, NoReplica, StaleConfigurat
 from cluster.gossip.messages import State
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.node.admin.context import AdminContext, Row, make_durable, wait_until
-from cluster.placement.recovery_plan import Cession, Continuation, RecoveryPlan, ShardRecovery
-from cluster.placement.surveys import Extent, ShardStart, Survey, SurvivingReplica
+from cluster.placement.recovery_plan import Cession, RecoveryPlan, ShardRecovery
+from cluster.placement.surveys import Continuation, Extent, ShardStart, Survey, SurvivingReplica
 from cluster.pump.archiving.evidence import LogEvidence, gather_evidence
 from cluster.pump.replicas.archived_replicas import BasePoint
 from cluster.raft.lineage import Lineage
@@ -43,6 +43,7 @@ async def survey_replicas(context: AdminContext, request: Row) -> Row:
         "starts": [{"shard_id": each.shard, "start": each.start, "reported": each.reported} for each in survey.starts],
         "ceilings": {"replica_id": ceilings.replica, "term": ceilings.term, "version": ceilings.version},
         "peers": sorted(survey.peers),
+        "agreed": [_continuation_row(each) for each in survey.agreed],
         "codes": [code_hash for code_hash in request.get("codes", ()) if _has_bundle(context, code_hash)],
         "evidence": None if request.get("archive") is None else _evidence_row(context, request["archive"]),
     }
@@ -291,6 +292,12 @@ def _replica_row(replica: SurvivingReplica) -> Row:
         "damaged_through": replica.damaged_through,
         "loaded": replica.loaded,
     }
+
+
+def _continuation_row(each: Continuation) -> Row:
+    hashes = {"hash_begin": each.start, "hash_end": each.end, "log_begin": each.log_start}
+    extent = {"line": each.extent.line, "last_term": each.extent.term, "last_index": each.extent.index}
+    return {"shard_id": each.shard, **hashes, **extent, "forfeited": each.forfeited}
 
 
 def _continuation_of(row: Row) -> Continuation:

@@ -73,6 +73,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
             {node for shard, halves in voters if shard in stopped for half in halves for node in half} - alive
         ),
         "recovery_unfinished": sorted(pump.recovery.unfinished(pump.routes.is_led)),
+        "shards_reserved": pump.recovery.reserved,
         "failures_tolerated": useful.failures,
         "copies": useful.copies,
         "copies_wanted": pump.directory.decisions.placement.replication_factor,

@@ -17,7 +17,8 @@ from msgspec.structs import replace
 
 from cluster.errors import InvalidRequest, NoReplica, StaleConfiguration
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
-from cluster.placement.recovery_plan import Continuation, ShardRecovery
+from cluster.placement.recovery_plan import ShardRecovery
+from cluster.placement.surveys import Continuation
 from cluster.pump.context import PumpContext
 from cluster.pump.replicas.held import HeldReplicas
 from cluster.pump.replicas.lifecycle import ReplicaLifecycle

@@ -33,9 +33,9 @@ from cluster.errors import (
     StorageDamaged,
 )
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
-from cluster.placement.recovery_plan import Continuation, ShardRecovery
+from cluster.placement.recovery_plan import ShardRecovery
 from cluster.placement.recovery_sources import IDS_SKIPPED, has_quorum
-from cluster.placement.surveys import Ceilings, ShardStart, Survey
+from cluster.placement.surveys import Ceilings, Continuation, ShardStart, Survey
 from cluster.pump import node_metadata
 from cluster.pump.context import PumpContext
 from cluster.pump.replicas.aside import ReservesAside
@@ -54,7 +54,7 @@ NOBODY = ReplicaId(0)
 
 
 class QuorumRecovery:
-    """Reports, bars and recovers, as an operator's recovery plan asks this node to."""
+    """Reports, bars and recovers, as an operator's recovery plan asks this node to. agreed: see `Survey`."""
 
     def __init__(
         self,
@@ -63,6 +63,7 @@ class QuorumRecovery:
         lost_logs: LostLogs,
         aside: ReservesAside,
         survivors: Survivors,
+        agreed: Sequence[Continuation],
     ) -> None:
         self._node = context.node
         self._peers = context.peers
@@ -78,6 +79,7 @@ class QuorumRecovery:
         self._lost_logs = lost_logs
         self._aside = aside
         self._survivors = survivors
+        self._agreed = {each.shard: each for each in agreed}
 
     @property
     def opens_shards(self) -> bool:
@@ -89,6 +91,11 @@ class QuorumRecovery:
     def is_settled(self) -> bool:
         """Whether every stored replica either runs or stays down. A survey has to wait for that."""
         return not (self.opens_shards or self._held.reopening or self._lost_logs.unexamined)
+
+    @property
+    def reserved(self) -> list[ShardId]:
+        """The shards of which this node keeps a reserve."""
+        return sorted({each.shard for each in self._held.reserved})
 
     def survey(self, lost: frozenset[NodeId]) -> Survey:
         """Report the replicas of this node, and what it knows of the nodes that an operator calls lost. Raises
@@ -112,6 +119,7 @@ class QuorumRecovery:
             self._starts(),
             self._ceilings(),
             frozenset(self._peers),
+            tuple(self._agreed.values()),
         )
 
     def verify(self, shard: ShardId, after: bytes, now_ms: float) -> bytes:
@@ -150,6 +158,10 @@ class QuorumRecovery:
         if self._node in nodes:
             raise NodeAlive(f"{self._node} is not lost: it answers", node=self._node)
         self._survivors.check_covered(continuations)
+        agreed = (self._agreed if nodes <= self._barred else {}) | {each.shard: each for each in continuations}
+        if agreed != self._agreed:
+            self._agreed = agreed
+            node_metadata.remember_agreed(self._turn.batch, list(agreed.values()))
         for node in sorted(nodes - self._barred):
             self._barred.add(node)
             node_metadata.remember_barred(self._turn.batch, node)

@@ -17,8 +17,7 @@ from functools import partial
 
 from cluster.errors import NoReplica, StaleConfiguration, StorageDamaged
 from cluster.ids import SYSTEM_SHARD, DocumentId, LogIndex, ShardId, Term
-from cluster.placement.recovery_plan import Continuation
-from cluster.placement.surveys import DocumentEntry, LoggedSplit, SurvivingReplica
+from cluster.placement.surveys import Continuation, DocumentEntry, LoggedSplit, SurvivingReplica
 from cluster.pump.context import PumpContext
 from cluster.pump.divergence.reports import DivergenceReports
 from cluster.pump.node_metadata import Held

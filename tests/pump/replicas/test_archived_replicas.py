@@ -6,8 +6,8 @@ import pytest
 
 from cluster.errors import StaleConfiguration
 from cluster.ids import LogIndex, NodeId, ShardId, Term
-from cluster.placement.recovery_plan import Continuation, ShardRecovery
-from cluster.placement.surveys import Extent
+from cluster.placement.recovery_plan import ShardRecovery
+from cluster.placement.surveys import Continuation, Extent
 from cluster.pump.replicas.archived_replicas import BasePoint
 from cluster.raft.messages import Run
 from cluster.shardmap.hashing import HASH_SPACE

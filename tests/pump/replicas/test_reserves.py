@@ -29,7 +29,7 @@ def numbers(world: World, node: str) -> list[int]:
 
 
 def has_reserve(world: World) -> bool:
-    return any(each.shard == SHARD for each in world.nodes[NodeId("n1")].pump._held.reserved)
+    return SHARD in world.nodes[NodeId("n1")].pump.recovery.reserved
 
 
 def phase(world: World) -> Phase | None:

@@ -11,8 +11,8 @@ from cluster.errors import InvalidRequest, NothingSurvives, QuorumStands, StaleC
 from cluster.overview import recovery as procedure
 from cluster.overview.calls import ask_one
 from cluster.placement.recovery import plan_recovery
-from cluster.placement.recovery_plan import Continuation, Origin, RecoveryPlan
-from cluster.placement.surveys import ArchivedHistory, DocumentEntry, Extent, LoggedSplit
+from cluster.placement.recovery_plan import Origin, RecoveryPlan
+from cluster.placement.surveys import ArchivedHistory, Continuation, DocumentEntry, Extent, LoggedSplit
 from cluster.pump.replicas import survivors
 from cluster.pump.replicas.survivors import Survivors
 from cluster.raft.events import Receive
@@ -60,6 +60,17 @@ def restart(world, node, damage):
     damage()
     node.boot()
     world.run(500)
+
+
+@pytest.mark.slow
+def test_a_repeated_recovery_notices_that_it_keeps_less_than_the_interrupted_one():
+    world, node, survivor = bereft()
+    recover(world, *LOST, steps=1)
+    assert run_command(command(world, *LOST).plan(), world.run).lowered == ()
+    restart(world, node, lambda: rot_entry(node, survivor.raft.last_index))
+    plan = run_command(command(world, *LOST).plan(), world.run)
+    assert plan.lowered == (SHARD,)
+    assert "keeps less" in plan.shards[1].caution
 
 
 # -- lost logs -----------------------------------------------------------------------------------------------------------
