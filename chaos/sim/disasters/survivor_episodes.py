@@ -77,6 +77,7 @@ async def damaged_child_beside_parent(stage: Stage) -> None:
     node.disk.flip_bit(Family.RECORDS, stage.world.streams.named("disasters/damage"), [record])
     if await stage.try_recovery(N2, N3) is not None:
         stage.destroy(N4)  # the refusal says to stop it
+        stage.restart(N1)  # after its partition, it would take long to declare another node dead
 
 
 async def source_lost_after_recovery(stage: Stage) -> None:
