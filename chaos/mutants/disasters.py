@@ -209,7 +209,10 @@ def records_of_source_unread(patch: Patch) -> None:
 
 @mutant("a recovery sees no other copy in a parent shard", _in("damaged-child-beside-parent"), checker="repairs")
 def copy_in_parent_overlooked(patch: Patch) -> None:
-    before = patch.set(recovery, "displacing_survivors", lambda plan, surveys, archived: before(plan, (), archived))
+    def displacing(plan: Any, surveys: Any, archived: Any) -> Any:
+        return before(plan, (), archived)
+
+    before = patch.set(recovery, "displacing_survivors", displacing)
 
 
 @mutant("a recovery erases the other survivors at once", _in("source-lost-after-recovery"), checker="losses")

@@ -226,8 +226,14 @@ class QuorumRecovery:
     def unfinished(self, has_leader: Callable[[ShardId], bool]) -> frozenset[NodeId]:
         """The lost nodes of a recovery that still has to make this node the voter of some shard; empty if there is none."""
         decided = self._directory.decisions
-        rows = {row.shard: (row, each.lost) for each in decided.recoveries for row in each.shards}
         records = self._held.records
+        rows = {
+            row.shard: (row, each.lost)
+            for each in decided.recoveries
+            for row in each.shards
+            # If the recovered system shard has forgotten a split, the next plan leaves the child's range with its parent.
+            if each is decided.recoveries[-1] or row.shard in records or self._router.map.get(row.shard) is not None
+        }
         lost = {
             node
             for shard, (row, nodes) in rows.items()
