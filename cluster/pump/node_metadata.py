@@ -7,6 +7,7 @@ that was wiped and comes back under its old name. It is a new node: it must not 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, MutableMapping
+from dataclasses import astuple
 from enum import IntEnum
 from functools import lru_cache
 
@@ -15,7 +16,7 @@ from msgspec import Struct
 
 from cluster.errors import StorageDamaged
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
-from cluster.placement.surveys import Continuation
+from cluster.placement.surveys import Continuation, Extent
 from cluster.raft.messages import Configuration
 from cluster.shard.messages.divergence import Divergence
 from cluster.shardmap.map import PLACES_SHARED_MAX, Placement, Shard, ShardMap
@@ -73,6 +74,17 @@ class Aside(Struct, frozen=True, array_like=True):
 
     reserve: Held
     phase: Phase
+
+
+class Agreed(Struct, frozen=True, array_like=True):
+    """A `Continuation` as it is stored. extent: its line, term and index."""
+
+    shard: ShardId
+    start: int
+    end: int
+    log_start: int
+    extent: tuple[int, Term, LogIndex]
+    forfeited: tuple[NodeId, ...]
 
 
 def own_store(engine: Engine, entropy: Callable[[int], bytes]) -> bytes:
@@ -146,13 +158,14 @@ def agreed(engine: Engine) -> list[Continuation]:
     """The recovery plans that this node has accepted (`Survey.agreed`). Raises StorageDamaged."""
     stored = _get(engine, _AGREED)
     try:
-        return [] if stored is None else msgspec.msgpack.decode(stored, type=list[Continuation])
+        rows = [] if stored is None else msgspec.msgpack.decode(stored, type=list[Agreed])
     except msgspec.DecodeError as error:
         raise StorageDamaged(f"the plan of the last recovery cannot be read: {error}") from error
+    return [Continuation(row.shard, row.start, row.end, row.log_start, Extent(*row.extent), row.forfeited) for row in rows]
 
 
 def remember_agreed(batch: Batch, continuations: list[Continuation]) -> None:
-    _put(batch, _AGREED, msgspec.msgpack.encode(continuations))
+    _put(batch, _AGREED, msgspec.msgpack.encode([Agreed(*astuple(each)) for each in continuations]))
 
 
 def cluster_ahead(engine: Engine) -> int:

@@ -550,7 +550,7 @@ def _recoveries() -> Iterator[Format]:
     """What a node stores during a recovery; not in releases before 0.4."""
     with suppress(AttributeError, ImportError, KeyError):
         yield _packed("reserve aside", STORE, "cluster.pump.node_metadata:Aside")
-        yield _packed("agreed plan", STORE, "cluster.placement.surveys:Continuation")
+        yield _packed("agreed plan", STORE, "cluster.pump.node_metadata:Agreed")
 
 
 def _archive() -> Iterator[Format]:
