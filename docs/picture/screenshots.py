@@ -24,7 +24,6 @@ from cluster.cli.local_commands import example
 from tests.web.browser import CHROMIUM, Tab, browsing
 
 HERE: Final = Path(__file__).parent
-WIDTH: Final = 1280
 MARGIN: Final = 12
 USERS: Final = ("ann@acme", "ben@acme", "eve@acme")
 ROOMS: Final = ("lobby", "support", "design")
@@ -46,12 +45,12 @@ async def serving(folder: Path, *arguments: str) -> AsyncIterator[str]:
         await process.communicate()
 
 
-async def capture(tab: Tab, name: str, last: str) -> None:
+async def capture(tab: Tab, name: str, width: int, last: str) -> None:
     """Save a page as a PNG file, from its top to the element that the selector `last` names."""
-    await tab.call("Emulation.setDeviceMetricsOverride", width=WIDTH, height=2 * WIDTH, deviceScaleFactor=1, mobile=False)
+    await tab.call("Emulation.setDeviceMetricsOverride", width=width, height=2 * width, deviceScaleFactor=1, mobile=False)
     await tab.run("new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)))")
     bottom = await tab.run(f"document.querySelector({json.dumps(last)}).getBoundingClientRect().bottom")
-    clip = {"x": 0, "y": 0, "width": WIDTH, "height": round(bottom) + MARGIN, "scale": 1}
+    clip = {"x": 0, "y": 0, "width": width, "height": round(bottom) + MARGIN, "scale": 1}
     shot = await tab.call("Page.captureScreenshot", format="png", clip=clip)
     (HERE / name).write_bytes(base64.b64decode(shot["data"]))
 
@@ -66,7 +65,7 @@ async def dev(folder: Path) -> None:
         for viewer, cents in ((1, "18000"), (2, "21500"), (1, "24000")):
             await tab.press(viewer, "bid", cents=cents)
             await tab.until(f"viewer({viewer}).innerText.includes('{cents}')")
-        await capture(tab, "dev.png", ".history")
+        await capture(tab, "dev.png", 1480, ".history")
 
 
 async def traffic(live: LiveCluster, number: int, seconds: float) -> None:
@@ -92,7 +91,7 @@ async def dashboard(folder: Path, seconds: float) -> None:
             browsing(url, folder, "document.querySelector('.chart')") as tab,
         ):
             await asyncio.gather(*(traffic(live, number, seconds) for number in range(len(USERS))))
-            await capture(tab, "dashboard.png", "section:has(#nodes)")
+            await capture(tab, "dashboard.png", 1280, "section:has(#nodes)")
 
 
 def main() -> None:
