@@ -40,6 +40,18 @@ a day each, outdated objects are deleted once a day, and large files a day after
 all is written to the cluster, or a shard that changes gets no base, it takes longer."""
 
 
+class Fork(NamedTuple):
+    """A recovery of a shard. entry: the first entry of its line. at_ms: when it was recorded, Unix milliseconds."""
+
+    shard: ShardId
+    entry: LogIndex
+    at_ms: int
+
+    def is_after(self, end: BaseEnd) -> bool:
+        """Whether a base of the shard is of an earlier line. A restore may begin a later one that lacks the fork too."""
+        return self.entry not in end.lineage.forks and end.lineage.line * 1000 <= self.at_ms
+
+
 class Needed(NamedTuple):
     """oldest: the first base of each shard that is needed. A shard without one needs everything. day: nothing that was shipped
     on this day or later is outdated. packs: those that bases name. packs_day: packs of this day or later are needed. files_day:
@@ -85,17 +97,22 @@ class Needed(NamedTuple):
         return oldest is None or (line, index) > (oldest.line, oldest.point)
 
 
-def needed_for(days: int, bases: Mapping[BaseName, BaseEnd], now_ms: int, recovered_ms: int = 0) -> Needed | None:
+def needed_for(
+    days: int, bases: Mapping[BaseName, BaseEnd], now_ms: int, recovered_ms: int = 0, forks: Iterable[Fork] = ()
+) -> Needed | None:
     """What the last so many days need; None if that is everything. bases: all that are complete.
 
     now_ms: Unix milliseconds. The days end with the newest base if that is older. So neither a clock that is wrong nor a long
     pause of the cluster makes anything outdated.
 
     recovered_ms: the time of the last recovery. No base shows it until its line has one, and its fork may be before the bases
-    that would be kept.
+    that would be kept. forks: the last one of each shard. A line that gets no base needs the older bases for longer.
     """
     since_ms = min([now_ms, max([end.now_ms for end in bases.values()], default=0)]) - days * DAY_MS
     oldest = _oldest_needed(bases, since_ms)
+    for fork in forks:
+        if fork.shard in oldest and fork.is_after(bases[oldest[fork.shard]]):
+            del oldest[fork.shard]
     owned = sorted([(bases[base].start, bases[base].end) for shard, base in oldest.items() if shard != SYSTEM_SHARD])
     starts, ends = [start for start, _ in owned], [end for _, end in owned]
     complete = all(start <= end for start, end in zip([*starts, HASH_SPACE], [0, *ends], strict=True))

@@ -108,7 +108,7 @@ def judged(store: ObjectStore, cluster: str, days: int, now_ms: int, known: Know
     hints = list(map(parse_hint, store.names(HINTS)))
     abandoned = [each for each in hints if isinstance(each, Abandoned)]
     checks = BaseChecks(Archive(store, cluster))
-    needed = yield from _needed(checks, days, complete, abandoned, now_ms, known.recovered_ms)
+    needed = yield from _needed(checks, days, complete, abandoned, now_ms, known)
     if needed is None:
         return
     logs = []
@@ -147,7 +147,12 @@ def _check_known(known: KnownHistory, name: str, shard: ShardId, line: int, day:
 
 
 def _needed(
-    checks: BaseChecks, days: int, complete: dict[BaseName, BaseEnd], abandoned: list[Abandoned], now_ms: int, recovered_ms: int
+    checks: BaseChecks,
+    days: int,
+    complete: dict[BaseName, BaseEnd],
+    abandoned: list[Abandoned],
+    now_ms: int,
+    known: KnownHistory,
 ) -> Generator[tuple[str, bool], None, Needed | None]:
     """See `needed_for`. A base replaces no older one if it cannot be read, or is from an abandoned run.
 
@@ -155,7 +160,7 @@ def _needed(
     """
     usable = dict(complete)
     sound: set[BaseName] = set()
-    while (needed := needed_for(days, usable, now_ms, recovered_ms)) is not None:
+    while (needed := needed_for(days, usable, now_ms, known.recovered_ms, known.forks)) is not None:
         unread = [base for base in needed.oldest.values() if base not in sound]
         if not unread:
             break

@@ -244,7 +244,9 @@ class Recovery:
 
     def _planned(self, surveys: Sequence[Survey], line: int) -> RecoveryPlan:
         archived = () if self._source is None else self._source.histories
-        wall_ms = self._addresses[0].way.wall_ms()
+        # A line that has not begun is among no histories, but its number is taken.
+        taken = 0 if self._source is None else self._source.highest_line
+        wall_ms = max(self._addresses[0].way.wall_ms(), 1000 * (taken + 1) if taken else 0)
         return plan_recovery(surveys, self._lost, self._only, archived, wall_ms, line, self._begun)
 
     async def carry_out(self, agreed: RecoveryPlan, reason: str, on_step: Callable[[str], None]) -> RecoveryPlan:

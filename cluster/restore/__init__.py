@@ -2,6 +2,7 @@
 
 catalog          what an archive has of each shard, and which objects are wrong
 past             what one shard is restored from: a base, and the entries behind it
+reshipped        what the entries of a line mean while its archived log ends before its fork
 sources          which hashes each past has documents for
 layout           the shards of a restored cluster, by the planner of a recovery
 gaps             ends shards before their gaps, if the operator asks for that

@@ -16,24 +16,25 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from functools import lru_cache
+from functools import lru_cache, partial
 from itertools import groupby, pairwise, zip_longest
 from typing import Any, NamedTuple, TypeVar
 
 from cluster.archive.bases import BaseEnd, LastRow, Records, decode_code, decode_end, decode_files, decode_with_rows
 from cluster.archive.files import decode_piece, parse_file_name
-from cluster.archive.logs import LogPart, Piece, decode_log
+from cluster.archive.logs import LogPart, Piece, decode_log, part_of
 from cluster.archive.names import BASES, CODE, DAY_MS, LOGS, BaseName, day_of, parse_base_name, parse_log_name
 from cluster.archive.objects import ObjectGone, Objects, semantics_of
 from cluster.archive.packs import Pack, decode_pack
 from cluster.config import SHARDS_MAX
 from cluster.errors import ArchiveDamaged
-from cluster.ids import LogIndex, ShardId
+from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId
 from cluster.raft.lineage import Lineage
 from cluster.raft.messages import Run
 from cluster.restore.abandoned import AbandonedRun, abandoned_runs, is_same_entry
-from cluster.restore.past import Base, Division, Lines, Past, Stretch, has_happened, lineage_at, past_of
+from cluster.restore.past import Base, Division, Line, Lines, Past, Stretch, entries_after, has_happened, lineage_at, past_of
 from cluster.restore.replayed import Heal, erasures_in, heals_in
+from cluster.restore.reshipped import first_to_adopt, is_stranded
 from cluster.shard.model.causes import causes_in, newest
 from cluster.shard.model.entries import SEMANTICS, SPLIT_MARK, Isolation, decode_split, entry_time_ms
 from cluster.storage.bundles import bundle_hash
@@ -197,7 +198,7 @@ class Catalog:
     @property
     def highest_line(self) -> int:
         """The highest line of any shard, also if it began after the moment that is restored."""
-        return max([number for _, number in self.lines], default=0)
+        return self.lines.highest
 
     def pasts(self) -> tuple[dict[ShardId, Past], dict[ShardId, str]]:
         """What each shard is restored from; and of the others, why they cannot be."""
@@ -328,6 +329,7 @@ def read_catalog(archive: Archive, *, whole: bool = False, at_ms: float = math.i
                 _note_log(catalog, name, pieces)
         catalog.since = day
     _compare_doubles(archive, catalog)
+    _settle_reshipped(archive, catalog)
     reset_cuts(archive, catalog)
     return catalog
 
@@ -376,6 +378,8 @@ def _is_enough(catalog: Catalog) -> bool:
         return False
     if catalog.at_ms < math.inf and not all(line.stretches for line in catalog.lines.values()):
         return False  # the moment may be in a line that ended days ago
+    if any(line.ends_before_fork for line in catalog.lines.values()):
+        return False  # the earlier line may have more, and have ended days ago
     met = {shard for (shard, _), line in catalog.lines.items() if line.stretches}
     _cut(catalog, lambda later: LogIndex(later.first - 1))  # the exact place does not matter here
     return bool(met) and met.issuperset(catalog.shards) and not catalog.pasts()[1]
@@ -499,6 +503,46 @@ def _compare_doubles(archive: Archive, catalog: Catalog) -> None:
                     what = f"{one.name} and {other.name} have different entries {first} to {last} of shard {one.shard}"
                     catalog.problems[one.name] = catalog.problems[other.name] = what
                     line.stretches = [each for each in line.stretches if each not in (one, other)]
+
+
+def _settle_reshipped(archive: Archive, catalog: Catalog) -> None:
+    """Take the entries out of each line whose log ends before its fork, and give the earlier line those that continue it."""
+    lines = catalog.lines
+    for shard, number in sorted(lines, key=lambda key: (key[1], key[0])):
+        line = lines[shard, number]
+        if not is_stranded(lines, shard, line):
+            continue
+        first = first_to_adopt(lines, catalog.divisions, shard, line, partial(_is_of_ancestor, archive, lines, shard, line))
+        earlier, adopted = line.lineage.until(line.logged), [] if first is None else entries_after(line.stretches, first - 1)
+        _forget_entries(catalog, shard, line)
+        for each in adopted:
+            with suppress(ObjectGone):
+                _note_log(catalog, each.name, [(part_of(shard, earlier, each.first, each.last), archive.entries(each))])
+
+
+def _is_of_ancestor(archive: Archive, lines: Lines, shard: ShardId, line: Line) -> bool:
+    """Whether an older shard has the same entry as the last one of a line."""
+    index = line.logged
+
+    def entries(of: Line) -> Iterator[tuple[int, bytes]]:
+        for stretch in [each for each in of.stretches if each.first <= index <= each.last][:1]:
+            with suppress(ObjectGone):
+                yield from _each(archive, stretch, index, index)
+
+    others = [entry for (older, _), other in lines.items() if SYSTEM_SHARD < older < shard for entry in entries(other)]
+    return any(own[0] == term and is_same_entry(own[1], payload) for own in entries(line) for term, payload in others)
+
+
+def _forget_entries(catalog: Catalog, shard: ShardId, line: Line) -> None:
+    """Undo `_note_log` for a line. Its isolations stay: they are noted in the lines of their entries."""
+    key = shard, line.lineage.line
+    line.stretches, line.terms = [], {}
+    line.newest_ms = max([each.end.now_ms for each in line.bases], default=0)
+    if not line.bases:
+        catalog.lines.remove(*key)
+    catalog.heals.pop(key, None)
+    kept = {child: [each for each in known if (each.shard, each.line) != key] for child, known in catalog.divisions.items()}
+    catalog.divisions = {child: known for child, known in kept.items() if known}
 
 
 def _each(archive: Archive, stretch: Stretch, first: LogIndex, last: LogIndex) -> Iterator[tuple[int, bytes]]:

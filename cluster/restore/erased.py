@@ -125,11 +125,15 @@ def _logged(lines: Lines) -> dict[ErasedName, Erasure]:
 def _is_restored(erased: ErasedName, past: Past | None) -> bool:
     """Whether the entry that erased a document is among those from which its shard is restored, or in its base.
 
-    Both may belong to a later line than the entry: then they have what the shard had when it was recovered.
+    Both may belong to a later line than the entry: then they have what the shard had when it was recovered. Entries that a
+    later line has shipped again do not.
     """
     if past is None:
         return False
     (shard, line, entry, _), base = erased, None if past.base is None else past.base.name
     if base is not None and base.shard == shard and (base.line, base.point) >= (line, entry):
         return True
-    return any(each.shard == shard and (each.line, each.last) >= (line, entry) for each in past.entries)
+    ends = [(each.line, each.last) for each in past.entries if each.shard == shard]
+    return any(
+        (shipped == line and last >= entry) or (past.lineage.until(last).line, last) >= (line, entry) for shipped, last in ends
+    )

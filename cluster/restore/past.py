@@ -69,7 +69,9 @@ class Stretch(NamedTuple):
         """These entries, out of everything that the object has."""
         found = []
         for part, runs in pieces:
-            if (part.shard, part.line) == (self.shard, self.line) and part.first <= self.first and self.last <= part.last:
+            # A later line may have shipped them (`cluster.restore.reshipped`).
+            is_of_line = part.shard == self.shard and part.lineage.includes(self.line, self.first)
+            if is_of_line and part.first <= self.first and self.last <= part.last:
                 for run in runs:
                     begin, end = max(0, self.first - run.first_index), self.last - run.first_index + 1
                     if begin < min(end, len(run.payloads)):
@@ -120,6 +122,26 @@ class Line:
     def sources(self) -> list[Base]:
         """The bases that are not excluded."""
         return [each for each in self.bases if each.name not in self.excluded]
+
+    @property
+    def logged(self) -> LogIndex:
+        """The last entry that a log object has or reports; 0 if there is none."""
+        return max([each.last for each in self.stretches], default=LogIndex(0))
+
+    @property
+    def ends_before_fork(self) -> bool:
+        """Whether it has entries, but only those of earlier lines, which a survivor has shipped again."""
+        return bool(self.stretches) and self.logged < self.lineage.fork
+
+    @property
+    def has_begun(self) -> bool:
+        """Whether the archive has a state from the fork on."""
+        return bool(self.bases) or not self.ends_before_fork
+
+    def term_of(self, index: LogIndex) -> Term | None:
+        """The term of an entry; None if no object tells it."""
+        logged = [term for term, (first, last) in self.terms.items() if first <= index <= last]
+        return max(logged + [each.end.term for each in self.bases if each.name.point == index], default=None)
 
     def chains(self) -> list[list[Stretch]]:
         """The entries without doubles. Between two chains, some are missing."""
@@ -173,10 +195,11 @@ class Line:
 
 
 class Lines(Mapping[tuple[ShardId, int], Line]):
-    """All lines of an archive, by shard and number."""
+    """All lines of an archive, by shard and number. highest: the highest number, also of a line that was removed."""
 
     def __init__(self) -> None:
         self._by_shard: dict[ShardId, dict[int, Line]] = {}
+        self.highest = 0
 
     def __getitem__(self, key: tuple[ShardId, int]) -> Line:
         return self._by_shard[key[0]][key[1]]
@@ -193,7 +216,12 @@ class Lines(Mapping[tuple[ShardId, int], Line]):
 
     def add(self, shard: ShardId, lineage: Lineage) -> Line:
         """The line in which this history of a shard ends. It is created if it is new."""
+        self.highest = max(self.highest, lineage.line)
         return self._by_shard.setdefault(shard, {}).setdefault(lineage.line, Line(lineage))
+
+    def remove(self, shard: ShardId, number: int) -> None:
+        """Forget a line."""
+        del self._by_shard[shard][number]
 
 
 class Past(NamedTuple):
@@ -256,7 +284,7 @@ def earlier_pasts(lines: Lines, divisions: Divisions, shard: ShardId) -> Iterato
         ends += [(line.lineage, chain[-1].last) for chain in chains]
         for base in line.sources:
             if not any(chain[0].first <= base.name.point + 1 and base.end.through <= chain[-1].last for chain in chains):
-                yield Past(base, [], line.lineage, max(base.end.through, line.lineage.fork))
+                yield _ending(base, [], line.lineage, base.end.through)
     for lineage, until in ends:
         with suppress(ArchiveDamaged):
             yield _past(lines, divisions, shard, lineage, until, math.inf, None)
@@ -291,7 +319,6 @@ def _past(
     at_ms: float,
     interval: Interval | None,
 ) -> Past:
-    history = lineage if until is None else lineage.until(until)
     entries: list[Stretch] = []
     for chain, bases in _walk_back(lines, divisions, shard, lineage, until, at_ms, interval):
         entries = chain + entries
@@ -300,8 +327,13 @@ def _past(
             break
     point = LogIndex(0) if base is None else base.name.point
     behind = entries_after(entries, point)
-    newest = [each.last for each in behind[-1:]] + [point if base is None else base.end.through, history.fork]
-    return Past(base, behind, history, max(newest))
+    newest = [each.last for each in behind[-1:]] + [point if base is None else base.end.through]
+    return _ending(base, behind, lineage, max(newest))
+
+
+def _ending(base: Base | None, entries: list[Stretch], lineage: Lineage, last: LogIndex) -> Past:
+    """A past is in the line of its last entry, whichever line has shipped that."""
+    return Past(base, entries, lineage.until(last), last)
 
 
 class Trail(NamedTuple):
@@ -356,14 +388,18 @@ def _walk_back(
     interval: Interval | None,
 ) -> Iterator[tuple[list[Stretch], list[Base]]]:
     """Follow a history backwards to its first entry. Yields the entries and the usable bases of each line on the way, and
-    raises ArchiveDamaged at a gap.
+    raises ArchiveDamaged at a gap. Before that it yields the bases of earlier lines that end among the entries so far.
     """
-    owner = shard
+    owner, history = shard, lineage
+    walked: list[Stretch] = []
+    passed: set[Base] = set()
     while True:
         line = lines.get((owner, lineage.line)) or Line(lineage)
         chain = line.chain(until)
+        walked = chain + walked
         begins = chain[0].first if chain else None if until is None else LogIndex(until + 1)
         yield chain, line.usable_bases(begins, until, interval, at_ms)
+        passed.update(*[each.usable_bases(begins, None, interval, at_ms) for each in lines.of(owner).values()])
         if begins == 1:
             return
         if begins is None:
@@ -376,7 +412,22 @@ def _walk_back(
         elif is_inherited(lineage, until):
             lineage = lineage.parent
         else:
+            yield [], [each for each in sorted(passed) if _is_shared(lines, history, walked, each)]
             raise ArchiveDamaged(f"shard {shard} lacks {_missing(line, until)}", object=f"shard {shard}")
+
+
+def _is_shared(lines: Lines, history: Lineage, entries: Iterable[Stretch], base: Base) -> bool:
+    """Whether a base of an earlier line ends with one of these entries, which a later line has shipped again.
+
+    A survivor's log can begin before the oldest entry and base that the archive has of the earlier line.
+    """
+    name, index = base.name, base.end.through
+    term = lines[name.shard, name.line].term_of(index)
+    again = [
+        each for each in entries if each.shard == name.shard and each.line > name.line and each.first <= index <= each.last
+    ]
+    agrees = term is not None and any(lines[each.shard, each.line].term_of(index) == term for each in again)
+    return agrees and history.until(index).line == name.line
 
 
 def is_inherited(lineage: Lineage, index: LogIndex) -> bool:

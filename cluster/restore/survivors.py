@@ -36,7 +36,7 @@ _CREATIONS = (CommandKind.CREATE, CommandKind.FORK)
 class ArchiveSource:
     """The archive in one recovery. starts: the first hash of the shards that survivors know. Raises ArchiveDamaged.
 
-    histories: the newest entries of every line, and every past. problems: see `Catalog`.
+    histories: the newest entries of every line, and every past. problems, highest_line: see `Catalog`.
     """
 
     def __init__(self, archive: Archive, starts: Mapping[ShardId, int]) -> None:
@@ -44,6 +44,7 @@ class ArchiveSource:
         # A survivor that has been away, or a shard that has been idle, needs objects of older days.
         self._catalog = catalog = read_catalog(archive, whole=True)
         self.problems = catalog.problems
+        self.highest_line = catalog.highest_line
         self.provenance = Provenance(archive, catalog)
         self._known = frozenset(starts)
         ends = dict(pairwise([*sorted(set(starts.values())), HASH_SPACE]))
@@ -64,7 +65,7 @@ class ArchiveSource:
         self.histories: list[ArchivedHistory] = []
         for (shard, number), line in catalog.lines.items():
             there = line.chain(None)
-            if shard in ranges.newest and there:
+            if shard in ranges.newest and there and not line.ends_before_fork:
                 term, time_ms = _last_term(archive, line.bases, there[-1]), max(each.time_ms for each in there)
                 owned, first, last = ranges.newest[shard], there[0].first, there[-1].last
                 history = ArchivedHistory(shard, *owned, number, first, term, last, time_ms, complete=False)

@@ -95,6 +95,13 @@ def test_what_was_erased_before_a_recovery_can_be_used_again(ends: tuple[int, in
     assert (a in erased_later(Archive(bucket, CLUSTER), Lines(), [(WHOLE, past)])) == is_left_out
 
 
+def test_entries_that_were_shipped_again_do_not_stand_for_a_later_erasure() -> None:
+    bucket, a = Bucket(), DocumentId("tally", "a")
+    bucket.objects[str(ErasedName(ShardId(1), 0, LogIndex(5), 0))] = encode_erased(CLUSTER, a)
+    past = Past(None, [Stretch(LogIndex(1), LogIndex(3), "", ShardId(1), 1)], Lineage(), LogIndex(3))
+    assert a in erased_later(Archive(bucket, CLUSTER), Lines(), [(WHOLE, past)])
+
+
 def test_an_erasure_that_a_survivor_ships_again_is_no_later_one() -> None:
     """It has a note in each line. For a moment between it and the recovery, the second one left the document out."""
     world, store, client = told(ArchiveConfig(every_ms=100))

@@ -70,6 +70,66 @@ def test_a_moment_in_an_abandoned_line_is_restored_from_that_line() -> None:
     assert path(catalog.pasts()[0][1]) == [(1, 0, 1, 24), (1, FIRST, 25, 40)]
 
 
+@pytest.mark.parametrize(
+    ("first", "last", "term", "expected"),
+    [
+        pytest.param(1, 9, 1, [(1, 0, 1, 20)], id="shorter"),
+        pytest.param(5, 24, 1, [(1, 0, 1, 20), (1, 0, 21, 24)], id="longer"),
+        pytest.param(21, 24, 2, [(1, 0, 1, 20), (1, 0, 21, 24)], id="adjacent"),
+        pytest.param(5, 24, 2, [(1, 0, 1, 20)], id="of another term"),
+    ],
+)
+def test_a_line_that_ends_before_its_fork_can_only_continue_its_parent(first: int, last: int, term: int, expected) -> None:
+    bucket = Bucket()
+    log(bucket, 1, 20)
+    log(bucket, first, last, UNFORKED.forked(30, FIRST), term=term)
+    past = bucket.past()
+    assert (path(past), past.lineage, past.last) == (expected, UNFORKED, expected[-1][-1])
+    runs = Archive(bucket, CLUSTER).entries(past.entries[-1])
+    assert runs[-1].last_index == past.last
+    assert bucket.catalog().highest_line == FIRST
+
+
+def test_a_gap_before_the_entries_of_such_a_line_is_reported() -> None:
+    bucket = Bucket()
+    log(bucket, 1, 20)
+    log(bucket, 23, 24, UNFORKED.forked(30, FIRST))
+    assert bucket.missing() == "shard 1 lacks the entries 21 to 22"
+
+
+def test_such_a_line_does_not_hide_a_parent_that_ended_days_before() -> None:
+    bucket = Bucket()
+    log(bucket, 1, 20)
+    for day in (4, 5, 6):
+        log(bucket, 1, 3, shard=0, day=day)
+        log(bucket, 1, 9, UNFORKED.forked(21, FIRST), day=day, payload=b"")
+    assert path(bucket.past()) == [(1, 0, 1, 20)]
+
+
+def test_such_a_line_does_not_hide_one_that_has_begun() -> None:
+    bucket = Bucket()
+    log(bucket, 1, 20)
+    log(bucket, 21, 22, UNFORKED.forked(21, FIRST))
+    log(bucket, 1, 25, UNFORKED.forked(30, SECOND))
+    assert path(bucket.past()) == [(1, 0, 1, 20), (1, FIRST, 21, 22)]
+
+
+def test_entries_that_a_child_has_from_its_parent_are_no_history_of_its_own() -> None:
+    bucket = Bucket()
+    log(bucket, 1, 20)
+    log(bucket, 1, 9, UNFORKED.forked(21, FIRST), shard=2)
+    assert not bucket.catalog().lines.of(2)
+
+
+@pytest.mark.parametrize(("point", "term", "is_used"), [(12, 1, True), (12, 2, False), (21, 1, False)])
+def test_a_base_of_the_parent_line_serves_among_entries_that_were_shipped_again(point: int, term: int, is_used: bool) -> None:
+    bucket = Bucket()
+    bucket.base(point, point)
+    log(bucket, 9, 25, UNFORKED.forked(21, FIRST), term=term)
+    past = bucket.catalog().pasts()[0].get(1)
+    assert (past and path(past)) == ([(1, FIRST, 13, 25)] if is_used else None)
+
+
 def lost_split() -> tuple[Bucket, Lineage]:
     """Shard 2 was split off at entry 15 and went on. Then shard 1 was recovered from a log that ended with entry 9."""
     bucket, lineage = Bucket(), UNFORKED.forked(10, FIRST)
@@ -78,6 +138,15 @@ def lost_split() -> tuple[Bucket, Lineage]:
     log(bucket, 16, 20, shard=2)
     log(bucket, 10, 10, lineage, payload=b"")
     return bucket, lineage
+
+
+def test_a_child_that_ships_all_its_entries_again_keeps_its_base() -> None:
+    bucket = Bucket()
+    split(bucket, 15)
+    log(bucket, 16, 20, shard=2)
+    bucket.base(18, 18, shard=2)
+    log(bucket, 16, 22, UNFORKED.forked(21, FIRST), shard=2)
+    assert path(bucket.past(2)) == [(2, FIRST, 19, 22)]
 
 
 def test_a_child_that_is_split_off_again_begins_in_the_new_line() -> None:
