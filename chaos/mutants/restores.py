@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import in_episode as _in
 from cluster.archive import packs
+from cluster.archive.retention import Fork
 from cluster.ids import LogIndex
 from cluster.node import retention
 from cluster.node.base_checks import BaseChecks
@@ -23,7 +24,7 @@ from cluster.pump.archiving.lost_packs import LostPacks
 from cluster.pump.archiving.ownership import Ownership
 from cluster.pump.archiving.scrub import Scrubber
 from cluster.raft.lineage import Lineage
-from cluster.restore import consistency, erased, fallback, past, restore
+from cluster.restore import catalog, consistency, erased, fallback, past, restore
 from cluster.restore.cut import Cut
 from cluster.restore.decisions import SystemDocument
 from cluster.restore.provenance import Provenance
@@ -46,6 +47,16 @@ def lines_counted(patch: Patch) -> None:
 @mutant("a restore fills a gap with entries that a recovery abandoned", _in("gap-after-recovery"), checker="states")
 def abandoned_entries_restored(patch: Patch) -> None:
     patch.set(past, "is_inherited", lambda lineage, index: bool(lineage.forks))
+
+
+@mutant("a line counts before the archive has its fork", _in("lost-before-fork"), checker="archives")
+def line_begun_before_fork(patch: Patch) -> None:
+    patch.set(catalog, "is_stranded", lambda *arguments: False)
+
+
+@mutant("retention keeps a base that a recovery has abandoned", _in("line-without-base-retained"), checker="archives")
+def abandoned_line_retained(patch: Patch) -> None:
+    patch.set(Fork, "is_after", lambda *arguments: False)
 
 
 @mutant("a restore believes a split that a recovery has overwritten in a gap", _in("overwritten-split"), checker="losses")

@@ -8,4 +8,5 @@
 | losses | acknowledged commands vanish only with a higher epoch, and only as the operator was told | `journals.py` |
 | repairs | when the operator is done, every shard accepts commands | `chaos/sim/disasters/run.py` |
 | archives | an archive that `moot status` calls complete can be restored | `archives.py` |
+| archives | no new object makes a restore lose commands that the operator has not given up | `growth.py` |
 """

@@ -71,7 +71,8 @@ class Journals(Checker):
         """The index and the term of the entry in which each command last ran, by its number."""
         self._began_ms: dict[int, float] = {}
         """When each command first ran, by its number."""
-        self._acknowledged: dict[str, list[Acknowledged]] = {}
+        self.commands: dict[str, list[Acknowledged]] = {}
+        """The acknowledged commands, by key."""
         self._aborted: set[str] = set()
         self._consents: list[Consent] = []
         self._excused_ms = -math.inf
@@ -122,7 +123,7 @@ class Journals(Checker):
         index, term = self._entries[number]
         logged = reply.epoch // EPOCHS_SKIPPED, index
         command = Acknowledged(msgspec.json.decode(reply.payload), reply.epoch, logged, term, self.world.now_ms)
-        self._acknowledged.setdefault(key, []).append(command)
+        self.commands.setdefault(key, []).append(command)
 
     def aborted(self, number: int) -> None:
         """A client was told that a command was aborted."""
@@ -142,7 +143,7 @@ class Journals(Checker):
         present = set(lines)
         if self._aborted and not self._consents and (ran := self._aborted & {line.rpartition(" ")[0] for line in lines}):
             raise Violation("states", f"{key} has '{min(ran)}', but its client was told that it was aborted")
-        for command in self._acknowledged.get(key, ()):
+        for command in self.commands.get(key, ()):
             if command.line in present or command.at_ms >= began_ms:
                 continue
             what = f"{key} at {reply.epoch}.{reply.index} lacks '{command.line}', acknowledged in epoch {command.epoch}"
@@ -150,8 +151,12 @@ class Journals(Checker):
                 raise Violation("losses", what)
             if command.at_ms <= self.preserved_ms.get(key, -math.inf):
                 raise Violation("losses", f"{what}, although a copy of it survived")
-            if not any(self._covers(consent, key, command) for consent in self._consents):
+            if not self.is_given_up(key, command):
                 raise Violation("losses", f"{what}; the operator was not told that entry {command.logged} would be lost")
+
+    def is_given_up(self, key: str, command: Acknowledged) -> bool:
+        """Whether the operator has agreed to lose a command."""
+        return any(self._covers(consent, key, command) for consent in self._consents)
 
     def _covers(self, consent: Consent, key: str, command: Acknowledged) -> bool:
         start, end = consent.interval

@@ -15,6 +15,7 @@ archive_episodes.py  those in which an archive keeps its id
 file_episodes.py  those in which no running replica names a large file
 identity_episodes.py  those in which the archive holds another history
 isolation_episodes.py  those in which a command is isolated although the leader has run it
+line_episodes.py  those in which the source of a recovery is lost while it ships its log again
 plan_episodes.py  those in which a plan lacks a fact: of a silent node, a pack, or a lost split
 range_episodes.py  those in which a recovery has two copies of a hash range
 split_episodes.py  those in which the archive lacks one side of a split

@@ -22,7 +22,7 @@ from cluster.archive.logs import encode_log
 from cluster.archive.names import BASES, CODE, DAY_MS, ERASED, FILES, LOGS, NODES, PACKS, code_name, day_of, node_name
 from cluster.archive.packs import Pack, encode_pack
 from cluster.errors import ArchiveDamaged
-from cluster.ids import DocumentId, NodeId, ShardId
+from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
 from cluster.node.divergence_hook import LeakingLoader
 from cluster.node.object_store import ObjectStore
 from cluster.node.retention import judged
@@ -323,6 +323,33 @@ async def abandoned_base_retained(stage: Stage) -> None:
     except ArchiveDamaged as error:
         raise Violation("archives", f"retention has deleted what a restore needs: {error.message}") from error
     stage.resume_uploads(N2, N3)
+
+
+async def line_without_base_retained(stage: Stage) -> None:
+    """A recovery abandons a base, and the new line gets none while retention runs. The survivor has cut its log."""
+    world = stage.world
+    await stage.elect(SYSTEM_SHARD, N2)
+    await stage.elect(FIRST, N2)
+    await stage.complete_archive()
+    while not world.nodes[N1].pump.replicas[FIRST].raft.snapshot.index:
+        await stage.write([KEY], times=8)
+        await stage.ship()
+    stage.partition(N1)
+    archive, behind = world.stores.archive_of(world.machines.cluster), world.nodes[N1].pump.replicas[FIRST].raft.last_index
+    while sum(base.name.point > behind for base in read_catalog(archive).lines[FIRST, 0].bases) < 2:
+        await stage.write([KEY], times=4)
+        await stage.ship()
+    stage.stall_uploads(N1, prefix=BASES)
+    stage.destroy(N2, N3)
+    await stage.try_recovery(N2, N3)
+    await stage.write([KEY])
+    await stage.ship()
+    _run_retention_days_later(stage)
+    try:
+        plan_restore(archive)
+    except ArchiveDamaged as error:
+        raise Violation("archives", f"retention has deleted what the new line needs: {error.message}") from error
+    stage.resume_uploads(N1)
 
 
 async def damaged_base_retained(stage: Stage) -> None:

@@ -7,7 +7,8 @@ import random
 from dataclasses import replace
 
 from chaos.sim import faults
-from chaos.sim.disasters.episodes import EPISODES
+from chaos.sim.bounds import Bound
+from chaos.sim.disasters.episodes import EPISODES, SMALL_LOGS
 from chaos.sim.disasters.plan import (
     ArchiveExchanged,
     Blow,
@@ -19,6 +20,7 @@ from chaos.sim.disasters.plan import (
     EverythingLost,
     MajorityLost,
     Scripted,
+    SourceLost,
 )
 from chaos.sim.fault_plan import Theme, draw_faults
 from chaos.sim.randomness import Streams
@@ -36,6 +38,10 @@ SCRIPTED = 0.2
 """Share of the seeds that begin with an episode."""
 RUNAWAYS = 0.3
 """Share of the other seeds with a runaway command."""
+SOURCES_LOST = 0.3
+"""Share of the majorities lost with an archive after which a source of the recovery is lost too."""
+ENTRY_BY_ENTRY = Bound("pump.archiving.logs", "READ_BYTES", 1)
+"""Otherwise one object has a whole log of these runs, whatever its size is to be."""
 FAULTY = 0.4
 """Share of the other seeds that also have ordinary faults."""
 ORDINARY = (faults.Crash, faults.LeaderCrash, faults.PowerLoss, faults.Pause, faults.Partition, faults.Slow, faults.Break)
@@ -57,10 +63,18 @@ def draw_disasters(seed: int) -> Scenario:
     if (chance := streams.named("runaways")).random() < RUNAWAYS:
         disasters.insert(chance.randrange(len(disasters) + 1), _draw_runaway(chance))
         disasters[0] = replace(disasters[0], interrupts=False)
+    bounds: tuple[Bound, ...] = ()
+    chance = streams.named("sources lost")
+    for place, disaster in reversed(list(enumerate(disasters))):
+        if archive is not None and isinstance(disaster, MajorityLost) and chance.random() < SOURCES_LOST:
+            lost = SourceLost(after_ms=0.0, interrupts=True, objects=chance.choice((1, 2, 4)), alone=chance.random() < 0.5)
+            disasters.insert(place + 1, lost)
+            config = replace(archive.config, object_bytes=chance.choice((500, 2_000)))
+            archive, bounds = replace(archive, config=config, request_ms=min(archive.request_ms, 20.0)), (ENTRY_BY_ENTRY,)
     plan = DisasterPlan(tuple(disasters), RULES, source.random() < 0.7, source.choice((0.0, 0.0, 0.15)))
     drawn = draw_faults(streams, node_names(limits.nodes), 1, Theme.MIXED, steady=False) if source.random() < FAULTY else ()
     ordinary = tuple(fault for fault in drawn if isinstance(fault, ORDINARY))
-    scenario = Scenario(seed, limits, 0, ordinary, (), archive=archive, disasters=plan)
+    scenario = Scenario(seed, limits, 0, ordinary, (), archive=archive, bounds=bounds, disasters=plan)
     source = streams.named("scripted")
     if source.random() >= SCRIPTED:
         return scenario
@@ -103,7 +117,8 @@ def _with_episode(scenario: Scenario, name: str, plan: DisasterPlan) -> Scenario
         busy=plan.busy and not episode.quiet,
     )
     limits = replace(resized(scenario.limits, episode.nodes), shards=episode.shards)
-    return replace(scenario, limits=limits, faults=(), archive=archive, disasters=plan)
+    bounds = (ENTRY_BY_ENTRY,) if episode.archive is SMALL_LOGS else ()
+    return replace(scenario, limits=limits, faults=(), archive=archive, bounds=bounds, disasters=plan)
 
 
 def _draw_limits(streams: Streams, source: random.Random) -> Limits:

@@ -15,6 +15,7 @@ from chaos.sim.disasters import (
     file_episodes,
     identity_episodes,
     isolation_episodes,
+    line_episodes,
     plan_episodes,
     range_episodes,
     split_episodes,
@@ -38,6 +39,8 @@ FIRST, SECOND = ShardId(1), ShardId(2)
 """The first shard begins on n1, n2 and n3."""
 PROMPT = ArchiveConfig(every_ms=100.0)
 SLOW_BASES = ArchiveConfig(every_ms=100.0, object_bytes=500, base_commands=30, base_bytes_per_second=2_000)
+SMALL_LOGS = ArchiveConfig(every_ms=100.0, object_bytes=200)
+"""Runs with such an archive also read the log entry by entry, so that no object is much larger (`draw.py`)."""
 FREQUENT_BASES = ArchiveConfig(every_ms=100.0, base_commands=8)
 COLD = ArchiveConfig(every_ms=100.0, base_every_ms=500.0, cold_after_ms=1_000.0, cold_bytes_min=0)
 SMALL_BACKLOG = ArchiveConfig(every_ms=100.0, backlog_bytes=BACKLOG_BYTES)
@@ -436,6 +439,12 @@ _episode(archive=PROMPT)(range_episodes.orphaned_child)
 _episode(archive=PROMPT)(survivor_episodes.padded_log)
 _episode(archive=PROMPT, uses_archive=False)(survivor_episodes.cut_before_fork)
 _episode(quiet=True)(survivor_episodes.only_voter_loses_tail)
+_episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True)(archive_episodes.line_without_base_retained)
+_episode(archive=SMALL_LOGS, quiet=True)(line_episodes.lost_before_fork)
+_episode(archive=SMALL_LOGS, quiet=True)(line_episodes.system_lost_before_fork)
+_episode(archive=SMALL_LOGS, quiet=True)(line_episodes.base_before_fork)
+_episode(archive=SMALL_LOGS, quiet=True)(line_episodes.reserve_before_fork)
+_episode(nodes=4, archive=SMALL_LOGS, quiet=True)(line_episodes.child_lost_before_fork)
 
 
 # -- restores ----------------------------------------------------------------------------------------------------------------

@@ -57,6 +57,17 @@ class MajorityLost(Disaster):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class SourceLost(Disaster):
+    """The source of a recovery is destroyed while it ships its log again.
+
+    objects: how many log objects of a new line arrive first. alone: whether the other machines survive.
+    """
+
+    objects: int
+    alone: bool
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class CommandHalts(Disaster):
     """A command halts some replicas of its shard.
 

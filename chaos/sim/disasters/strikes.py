@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from chaos.sim.disasters.plan import (
@@ -15,6 +16,7 @@ from chaos.sim.disasters.plan import (
     Disaster,
     EverythingLost,
     MajorityLost,
+    SourceLost,
 )
 from chaos.sim.disasters.traffic import KEYS, SPACE, Traffic
 from chaos.sim.disasters.world import Halt
@@ -35,6 +37,7 @@ HALT_S = 0.6
 AWAY_S = 1.5
 ELECTION_S = 0.8
 CHANGES_S = 6.0
+RESHIPPING_S = 4.0
 STORE_FAILS_EARLIER_MS = 400.0
 
 
@@ -54,6 +57,8 @@ class Strikes:
             self._traffic.changes = not disaster.missed
             await self._lose_majority(disaster)
             self._traffic.changes = True
+        elif isinstance(disaster, SourceLost):
+            await self._lose_source(disaster)
         elif isinstance(disaster, CommandHalts):
             await self._halt(disaster)
         elif isinstance(disaster, CommandRunsAway):
@@ -98,6 +103,22 @@ class Strikes:
         for link in links if disaster.behind_ms else ():
             world.network.break_off(world.network.links[link])  # frames that the partition held back are lost too
             world.network.mend(link)
+
+    async def _lose_source(self, disaster: SourceLost) -> None:
+        forked = self._world.growth.forked
+        earlier = set(forked)
+
+        def shipping() -> set[ShardId]:
+            return {key[0] for key, count in forked.items() if key not in earlier and key[0] and count >= disaster.objects}
+
+        with suppress(TimeoutError):
+            await asyncio.wait_for(until(lambda: bool(shipping()), every_s=0.002), RESHIPPING_S)
+        existing = self._machines.existing
+        sources = [each.node for each in self._replicas() if each.id in shipping() and each.leads][:1]
+        victims = [node for node in existing if node.name in sources or not disaster.alone]
+        if sources and self._is_repairable([node for node in existing if node not in victims]):
+            self._machines.destroy(victims)
+            self._world.marks["sources_lost"] += 1
 
     async def _change(self, changes: tuple[Change, ...], behind: ShardReplica, voters: list[NodeId]) -> None:
         """Change a shard while one of its replicas is partitioned. Raises ClusterError."""

@@ -7,6 +7,7 @@ from collections import Counter
 from dataclasses import replace
 
 from chaos.checkers.disasters.archives import Archives
+from chaos.checkers.disasters.growth import Growth
 from chaos.checkers.disasters.journals import Journals
 from chaos.checkers.disasters.owners import Owners
 from chaos.sim.disasters.machines import Machines, Stores
@@ -144,6 +145,7 @@ class DisasterWorld(World):
         self.journals = Journals(self)
         self.owners = Owners(self)
         self.archives = Archives(self)
+        self.growth = Growth(self)
         return self.machines, self.journals, self.owners, self.traces
 
     def send(self, node: SimulatedNode, receiver: NodeId, lane: Lane, frame: bytes) -> bool:
@@ -153,4 +155,4 @@ class DisasterWorld(World):
         """The consensus checker does not apply: a recovery discards committed entries."""
 
     def archived(self, name: str, body: bytes) -> None:
-        """The archive checker does not apply either."""
+        self.growth.archived(name, body)

@@ -58,6 +58,7 @@ RARER = (
     "listed_pack_trusted",
     "damaged_base_not_noticed",
     "oldest_logs_not_audited",
+    "abandoned_line_retained",
 )
 """Variants of the other planted bugs. A gating run has no time for them, nor for most episodes without a planted bug."""
 BUGS = {mutant.name: mutant for mutant in (*disasters.MUTANTS, *restores.MUTANTS)}

@@ -1,0 +1,113 @@
+"""The archive only gets better: no new object makes a restore lose commands, except those that the operator has given up.
+
+The cluster can be lost between any two uploads. So the checker plans `moot backup restore --latest` with and without an object
+that has just arrived. It does so for the objects that change how the others are read: the first ones of a forked line, the one
+with its fork, those with a split, and the first base of each line.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import TYPE_CHECKING
+
+from chaos.checkers.violation import Violation
+from chaos.sim.disasters.traffic import SPACE
+from cluster.archive.logs import decode_log
+from cluster.archive.names import LOGS, parse_base_name
+from cluster.archive.objects import ObjectGone
+from cluster.errors import ArchiveDamaged
+from cluster.ids import SYSTEM_SHARD, ShardId
+from cluster.restore.catalog import Archive
+from cluster.restore.past import Past
+from cluster.restore.restore import Plan, draft_restore
+from cluster.shard.model.entries import SPLIT_MARK
+from cluster.shardmap.hashing import key_hash
+
+if TYPE_CHECKING:
+    from chaos.checkers.disasters.journals import Acknowledged
+    from chaos.sim.disasters.world import DisasterWorld
+    from chaos.sim.store import Bucket
+
+FIRST_OBJECTS = 3
+"""How many log objects of a forked line are checked, besides the one with its fork."""
+
+
+class Growth:
+    """forked: how many log objects have arrived of each forked line, by shard and number."""
+
+    def __init__(self, world: DisasterWorld) -> None:
+        self._world = world
+        self.forked: Counter[tuple[ShardId, int]] = Counter()
+        self._based: set[tuple[ShardId, int]] = set()
+
+    def archived(self, name: str, body: bytes) -> None:
+        """A bucket has taken an object."""
+        bucket = self._world.stores.bucket
+        cluster, _, newest = next(reversed(bucket.objects), "").partition("/")
+        if newest != name or not self._is_sampled(cluster, name, body) or not self._world.journals.commands:
+            return
+        before = _latest(bucket, cluster, without=name)
+        if before is None or (after := _latest(bucket, cluster)) is None:
+            return
+        self._world.marks["archive_steps_checked"] += 1
+        for key, commands in self._world.journals.commands.items():
+            had, has = _past_of(before, key), _past_of(after, key)
+            for command in commands:
+                if _has(had, command) and not _has(has, command) and not self._world.journals.is_given_up(key, command):
+                    raise Violation("archives", f"since {name} has arrived, a restore of {key} lacks '{command.line}'")
+        had, has = before.pasts[SYSTEM_SHARD], after.pasts[SYSTEM_SHARD]
+        if _end(has) < _end(had) and not had.lineage.line < has.lineage.until(_end(has)).line:
+            raise Violation("archives", f"since {name} has arrived, shard 0 is restored to {_end(has)}, not {_end(had)}")
+
+    def _is_sampled(self, cluster: str, name: str, body: bytes) -> bool:
+        base = parse_base_name(name)
+        if base is not None and name == base.end and (base.shard, base.line) not in self._based:
+            self._based.add((base.shard, base.line))
+            return True
+        sampled = False
+        for part, runs in decode_log(name, body, cluster) if name.startswith(LOGS) else ():
+            sampled |= any(payload and payload[0] == SPLIT_MARK for run in runs for payload in run.payloads)
+            if part.line:
+                self.forked[part.shard, part.line] += 1
+                sampled |= self.forked[part.shard, part.line] <= FIRST_OBJECTS or part.first <= part.lineage.fork <= part.last
+        return sampled
+
+
+class _Folder:
+    """The objects of one cluster, except one. Reading them draws no random numbers."""
+
+    def __init__(self, bucket: Bucket, cluster: str, without: str) -> None:
+        self._keys = bucket.keys
+        folder = f"{cluster}/"
+        self._objects = {path.removeprefix(folder): body for path, body in bucket.objects.items() if path.startswith(folder)}
+        self._objects.pop(without, None)
+
+    def names(self, prefix: str) -> list[str]:
+        return sorted([name for name in self._objects if name.startswith(prefix)])
+
+    def read(self, name: str) -> bytes:
+        if name not in self._objects:
+            raise ObjectGone(f"{name} is not in the archive", object=name)
+        return self._keys.decrypt(name, self._objects[name])
+
+
+def _latest(bucket: Bucket, cluster: str, without: str = "") -> Plan | None:
+    """None if the restore is refused, so that the operator loses nothing unawares."""
+    try:
+        return draft_restore(Archive(_Folder(bucket, cluster, without), cluster), latest=True, before_gaps=True)
+    except ArchiveDamaged:
+        return None
+
+
+def _past_of(plan: Plan, key: str) -> Past:
+    return next(plan.pasts[each.shard] for each in plan.others if each.start <= key_hash(SPACE, key) < each.end)
+
+
+def _end(past: Past) -> int:
+    """The last entry that objects supply. The checker does not rely on where the past says that it ends."""
+    return max([0 if past.base is None else past.base.end.through, *[each.last for each in past.entries]])
+
+
+def _has(past: Past, command: Acknowledged) -> bool:
+    line, index = command.logged
+    return index <= _end(past) and past.lineage.until(index).line == line
