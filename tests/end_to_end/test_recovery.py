@@ -101,7 +101,7 @@ async def restart_lost_nodes(live: LiveCluster, *lost: LocalNode) -> None:
     for node in lost:
         live.local.start(node)
     for node in lost:
-        assert "for good" in await ends(live, node)
+        assert "NODE_REMOVED" in await ends(live, node)
     for node in lost:
         shutil.rmtree(live.local.directory(node) / "data", ignore_errors=True)
 

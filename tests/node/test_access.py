@@ -59,7 +59,7 @@ async def check_a_removed_authority_lets_nobody_in(operator: Client, address: st
         await operator.admin("RemoveAuthority", name="staff")
     listed = await operator.admin("ListAccess")
     assert (list(listed.authorities), list(listed.grants), listed.changes[-1].reason) == ([], [], "stolen")
-    with pytest.raises(InvalidRequest, match="never goes to another issuer"):
+    with pytest.raises(InvalidRequest, match="cannot be reassigned to another issuer"):
         await operator.admin("AddAuthority", name="staff", anonymous=True, spaces=["counter"])
 
 
