@@ -1,11 +1,12 @@
 """Builds the documentation site in build/docs/site with Zensical. Run by `make docs`.
 
-A broken link or anchor fails the build. The site loads nothing from other hosts. It includes llms.txt, an index for language
-models, which links to a Markdown copy of each page.
+A broken link, a broken anchor or an undocumented public name fails the build. The site loads nothing from other hosts.
+It includes llms.txt, an index for language models, which links to a Markdown copy of each page.
 """
 
 from __future__ import annotations
 
+import ast
 import json
 import posixpath
 import re
@@ -47,8 +48,22 @@ def installed_package() -> dict[str, str]:
     sources = {}
     for path in (ROOT / "cluster").rglob("*.py"):
         text = re.sub(r'\A""".*?"""', "", path.read_text(encoding="utf-8"), flags=re.DOTALL)
+        # `on`, `read`, `field` and `measure` are the only instances of private classes, which hold their documentation.
+        for line, name, private in re.findall(r"^(([a-z]+): Final = (_\w+)\(\))$", text, flags=re.MULTILINE):
+            text = text.replace(line, "").replace(f"class {private}:", f"class {name}:")
         sources[f"moot/{path.relative_to(ROOT / 'cluster')}"] = re.sub(r"\b(from|import) cluster\b", r"\1 moot", text)
     return sources
+
+
+def undocumented(package: Mapping[str, str]) -> list[str]:
+    """Return the public names that the built API reference lacks. mkdocstrings silently omits a name without a docstring."""
+    missing = []
+    for module in PUBLIC_MODULES:
+        path = module.replace(".", "/")
+        (exported,) = re.findall(r"^__all__ = (\[[^]]+\])", package.get(f"{path}.py") or package[f"{path}/__init__.py"], re.M)
+        page = (BUILD / "site" / "api" / f"{module}.html").read_text(encoding="utf-8")
+        missing += [f"{module}.{name}" for name in ast.literal_eval(exported) if f'id="{module}.{name}"' not in page]
+    return missing
 
 
 def navigation(site: Mapping[str, str | bytes], sections: dict[str, list[str]]) -> str:
@@ -94,15 +109,18 @@ def main() -> int:
     except pages.BrokenLink as error:
         print(error, file=sys.stderr)
         return 1
-    sections, api = pages.sections(site), api_pages()
+    sections, api, package = pages.sections(site), api_pages(), installed_package()
     nav = navigation(site, sections | {"Python API": list(api)})
     shutil.rmtree(BUILD, ignore_errors=True)
     write(BUILD, {"zensical.toml": SETTINGS.replace("[project]\n", f"[project]\n{nav}\n")})
     assets = {pages.MERMAID: MERMAID.read_bytes(), "assets/site.css": (HERE / "site.css").read_bytes()}
     write(BUILD / "pages", {**site, **api, **assets})
-    write(BUILD / "python", installed_package())
+    write(BUILD / "python", package)
     if status := subprocess.run([sys.executable, "-m", "zensical", "build", "--strict"], cwd=BUILD, check=False).returncode:
         return status
+    if missing := undocumented(package):
+        print(f"The API reference lacks {', '.join(missing)}. Add the missing docstrings.", file=sys.stderr)
+        return 1
     write(BUILD / "site", {**site, "llms.txt": llms_txt(site, sections)})
     print(f"To read the site, run: python3 -m http.server --bind 127.0.0.1 --directory {(BUILD / 'site').relative_to(ROOT)}")
     return 0

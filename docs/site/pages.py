@@ -26,7 +26,7 @@ UNSEARCHED: Final = "---\nsearch:\n  exclude: true\n---\n\n"
 
 
 class BrokenLink(Exception):
-    """A page links to a file that is not in the repository."""
+    """Pages link to files that are not in the repository. The message has one line for each link."""
 
 
 def collect(root: Path) -> dict[str, str | bytes]:
@@ -34,6 +34,7 @@ def collect(root: Path) -> dict[str, str | bytes]:
     site: dict[str, str | bytes] = {}
     queue = sorted(page for page in (root / "docs").rglob("*.md") if "node_modules" not in page.parts)
     queue.append(root / "README.md")
+    broken: list[str] = []
     for source in queue:  # the queue grows as links are found
         place = _place(root, source)
         if place in site:
@@ -41,9 +42,11 @@ def collect(root: Path) -> dict[str, str | bytes]:
         if source.suffix in _IMAGES:
             site[place] = source.read_bytes()
         elif source.suffix == ".md":
-            site[place] = _page(root, source, queue.append)
+            site[place] = _page(root, source, queue.append, broken.append)
         else:
             site[place] = _listing(root, source)
+    if broken:
+        raise BrokenLink("\n".join(broken))
     return site
 
 
@@ -53,7 +56,7 @@ def _place(root: Path, source: Path) -> str:
     return place if source.suffix in {".md", *_IMAGES} else f"{place}.md"
 
 
-def _page(root: Path, source: Path, found: Callable[[Path], None]) -> str:
+def _page(root: Path, source: Path, found: Callable[[Path], None], broken: Callable[[str], None]) -> str:
     folder = posixpath.dirname(_place(root, source))
 
     def relinked(match: re.Match[str]) -> str:
@@ -65,7 +68,8 @@ def _page(root: Path, source: Path, found: Callable[[Path], None]) -> str:
             return match[0]
         target = (source.parent / match["target"]).resolve()
         if not target.exists() or not target.is_relative_to(root):
-            raise BrokenLink(f"{source.relative_to(root)} links to {match['target']}, which is not in the repository")
+            broken(f"{source.relative_to(root)} links to {match['target']}, which is not in the repository")
+            return match[0]
         if (target / "README.md").exists():
             target /= "README.md"
         found(target)
