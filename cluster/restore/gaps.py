@@ -24,7 +24,7 @@ def end_system_before_gap(catalog: Catalog) -> None:
     """Lower the cuts of the system shard to its newest complete past, if it has a gap."""
     if SYSTEM_SHARD not in catalog.pasts()[0]:
         pasts = _earlier(catalog, SYSTEM_SHARD)
-        if (past := max(pasts, key=lambda each: (each.lineage.line, each.last), default=None)) is not None:
+        if (past := max(pasts, key=_place, default=None)) is not None:
             _end_with(catalog, SYSTEM_SHARD, past)
 
 
@@ -37,7 +37,12 @@ def end_ranges_before_gaps(catalog: Catalog, system: SystemDocument) -> None:
     cuts = None
     while cuts != catalog.cuts:
         cuts, newest = dict(catalog.cuts), catalog.pasts()[0]
-        starts, ranges = starts_of(catalog, system.decisions, newest), ArchivedRanges(catalog, system.ranges)
+        # If a split lies in a gap, only a base shows the child. That base may precede a gap too.
+        gapped = [shard for shard in map(ShardId, catalog.shards) if shard not in newest and shard not in catalog.divisions]
+        based = {
+            shard: past for shard in gapped for past in sorted(_earlier(catalog, shard), key=_place) if past.base is not None
+        }
+        starts, ranges = starts_of(catalog, system.decisions, based | newest), ArchivedRanges(catalog, system.ranges)
         pasts = {
             history: past
             for shard in map(ShardId, catalog.shards)
@@ -56,6 +61,10 @@ def _earlier(catalog: Catalog, shard: ShardId) -> Iterator[Past]:
         cuts = ChainMap(catalog.cuts_to_end(shard, past.lineage, past.last), catalog.cuts)
         with suppress(ArchiveDamaged):
             yield past_of(catalog.lines, catalog.divisions, shard, cuts, catalog.at_ms)
+
+
+def _place(past: Past) -> tuple[int, int]:
+    return past.lineage.line, past.last
 
 
 def _end_with(catalog: Catalog, shard: ShardId, past: Past) -> None:

@@ -69,6 +69,20 @@ def test_a_parent_gives_up_its_newest_base_if_only_an_older_one_has_the_document
     assert list(cluster.plan(before_gaps=True).catalog.before_gaps) == [PARENT]
 
 
+def test_a_child_that_only_its_base_announces_ends_before_its_gap() -> None:
+    cluster = Cluster()
+    lasts = {shard: cluster.last(shard) for shard in (SYSTEM_SHARD, PARENT)}
+    cluster.split()
+    cluster.add(8, HIGH)
+    last = cluster.last(CHILD)
+    cluster.add(9, HIGH)
+    cluster.add(10, HIGH)
+    for shard, kept in lasts.items():
+        cluster.lose_after(shard, kept)
+    gap_after(cluster.store, CHILD, last)
+    assert cluster.restored(before_gaps=True, latest=True) == [[7], [7, 8]]
+
+
 def test_a_payment_from_a_gap_does_not_arrive() -> None:
     bank = Bank()
     a, b = bank.a, bank.b
