@@ -11,17 +11,18 @@ node knows that child.
 from __future__ import annotations
 
 from collections.abc import Container, Iterator, Mapping
+from contextlib import suppress
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from cluster.errors import ArchiveDamaged
-from cluster.ids import SYSTEM_SHARD, ShardId
+from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId
 from cluster.placement.recovery import plan_without_survivors
 from cluster.placement.surveys import ArchivedHistory
 from cluster.restore.catalog import Catalog
 from cluster.restore.decisions import SystemDocument
-from cluster.restore.past import Past
+from cluster.restore.past import Past, past_of
 from cluster.restore.sources import ArchivedRanges
 from cluster.shard.model.directory import Decisions
 from cluster.shardmap.map import MapState, Shard
@@ -103,13 +104,20 @@ def _without_gap(
     catalog: Catalog, ranges: ArchivedRanges, shard: ShardId, newest: Past
 ) -> Iterator[tuple[ArchivedHistory, Past]]:
     """The histories of a shard that have all its archived entries. A base that arrived before them may be from after a split,
-    and then an older one has more hashes.
+    and then an older one has more hashes. If it is all that its line has, that is the past of the line before.
     """
     line = catalog.lines.get((shard, newest.lineage.line))
     logged = max([each.last for each in line.stretches], default=0) if line is not None else newest.last
     for history, past in ranges.histories(shard, newest, earlier=logged < newest.last):
         if past is newest or (past.lineage == newest.lineage and logged <= past.last < newest.last):
             yield history, past
+    if line is not None and newest.lineage.fork and not line.stretches:
+        cuts = {**catalog.cuts, (shard, newest.lineage.line): LogIndex(0)}
+        with suppress(ArchiveDamaged):
+            past = past_of(catalog.lines, catalog.divisions, shard, cuts, catalog.at_ms)
+            own, before = ranges.history(shard, newest), ranges.history(shard, past)
+            if own is not None and before is not None and before.end > own.end:
+                yield before, past
 
 
 def _map_of(decided: MapState, shards: list[Shard]) -> MapState:

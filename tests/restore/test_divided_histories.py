@@ -15,7 +15,7 @@ from cluster.ids import SYSTEM_SHARD, ShardId
 from cluster.placement.recovery_plan import Origin
 from cluster.pump.archiving.config import ArchiveConfig
 from cluster.pump.config import PumpConfig
-from cluster.restore.catalog import Archive
+from cluster.restore.catalog import Archive, read_catalog
 from cluster.restore.restore import plan_restore
 from cluster.session.operations import Kind
 from cluster.shard import applying
@@ -203,6 +203,22 @@ def test_a_restore_keeps_the_child_of_a_parent_that_was_recovered_without_its_ra
 
 
 @pytest.mark.slow
+def test_a_base_from_after_a_split_does_not_count_while_it_is_all_that_its_line_has() -> None:
+    cluster = Cluster(base_commands=4)
+    lose_nodes(cluster.world, "n1", "n3")
+    cluster.store.refuses = lambda name: name.startswith(LOGS)
+    recover(cluster.world, "n1", "n3", dated=True)
+    cluster.split()
+    cluster.add(8, *[LOW] * 4)
+    cluster.store.run(2_000)
+    bases = [base for line in read_catalog(Archive(cluster.store, "")).lines.values() for base in line.bases if base.name.line]
+    after_split = [base for base in bases if base.name.shard == PARENT and base.end.end == AT]
+    assert after_split
+    for base in set(bases).difference(after_split):
+        del cluster.store.objects[base.name.end]
+    assert cluster.restored(latest=True) == [[7], [7]]
+
+
 def test_a_child_comes_from_the_log_of_a_parent_without_a_base() -> None:
     cluster = Cluster(nodes=5)
     before = cluster.last()
